@@ -67,7 +67,8 @@ def test_a_healthy_share_passes_and_keeps_no_token(store):
     text = store.cli("share", "doctor", "it/s").stdout
     assert [line.split()[1] for line in text.splitlines() if not line.startswith(" ")] == [
         "dns", "connect", "tls", "token", "clock", "buffering", "exposure", "iceberg", "table", "file-sizes", "range"]
-    assert "Power BI, Tableau, parquet-format clients, Iceberg clients" in text and "config set it delta_sharing.endpoint" in text
+    assert "Power BI, Tableau, DuckDB's sharing extension, parquet-format clients, Iceberg clients" in text
+    assert "config set it delta_sharing.endpoint" in text
     assert doctor(store, "it/s", "--from-server") == {}
     assert store.cli("share", "doctor", "it/s", "--strict", check=False).returncode == 9
     assert store.cli("share", "doctor", "it/absent", check=False).returncode == 5

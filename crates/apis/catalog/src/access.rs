@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::Name;
-use crate::shares::is_duckdb;
 use crate::tables::answer::json;
 use axum::response::Response;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::sigv4::canonical::encode;
 use lakeport_gateway::{SESSION_TTL, TableFiles, TemporaryCredentials, VendError};
 use lakeport_iam::Action as A;
@@ -80,7 +80,7 @@ impl Access {
 
     /// Wraps the credentials in `config` as storage credentials for `locations`.
     pub(crate) fn with(req: &CatalogRequest, config: Value, locations: &TableLocations) -> Self {
-        let prefixes = prefixes(locations, is_duckdb(req)).into_iter();
+        let prefixes = prefixes(locations, req.client_has(Quirk::PoolsCredentials)).into_iter();
         Self {
             credentials: prefixes
                 .map(|prefix| object!({"prefix": prefix, "config": config}))

@@ -7,6 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body_util::LengthLimitError;
+use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_gateway::{BODY_TIME_MAX, Caller};
 use lakeport_iam::Action;
 use percent_encoding::percent_decode_str;
@@ -36,6 +37,10 @@ pub(crate) struct Served {
 }
 
 impl CatalogRequest {
+    pub(crate) fn client_has(&self, quirk: Quirk) -> bool {
+        Client::of(self.header("user-agent").unwrap_or_default()).has(quirk)
+    }
+
     /// Reads a whole request. `route` is the path template, with `{name}` placeholders.
     pub(crate) async fn read(
         served: Served,

@@ -19,11 +19,12 @@ function snippets({ share, schema, name }, { file, endpoint, type }) {
   const query = `SELECT * FROM shared.${identifier(schema)}.${identifier(name)} LIMIT 10;`;
   return {
     pandas: [`Run it in the folder of ${file}.`, ["Python", `import delta_sharing  # pip install delta-sharing\n\ndf = delta_sharing.load_as_pandas(${address})\nprint(df)`]],
-    Spark: ["For Spark 3.5. Give the profile's full path on a cluster.",
+    Spark: ["The package is for Spark 3.5. The last option spares Spark 4.1 hundreds of requests for each file. Give the profile's full path on a cluster.",
       ["Shell", `pyspark --packages io.delta:delta-sharing-spark_2.12:3.3.2 \\
   --conf spark.sql.extensions=io.delta.sql.DeltaSparkSessionExtension \\
   --conf spark.sql.catalog.spark_catalog=org.apache.spark.sql.delta.catalog.DeltaCatalog \\
-  --conf spark.sql.parquet.fieldId.read.enabled=true`],
+  --conf spark.sql.parquet.fieldId.read.enabled=true \\
+  --conf spark.hadoop.parquet.hadoop.vectored.io.enabled=false`],
       ["Python", `spark.read.format("deltaSharing").load(${address}).show()`]],
     Databricks: ["As a metastore admin of a workspace with Unity Catalog.",
       ["Shell", `databricks providers create lakeport TOKEN --recipient-profile-str "$(cat ${shell(`./${file}`)})"`],

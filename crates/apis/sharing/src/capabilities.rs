@@ -3,6 +3,7 @@
 use crate::error::Error;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue};
+use lakeport_diagnostics::clients::Client;
 use lakeport_table_read::Feature;
 use serde::{Deserialize, Serialize};
 
@@ -10,13 +11,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const CAPABILITIES: &str = "delta-sharing-capabilities";
 const FILE_ID_HASH: &str = "fileidhash";
 
-/// How the `User-Agent` of Power BI's connector begins.
-pub(crate) const POWER_BI: &str = "Delta-Sharing-PowerBI";
-
-/// Whether a request's `User-Agent` begins with a name.
-pub(crate) fn has_agent(headers: &HeaderMap, name: &str) -> bool {
-    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes);
-    agent.is_some_and(|agent| agent.starts_with(name.as_bytes()))
+pub(crate) fn client_of(headers: &HeaderMap) -> Client {
+    Client::of(headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,16 +40,7 @@ pub(crate) struct Capabilities {
     pub(crate) reader_features: Vec<String>,
     pub(crate) end_stream_action: bool,
     pub(crate) async_query: bool,
-    /// Whether it is the Python client, whose change data feed needs workarounds.
-    pub(crate) is_python: bool,
-    /// Whether it is Power BI's connector, which can't use every response in the delta format.
-    pub(crate) is_power_bi: bool,
-    /// Whether it is Tableau's connector, which reads the files alone.
-    pub(crate) is_tableau: bool,
-    /// Whether it is Spark's connector, which needs a table's size, and renews the URLs of a version by repeating its query.
-    pub(crate) is_spark: bool,
-    /// Whether it is Spark's streaming source, whose checkpoint has a position in a version's files.
-    pub(crate) is_stream: bool,
+    pub(crate) client: Client,
     /// Echoed when asked for; there is one scheme of ids for all.
     pub(crate) file_id_hash: Option<&'static str>,
 }
@@ -61,14 +48,7 @@ pub(crate) struct Capabilities {
 impl Capabilities {
     /// Unknown keys and parts that can't be read are passed over.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Error> {
-        let mut this = Self {
-            is_python: has_agent(headers, "Delta-Sharing-Python/"),
-            is_power_bi: has_agent(headers, POWER_BI),
-            is_tableau: has_agent(headers, "Delta-Sharing-Tableau"),
-            is_spark: has_agent(headers, "Delta-Sharing-Spark"),
-            is_stream: has_agent(headers, "Delta-Sharing-SparkStructuredStreaming"),
-            ..Self::default()
-        };
+        let mut this = Self { client: client_of(headers), ..Self::default() };
         let mut formats: Option<Vec<String>> = None;
         for value in headers.get_all(CAPABILITIES) {
             let text = value.to_str().unwrap_or_default().to_ascii_lowercase();

@@ -4,6 +4,7 @@ use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::Capabilities;
 use crate::error::Error;
 use http::HeaderMap;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_share_rewrite::KeptTypes;
 
 impl FoundTable {
@@ -12,22 +13,23 @@ impl FoundTable {
         api: &SharingApi,
         headers: &HeaderMap,
     ) -> Result<Self, Error> {
-        let client = Capabilities::parse(headers).unwrap_or_default();
-        // It loads the files as bare Parquet, and uses neither the schema nor partition values.
-        if client.is_tableau {
+        let capabilities = Capabilities::parse(headers).unwrap_or_default();
+        if capabilities.client.has(Quirk::ReadsBareFiles) {
             self.table.prefer_self_contained();
         }
         // pandas would get times without a zone from spliced files, and with one from copies.
-        if client.is_python {
+        if capabilities.client.has(Quirk::MisreadsInt96) {
             self.table.avoid_int96();
         }
         // The preview's name does not count: Spark 3 lists it, and has no variant type.
-        let reads = |name: &str| client.delta && client.reader_features.iter().any(|f| f == name);
+        let reads = |name: &str| {
+            capabilities.delta && capabilities.reader_features.iter().any(|f| f == name)
+        };
         self.table.keep_types(KeptTypes {
             variant: reads("varianttype"),
             geospatial: reads("geospatial"),
         });
-        if client.is_stream {
+        if capabilities.client.has(Quirk::KeepsPosition) {
             api.tables.open_stream(&mut self.table, self.reader).await?;
         }
         Ok(self)

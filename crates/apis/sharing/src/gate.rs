@@ -3,8 +3,9 @@
 use crate::api::FoundTable;
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_share_rewrite::TableView;
-use lakeport_table_read::{Feature, Readability, TableProtocol, rewrites_files};
+use lakeport_table_read::{ColumnMapping, Feature, Readability, TableProtocol, rewrites_files};
 
 const REWRITE_REMEDY: &str =
     "or ask the provider to share the table with `--rewrite on`, which makes it plain Parquet";
@@ -38,7 +39,7 @@ pub(crate) fn choose(
         )));
     }
     // Power BI asks again before every query, and has no time travel.
-    let possible = if capabilities.is_power_bi { &[][..] } else { possible };
+    let possible = if capabilities.client.has(Quirk::ReadsSomeDelta) { &[][..] } else { possible };
     let mut features = needed.iter().chain(possible);
     match capabilities.parquet && !features.any(|f| capabilities.reads(*f)) {
         true => Ok(Format::Parquet),
@@ -54,11 +55,16 @@ pub(crate) async fn check_files(
     found: &FoundTable,
     view: &TableView,
 ) -> Result<(), Error> {
-    let (client, readability) = if capabilities.is_power_bi && format == Format::Delta {
-        let readability = view.for_power_bi().await;
-        ("Power BI", readability.map_err(|error| found.explain(error))?)
-    } else if capabilities.is_tableau && !rewrites_files(&found.table.options) {
-        ("Tableau", view.for_tableau().await)
+    let client = capabilities.client.name;
+    let has_vectors =
+        capabilities.client.has(Quirk::IgnoresVectors) && view.uses_deletion_vectors().await?;
+    check_announced_features(capabilities, view, has_vectors)?;
+    let readability = if capabilities.client.has(Quirk::ReadsSomeDelta) && format == Format::Delta {
+        view.for_power_bi().await.map_err(|error| found.explain(error))?
+    } else if capabilities.client.has(Quirk::ReadsBareFiles)
+        && !rewrites_files(&found.table.options)
+    {
+        view.for_tableau().await
     } else {
         return Ok(());
     };
@@ -68,6 +74,29 @@ pub(crate) async fn check_files(
         ))),
         Readability::Readable | Readability::Unknown => Ok(()),
     }
+}
+
+/// Refuses the features that a client announces, but would read wrong rows with.
+pub(crate) fn check_announced_features(
+    capabilities: &Capabilities,
+    view: &TableView,
+    has_vectors: bool,
+) -> Result<(), Error> {
+    let (client, table) = (capabilities.client, view.snapshot());
+    let cause = if has_vectors && client.has(Quirk::IgnoresVectors) {
+        "it would show deleted rows"
+    } else if client.has(Quirk::IgnoresFieldIds)
+        && table.schema.mapping == ColumnMapping::Id
+        && table.schema_features().contains(&Feature::ColumnMapping)
+    {
+        "it would show nulls for columns that are mapped by ID"
+    } else {
+        return Ok(());
+    };
+    Err(Error::unsupported(format!(
+        "{} can't read this table, because {cause}: attach the share at its Iceberg endpoint, {REWRITE_REMEDY}",
+        client.name
+    )))
 }
 
 /// The protocol without newer features that the response does not use and the client does not list by that exact name.
@@ -120,16 +149,16 @@ mod tests {
     #[test]
     fn power_bi_gets_the_delta_format_only_where_it_is_needed() {
         let vectors = [Feature::DeletionVectors];
-        let client = |is_power_bi| Capabilities {
+        let client = |agent: &str| Capabilities {
             parquet: true,
             delta: true,
             reader_features: vec!["deletionvectors".to_owned()],
-            is_power_bi,
+            client: lakeport_diagnostics::clients::Client::of(agent),
             ..Capabilities::default()
         };
-        assert_eq!(choose(&client(false), &[], &vectors), Ok(Format::Delta));
-        assert_eq!(choose(&client(true), &[], &vectors), Ok(Format::Parquet));
-        assert_eq!(choose(&client(true), &vectors, &[]), Ok(Format::Delta));
+        assert_eq!(choose(&client("other"), &[], &vectors), Ok(Format::Delta));
+        assert_eq!(choose(&client("Delta-Sharing-PowerBI"), &[], &vectors), Ok(Format::Parquet));
+        assert_eq!(choose(&client("Delta-Sharing-PowerBI"), &vectors, &[]), Ok(Format::Delta));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::query::{bound, parse_timestamp};
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_table_read::{At, Error as TableError};
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
@@ -88,7 +89,11 @@ pub(crate) async fn metadata(
         api.check_opened(found, &source, at).await?;
         let view = source.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(&capabilities, &view).await?;
-        let limit = if capabilities.is_power_bi { POWER_BI_COUNTING_MAX } else { COUNTING_MAX };
+        let limit = if capabilities.client.has(Quirk::IgnoresSize) {
+            POWER_BI_COUNTING_MAX
+        } else {
+            COUNTING_MAX
+        };
         let counted = tokio::time::timeout(limit, view.count()).await;
         Ok::<_, Error>((Arc::clone(view.snapshot()), format, counted))
     };

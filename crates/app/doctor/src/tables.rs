@@ -5,6 +5,7 @@ use crate::http::{BODY_MAX, Failure, below, json, send};
 use crate::{Check, Run, files, iceberg_files, shell_word};
 use lakeport_admin_api::{CheckResult, Finding, name_warning, unsendable_name};
 use lakeport_diagnostics::Code;
+use lakeport_diagnostics::clients::{CLIENTS, Client};
 use reqwest::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
@@ -18,40 +19,15 @@ const SMALL_BYTES: u64 = 8 << 20;
 /// A warning is given when compaction would save at least this many files.
 const SAVED_FILES_MIN: u64 = 20;
 
-/// A type of Delta Sharing client.
-#[derive(Clone, Copy)]
-struct Client {
-    name: &'static str,
-    /// Its `delta-sharing-capabilities`.
-    capabilities: &'static str,
-    /// Its `User-Agent`, if the server checks a table's files for it.
-    agent: Option<&'static str>,
-}
-
 /// The most capable first.
-const CLIENTS: [Client; 5] = [
-    Client {
-        name: "Spark",
-        capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype,variantshredding,geospatial",
-        agent: None,
-    },
-    Client {
-        name: "Python",
-        capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz",
-        agent: None,
-    },
-    Client {
-        name: "Power BI",
-        capabilities: "responseformat=parquet,delta;readerfeatures=deletionvectors,columnmapping",
-        agent: Some("Delta-Sharing-PowerBI/0 (lakeport-doctor)"),
-    },
-    Client {
-        name: "Tableau",
+fn clients() -> Vec<Client> {
+    let other = Client {
+        name: "parquet-format clients",
         capabilities: "responseformat=parquet",
-        agent: Some("Delta-Sharing-Tableau/0 (lakeport-doctor)"),
-    },
-    Client { name: "parquet-format clients", capabilities: "responseformat=parquet", agent: None },
-];
+        ..Client::default()
+    };
+    CLIENTS.into_iter().filter(|client| !client.capabilities.is_empty()).chain([other]).collect()
+}
 
 struct Table {
     share: String,
@@ -152,7 +128,7 @@ async fn check_table(
     let check = Check("table", &name);
     let (mut readers, mut refusals, mut listed) = (Vec::new(), Vec::new(), None);
     let names = [&*table.share, &*table.schema, &*table.name];
-    for client in CLIENTS {
+    for client in clients() {
         match query(session, table, client, listed.is_none()).await {
             Ok(found) => {
                 if names.iter().all(|name| unsendable_name(client.name, name).is_none()) {
@@ -366,7 +342,8 @@ async fn query(
         "delta-sharing-capabilities",
         format!("{};includeendstreamaction=true", client.capabilities),
     );
-    if let Some(agent) = client.agent {
+    if !client.agent.is_empty() {
+        let agent = format!("{}/0 (lakeport-doctor)", client.agent.trim_end_matches('/'));
         request = request.header(USER_AGENT, agent);
     }
     let body = if all_files { json!({}) } else { json!({"limitHint": 1}) };

@@ -2,11 +2,12 @@
 //! apart: the console to say what to click, and the doctor and the CLI to choose a remedy.
 //!
 //! [`Code`] declares them. A [`Diagnostic`] carries one beside its message, in a JSON field or in
-//! the [`header`].
+//! the [`header`]. [`clients`] lists the known clients, whose defects cause some of them.
 //!
 //! **Invariant:** a code and its parameters keep their meaning, and a recipient's diagnostic says
 //! nothing that its message does not.
 
+pub mod clients;
 mod code;
 pub mod header;
 

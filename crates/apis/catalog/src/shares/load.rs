@@ -1,6 +1,6 @@
 //! Loading the tables of a share.
 
-use super::delta::{DeltaTable, State, is_duckdb};
+use super::delta::{DeltaTable, State};
 use super::lookup::{FoundTable, Source, has_history, has_own_snapshots};
 use super::metadata_file::{MetadataFile, for_recipients};
 use super::{chain, published, restricted};
@@ -14,6 +14,7 @@ use crate::tables::{count_report, unchanged, wanted_snapshots};
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::audit;
 use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::EntryRow;
@@ -93,9 +94,7 @@ async fn load_copies(
     let access =
         access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
     // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
-    if req.header("user-agent").is_some_and(|agent| agent.starts_with("PyIceberg"))
-        && req.header("x-lakeport-load") != Some("lazy")
-    {
+    if req.client_has(Quirk::HasShortFileTimeout) && req.header("x-lakeport-load") != Some("lazy") {
         copies.prepare_if_slow().await.map_err(restricted::explain)?;
     }
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
@@ -116,7 +115,7 @@ async fn load_delta(
 ) -> Result<Response, Error> {
     let state = State::of(&req.api, table, &found.table).await?;
     audit::version(state.version());
-    let (file, is_duckdb) = (state.url(), is_duckdb(req));
+    let (file, is_duckdb) = (state.url(), req.client_has(Quirk::MisreadsDeltaFiles));
     let (id, generation) = (found.table.id, found.table.generation);
     let credentials = etag_suffix_with_credentials(req);
     let suffix = format!("{id} {generation} {is_duckdb} {credentials}");

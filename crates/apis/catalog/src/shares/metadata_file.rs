@@ -15,6 +15,7 @@ use crate::error::{Error, Kind};
 use crate::files::Loaded;
 use crate::tables::validated::file_of;
 use bytes::Bytes;
+use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_gateway::{GENERATED_FOLDER, Grant, split_generated};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
@@ -116,12 +117,9 @@ pub(super) async fn generate(
     }
 }
 
-/// Whether a client would read wrong rows with this metadata. iceberg-rust 0.10 returns nulls for
-/// partition columns that are not in the data files, and those of Delta tables are not. Its
-/// `OpenDAL` sends no user agent by default.
+/// Whether a client would read wrong rows with this metadata. The files of Delta tables lack their partition columns.
 pub(super) fn is_misread(shared: &SharedTable, json: &[u8], user_agent: &str) -> bool {
-    let is_iceberg_rust = user_agent.is_empty() || user_agent.starts_with("opendal");
-    is_iceberg_rust
+    Client::of(user_agent).has(Quirk::IgnoresPartitionValues)
         && matches!(shared.source, TableSource::Delta { .. })
         && serde_json::from_slice::<Value>(json)
             .is_ok_and(|table| table["partition-specs"][0]["fields"][0].is_object())

@@ -25,5 +25,4 @@ mod routes;
 pub use routes::SHARES_BASE;
 
 pub use delta::ConvertedCleanup;
-pub(crate) use delta::is_duckdb;
 pub(crate) use routes::routes;

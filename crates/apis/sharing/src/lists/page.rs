@@ -1,10 +1,11 @@
-use crate::capabilities::{POWER_BI, has_agent};
+use crate::capabilities::client_of;
 use crate::error::{Error, json};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use http::request::Parts;
+use lakeport_diagnostics::clients::Quirk;
 use serde::Serialize;
 
 /// The largest `maxResults` that is followed.
@@ -37,7 +38,7 @@ pub(crate) struct PageOf<T> {
 impl Page {
     pub(crate) fn of(request: &Parts, scope: String) -> Result<Self, Error> {
         Ok(Self {
-            omits_empty: has_agent(&request.headers, POWER_BI),
+            omits_empty: client_of(&request.headers).has(Quirk::FailsOnEmptyList),
             ..Self::parse(request.uri.query(), scope)?
         })
     }

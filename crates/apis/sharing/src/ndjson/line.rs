@@ -4,6 +4,7 @@ use crate::directories::Access;
 use crate::error::Error;
 use crate::gate::protocol_for;
 use crate::query::FileSigner;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_metadata::control::{Publications, TableSource};
 use lakeport_share_rewrite::{Label, ResolvedTable, StreamLineage};
 use lakeport_table_read::{
@@ -47,11 +48,13 @@ impl TableFacts {
         snapshot: &TableSnapshot,
         at: At,
         format: Format,
-        client: &Capabilities,
+        capabilities: &Capabilities,
     ) -> Self {
         let totals = snapshot.known_totals();
         let known = totals.filter(|totals| !totals.is_unknown());
-        let sized = known.or(totals.filter(|_| format == Format::Delta || client.is_spark));
+        let sized = known
+            .or(totals
+                .filter(|_| format == Format::Delta || capabilities.client.has(Quirk::NeedsSize)));
         Self {
             version: (at != At::Latest).then_some(snapshot.version),
             size: sized.map(|totals| totals.bytes),

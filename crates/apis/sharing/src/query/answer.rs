@@ -5,6 +5,7 @@ use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
 use crate::gate::choose;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::{Caller, Grant, Principal, RecipientInfo};
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::index::{GroupStatus, answer, query};
@@ -47,7 +48,7 @@ impl SharingApi {
         // Such a client gets the delta format for every table that may have vectors.
         let is_settled = capabilities.delta
             && capabilities.reads(Feature::DeletionVectors)
-            && !capabilities.is_power_bi;
+            && !capabilities.client.has(Quirk::ReadsSomeDelta);
         if !is_settled && view.uses_deletion_vectors().await? {
             needed.insert(0, Feature::DeletionVectors);
         }

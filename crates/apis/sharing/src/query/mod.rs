@@ -9,8 +9,10 @@ mod pages;
 mod read;
 mod refresh;
 mod request;
+mod respond;
 mod selection;
 mod sign;
+mod snapshot;
 mod streaming;
 mod tokens;
 

@@ -1,22 +1,19 @@
-//! One request for files: of a snapshot or of commits, all at once or a page.
+//! One request for files, all at once or a page. `snapshot` and `changes` open the two kinds, and `respond` answers both.
 
 use super::answer::recipient_of;
-use super::body::{Lines as _, Prepared};
+use super::body::Prepared;
 use super::changes::ChangesRequest;
-use super::pages::{self, Page, PageToken};
+use super::pages::{self, PageToken};
 use super::refresh::Pinned;
 use super::request::QueryRequest;
-use super::selection::Selection;
-use super::streaming::{FILES_OF_FIRST_CHUNK, History, Streaming};
 use super::tokens::{QUERY_TTL_MS, Signer, are_understood, digest, scope_of};
 use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
-use crate::gate::check_files;
-use crate::ndjson::{FileLines, StateLines, TableFacts, Versioned, head_lines};
+use crate::ndjson::TableFacts;
 use crate::observe::stage;
-use crate::table_routes::ndjson;
 use futures::future::BoxFuture;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::TableSource;
 use lakeport_share_rewrite::{SourceFiles, SourceTable, TableView};
@@ -45,7 +42,7 @@ impl Pin {
         self.commits.map_or(self.table.version, |(start, _)| start)
     }
 
-    fn last_version(&self) -> u64 {
+    pub(super) fn last_version(&self) -> u64 {
         self.commits.map_or(self.table.version, |(_, end)| end)
     }
 }
@@ -72,10 +69,10 @@ pub(super) struct Head {
 }
 
 /// A query whose first files have been read.
-struct Opened {
-    pin: Pin,
-    head: Head,
-    files: SourceFiles,
+pub(super) struct Opened {
+    pub(super) pin: Pin,
+    pub(super) head: Head,
+    pub(super) files: SourceFiles,
 }
 
 impl<'a> Read<'a> {
@@ -150,28 +147,11 @@ impl<'a> Read<'a> {
 
     /// Finds what the query is about, or what it was pinned to.
     pub(super) async fn open(&self, pin: Option<&Pin>) -> Result<(SourceTable, Pin), Error> {
-        let (api, found) = (self.api, self.found);
-        if let Some(pin) = pin {
-            return self.reopen(pin).await;
+        match (pin, &self.changes) {
+            (Some(pin), _) => self.reopen(pin).await,
+            (None, Some(changes)) => self.open_changes(changes).await,
+            (None, None) => self.open_snapshot().await,
         }
-        if let Some(changes) = &self.changes {
-            let (latest, versions) = self.bounds(changes).await?;
-            found.check_continuity(versions.0)?;
-            self.check_first_commit(changes, &latest, versions.0).await?;
-            let pin = self.pin(&latest, api.pin(&latest), Some(versions));
-            return Ok((self.subject(latest, &pin).await?, pin));
-        }
-        let (snapshot, pinned) = match &self.request.refresh_token {
-            Some(token) => api.open_pinned(found, self.client, token).await?,
-            None => {
-                let snapshot = api.open(&found.table, self.request.at()).await?;
-                let pinned = api.pin(&snapshot);
-                (snapshot, pinned)
-            }
-        };
-        api.check_opened(found, &snapshot, self.request.at()).await?;
-        let pin = self.pin(&snapshot, pinned, None);
-        Ok((snapshot, pin))
     }
 
     async fn reopen(&self, pin: &Pin) -> Result<(SourceTable, Pin), Error> {
@@ -193,7 +173,12 @@ impl<'a> Read<'a> {
         Ok((self.subject(snapshot, &pin).await?, pin))
     }
 
-    fn pin(&self, snapshot: &SourceTable, table: Pinned, commits: Option<(u64, u64)>) -> Pin {
+    pub(super) fn pin(
+        &self,
+        snapshot: &SourceTable,
+        table: Pinned,
+        commits: Option<(u64, u64)>,
+    ) -> Pin {
         let wanted = self.changes.as_ref().map(|changes| changes.wanted);
         // How the files of an Iceberg table are described depends on its options.
         let shared = &self.found.table;
@@ -205,7 +190,11 @@ impl<'a> Read<'a> {
     }
 
     /// The snapshot, or the commits that are pinned.
-    async fn subject(&self, snapshot: SourceTable, pin: &Pin) -> Result<SourceTable, Error> {
+    pub(super) async fn subject(
+        &self,
+        snapshot: SourceTable,
+        pin: &Pin,
+    ) -> Result<SourceTable, Error> {
         let (Some(changes), Some(versions)) = (&self.changes, pin.commits) else {
             return Ok(snapshot);
         };
@@ -238,32 +227,12 @@ impl<'a> Read<'a> {
                 return Err(pages::refused("was issued for another response format"));
             }
         }
-        if let Some(changes) = &self.changes {
-            let head = self.head_of_changes(changes, &capabilities, subject, pin.first_version());
-            return head.await;
+        match &self.changes {
+            Some(changes) => {
+                self.head_of_changes(changes, &capabilities, subject, pin.first_version()).await
+            }
+            None => self.head_of_snapshot(&capabilities, subject, page).await,
         }
-        let (api, found) = (self.api, self.found);
-        let view = subject.view(None).await.map_err(|error| found.explain(error))?;
-        let format = api.format_for(&capabilities, &view).await?;
-        Box::pin(check_files(&capabilities, format, found, &view)).await?;
-        if format == Format::Delta {
-            view.check_distinct_files().await.map_err(|error| match error {
-                // It names no file, so the recipient of a restricted table can get its remedy too.
-                TableError::Unsupported { .. } => error.into(),
-                other => found.explain(other),
-            })?;
-        }
-        let facts = match page {
-            Some(page) => page.facts,
-            None => TableFacts::of(view.snapshot(), self.request.at(), format, &capabilities),
-        };
-        Ok(Head {
-            lines: head_lines(view.snapshot(), facts, &capabilities, format, &found.table)?,
-            has_changed_vectors: false,
-            view,
-            format,
-            facts,
-        })
     }
 
     /// The inner error is one of the scan.
@@ -299,59 +268,15 @@ impl<'a> Read<'a> {
         Ok(files.map(|(head, files)| Opened { pin, head, files }))
     }
 
-    /// The size of a small table is known once its first files have been read.
-    fn add_totals(&self, head: &mut Head) -> Result<(), Error> {
-        let (snapshot, table) = (head.view.snapshot(), &self.found.table);
-        let facts = TableFacts::of(snapshot, self.request.at(), head.format, &self.capabilities);
-        if facts != head.facts {
-            head.lines = head_lines(snapshot, facts, &self.capabilities, head.format, table)?;
-            head.facts = facts;
-        }
-        Ok(())
-    }
-
-    /// Checks that a page continues the one before it.
-    fn page(&self, opened: &Opened, token: Option<&PageToken>) -> Result<Option<Page>, Error> {
-        let Some(listing) = opened.files.digest() else {
-            return Ok(None);
-        };
-        let content = digest(&[&listing.to_be_bytes(), &opened.head.lines[..]].concat());
-        if token.is_some_and(|token| token.content != content) {
-            return Err(pages::refused(
-                "can't be continued, because the table's metadata or the client's reader features \
-                 have changed",
-            ));
-        }
-        let n_left = self.request.max_files.and_then(|n| usize::try_from(n).ok());
-        Ok(Some(Page {
-            n_left: n_left.unwrap_or(usize::MAX),
-            next: None,
-            token: PageToken {
-                pin: opened.pin,
-                request: self.digest(),
-                expires_ms: token.map_or_else(
-                    || self.expiry_ms(&opened.pin, self.now_ms()),
-                    |token| token.expires_ms,
-                ),
-                format: opened.head.format,
-                facts: opened.head.facts,
-                position: Default::default(),
-                rows_left: None,
-                content,
-            },
-            cipher: self.page_cipher(),
-        }))
-    }
-
     /// The version or the time that the request begins at.
-    fn start(&self) -> At {
+    pub(super) fn start(&self) -> At {
         self.changes.as_ref().map_or(self.request.at(), |changes| changes.start)
     }
 
     /// Checks that the versions are shared, and returns the table as Spark's earlier queries of the same versions saw it.
     pub(super) async fn as_before(&self) -> Result<Cow<'a, FoundTable>, Error> {
         self.check_history()?;
-        if !self.capabilities.is_spark {
+        if !self.capabilities.client.has(Quirk::RepeatsQueries) {
             return Ok(Cow::Borrowed(self.found));
         }
         let mut found = self.found.clone();
@@ -384,63 +309,6 @@ impl<'a> Read<'a> {
             };
             let opened = opened.map_err(|error| self.found.explain(error))?;
             self.stream(opened, token).await
-        })
-    }
-
-    async fn stream(&self, opened: Opened, token: Option<&PageToken>) -> Result<Prepared, Error> {
-        let page = self.page(&opened, token)?;
-        let Opened { pin, mut head, files } = opened;
-        let (api, found, request) = (self.api, self.found, &self.request);
-        let (first, last) = (pin.first_version(), pin.last_version());
-        let is_named = self.start() != At::Latest;
-        let recorded = api.tables.record_listing(
-            found.for_history(),
-            &mut head.view,
-            ((first, last), is_named),
-        );
-        recorded.await.map_err(|error| found.explain(error))?;
-        let publications = found.view.publications(&found.table, first..=last)?;
-        let (format, snapshot) = (head.format, Arc::clone(head.view.snapshot()));
-        let urls = api.urls_for(self.caller, found, &snapshot.table, pin.last_version());
-        let versioned = (request.at() != At::Latest).then_some(
-            Versioned { version: snapshot.version, timestamp: snapshot.timestamp }
-                .published(&publications),
-        );
-        // Changes also list files of the version before them.
-        let omits_bounds = is_named
-            && first.saturating_sub(self.changes.is_some().into())
-                < found.table.timeline.erased_below;
-        let lines = FileLines {
-            omits_bounds,
-            urls: urls.await?,
-            misreads_pairs: self.capabilities.is_python && head.has_changed_vectors,
-            format,
-            versioned,
-        };
-        // Hints are for snapshots only, and would tell whether a file had an erased value.
-        let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
-        let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
-        let selection = Selection::new(files, head.view, &found.table, hints, rows_left, page);
-        let echo_end = self.capabilities.end_stream_action;
-        let mut lines = Streaming::new(head.lines, selection, lines);
-        lines.history = self.changes.as_ref().map(|changes| History {
-            state: StateLines::of(format, &found.table),
-            with_metadata: changes.with_metadata,
-            with_protocols: changes.with_protocols,
-            publications,
-        });
-        lines.wants_end = echo_end
-            || request.include_refresh_token
-            || request.max_files.is_some()
-            || token.is_some();
-        lines.refresh_token = (request.include_refresh_token && token.is_none())
-            .then(|| api.refresh_token(found, self.client, &pin.table));
-        let first = lines.next(FILES_OF_FIRST_CHUNK).await?;
-        Ok(Prepared {
-            head: ndjson(pin.first_version(), &self.capabilities, format, echo_end),
-            lines: Box::new(lines),
-            reports_errors: echo_end,
-            first,
         })
     }
 }

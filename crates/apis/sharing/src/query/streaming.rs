@@ -8,7 +8,7 @@ use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
 use lakeport_metadata::control::Publications;
-use lakeport_table_read::{Change, Changed};
+use lakeport_table_read::{Change, Changed, TableMetadata};
 use std::sync::Arc;
 
 /// Files written in one go. Bounds the memory of a slow client, and the time that a thread of the
@@ -25,6 +25,20 @@ pub(super) struct History {
     pub(super) with_metadata: bool,
     pub(super) with_protocols: bool,
     pub(super) publications: Publications,
+    /// For a client that needs metadata in every version: the last version that has it, and what it is.
+    pub(super) repeated: Option<(u64, TableMetadata)>,
+}
+
+impl History {
+    fn repeat_metadata(&mut self, out: &mut Vec<u8>, through: u64) -> Result<(), Error> {
+        while let Some((version, metadata)) =
+            self.repeated.as_mut().filter(|(last, _)| *last < through)
+        {
+            *version += 1;
+            self.state.metadata(out, metadata, TableFacts::of_version(Some(*version)))?;
+        }
+        Ok(())
+    }
 }
 
 /// A response under way.
@@ -104,7 +118,8 @@ impl Streaming {
         let snapshot = Arc::clone(self.selection.view.snapshot());
         out.reserve(chosen.iter().flat_map(Chosen::rows).count() * LINE_BYTES);
         for files in chosen {
-            if let (Some((versioned, _)), Some(history)) = (files.commit, &self.history) {
+            if let (Some((versioned, _)), Some(history)) = (files.commit, &mut self.history) {
+                history.repeat_metadata(out, versioned.version)?;
                 self.lines.versioned = Some(versioned.published(&history.publications));
             }
             let action = files.commit.map(|(_, action)| action);
@@ -116,10 +131,11 @@ impl Streaming {
         Ok(())
     }
 
-    fn write_state(&self, out: &mut Vec<u8>, change: &Change) -> Result<(), Error> {
-        let Some(history) = &self.history else {
+    fn write_state(&mut self, out: &mut Vec<u8>, change: &Change) -> Result<(), Error> {
+        let Some(history) = &mut self.history else {
             return Ok(());
         };
+        history.repeat_metadata(out, change.version.saturating_sub(1))?;
         let (state, version) = (&history.state, change.version);
         match &change.what {
             // The older format has one protocol only.
@@ -130,6 +146,9 @@ impl Streaming {
             }
             Changed::Metadata(metadata) if history.with_metadata => {
                 state.metadata(out, metadata, TableFacts::of_version(Some(version)))?;
+                if let Some(repeated) = &mut history.repeated {
+                    *repeated = (version, TableMetadata::clone(metadata));
+                }
             }
             _ => {}
         }

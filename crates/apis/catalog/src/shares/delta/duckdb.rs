@@ -5,16 +5,10 @@
 //!   mapping that names a column twice, so only `DuckDB` gets them.
 //! - `DuckDB` reads timestamps with an ambiguous time zone as local times.
 
-use crate::request::CatalogRequest;
 use serde_json::{Value, json};
 
 /// The table property that maps the column names in files to field IDs.
 const NAMES: &str = "schema.name-mapping.default";
-
-pub(crate) fn is_duckdb(req: &CatalogRequest) -> bool {
-    let agent = req.header("user-agent").unwrap_or_default();
-    agent.starts_with("duckdb/")
-}
 
 /// Adds the names that Rust writers and legacy writers use for map entries to the name mapping.
 pub(super) fn adapted(mut metadata: Value) -> Value {

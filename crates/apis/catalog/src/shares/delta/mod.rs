@@ -15,7 +15,6 @@ mod record;
 mod state;
 
 pub(super) use conversion::{Conversions, generated_version, new_conversions};
-pub(crate) use duckdb::is_duckdb;
 pub use maintenance::ConvertedCleanup;
 pub(super) use record::Record;
 pub(super) use state::State;

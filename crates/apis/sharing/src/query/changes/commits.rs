@@ -3,14 +3,25 @@
 use super::request::ChangesRequest;
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
-use crate::gate::protocol_for;
+use crate::gate::{check_announced_features, protocol_for};
 use crate::ndjson::{StateLines, TableFacts};
 use crate::query::answer::choose_for;
-use crate::query::read::{Head, Read};
+use crate::query::read::{Head, Pin, Read};
 use lakeport_share_rewrite::{ChangesView, SourceTable};
 use lakeport_table_read::{At, ChangesOf, Error as TableError, Feature, TableSnapshot};
 
 impl Read<'_> {
+    pub(in crate::query) async fn open_changes(
+        &self,
+        changes: &ChangesRequest,
+    ) -> Result<(SourceTable, Pin), Error> {
+        let (latest, versions) = self.bounds(changes).await?;
+        self.found.check_continuity(versions.0)?;
+        self.check_first_commit(changes, &latest, versions.0).await?;
+        let pin = self.pin(&latest, self.api.pin(&latest), Some(versions));
+        Ok((self.subject(latest, &pin).await?, pin))
+    }
+
     /// The table now, and the first and last version that are asked for, as far as there are any.
     pub(in crate::query) async fn bounds(
         &self,
@@ -140,6 +151,7 @@ impl Read<'_> {
             check_column_names(head)?;
         }
         let format = format_of(capabilities, request.wanted, needed.clone(), head)?;
+        check_announced_features(capabilities, &view, needed.contains(&Feature::DeletionVectors))?;
         let state = StateLines::of(format, &self.found.table);
         let mut lines = Vec::new();
         if request.with_protocols {
