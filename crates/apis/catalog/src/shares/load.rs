@@ -18,6 +18,7 @@ use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::audit;
 use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::EntryRow;
+use lakeport_share_rewrite::SnapshotChain;
 use lakeport_table_read::{At, IcebergState};
 
 /// `GET …/tables/{table}`
@@ -45,7 +46,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
     let (id, generation) = (found.table.id, found.table.generation);
-    let suffix = format!("{id} {generation} {}", etag_suffix_with_credentials(req));
+    let suffix = format!("{id} {generation} {}", etag_suffix(req, &view, &found)?);
     let tag = tag(file, snapshots, &suffix);
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
@@ -70,6 +71,19 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
         access,
         tag: Some(tag),
     }))
+}
+
+fn etag_suffix(
+    req: &CatalogRequest,
+    view: &ControlView,
+    found: &FoundTable,
+) -> Result<String, Error> {
+    let erasure = SnapshotChain::erasure_tag(
+        view,
+        (found.share, req.recipient()?.recipient_id),
+        &found.table,
+    );
+    Ok(format!("{}{}", etag_suffix_with_credentials(req), erasure.map_err(restricted::explain)?))
 }
 
 /// Adds the caller's chain of snapshots to the metadata of a table without restrictions.
@@ -100,7 +114,7 @@ async fn load_copies(
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
     let chain = copies.chain(view, found.share).await.map_err(restricted::explain)?;
     let json = chain::extend(chain, json).await?;
-    let tag = tag(&file, "all", &etag_suffix_with_credentials(req));
+    let tag = tag(&file, "all", &etag_suffix(req, view, found)?);
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
         answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
     }))
@@ -117,7 +131,7 @@ async fn load_delta(
     audit::version(state.version());
     let (file, is_duckdb) = (state.url(), req.client_has(Quirk::MisreadsDeltaFiles));
     let (id, generation) = (found.table.id, found.table.generation);
-    let credentials = etag_suffix_with_credentials(req);
+    let credentials = etag_suffix(req, view, found)?;
     let suffix = format!("{id} {generation} {is_duckdb} {credentials}");
     let tag = tag(&file, "all", &suffix);
     if let Some(answer) = unchanged(req, &tag) {
