@@ -89,13 +89,24 @@ class Year:
         [usage] = self.store.cli_json("admin", "usage", "it", "--drives")
         return usage | {held["holder"]: held["bytes"] for held in usage["holders"]}
 
+    def pass_time(self, seconds):
+        advance(seconds)
+        for site in self.sites:
+            site.cli("admin", "clock", "confirm", "it", "--yes")
+
+    def has_room(self):
+        """Whether nearly the tenth is free at which eviction stops. Otherwise the grace of what it has released passes."""
+        space = self.space()
+        is_short = space["freeBytes"] < 0.09 * 4 * (DRIVE_MIB << 20)
+        if is_short and space["garbage"] > TABLE_BYTES:
+            self.pass_time(400)
+        return not is_short
+
     def night(self):
         """The store's jobs get the time that they would have."""
         wait_for(lambda: not self.space()["replicationBacklog"], "the replicas have the day's deletes")
-        advance(86_400)
-        for site in self.sites:
-            site.cli("admin", "clock", "confirm", "it", "--yes")
-        wait_for(lambda: self.space()["freeBytes"] > 5 * TABLE_BYTES, "there is room for the next day", 240)
+        self.pass_time(86_400)
+        wait_for(self.has_room, "eviction has made room", 240)
 
     def day(self, day):
         write_deltalake(self.large.delta(), rows(day, size=TABLE_BYTES), mode="overwrite")
