@@ -104,7 +104,9 @@ def has_marker(folder):
 def assert_equal(primary, standby, name="other"):
     wait_current(primary)
     assert contents(standby) == contents(primary)
-    assert standby.cli_json("admin", "usage", "it") == primary.cli_json("admin", "usage", "it")
+    # Each site has recovery windows of its own.
+    ours, theirs = ([one | {"recoveryWindow": None} for one in site.cli_json("admin", "usage", "it")] for site in (primary, standby))
+    assert ours == theirs
     assert ", 0 different" in replication(primary, "verify", name, "--data").stdout
 
 
