@@ -3230,6 +3230,11 @@ pub struct ShareHistory {
     /// versions that were committed by then mean the same to everybody
     #[prost(uint64, tag = "8")]
     pub common_ms: u64,
+    /// Feature level 20: since when unknown clients count as streams; 0: they don't yet.
+    #[prost(uint64, tag = "9")]
+    pub unknown_streams_revision: u64,
+    #[prost(uint64, tag = "10")]
+    pub unknown_streams_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Timeline {
@@ -3260,6 +3265,15 @@ pub struct Timeline {
     /// feature level 20: earlier versions are listed without the bounds of their files
     #[prost(uint64, tag = "9")]
     pub erased_below: u64,
+    /// Feature level 20: the last change of a view after which a column's name may mean another column; 0: none.
+    #[prost(uint64, tag = "10")]
+    pub redefined_revision: u64,
+    /// 0 if it was shared like that
+    #[prost(uint64, tag = "11")]
+    pub redefined_ms: u64,
+    /// by the view since then
+    #[prost(message, repeated, tag = "12")]
+    pub dropped_columns: ::prost::alloc::vec::Vec<ViewColumn>,
 }
 /// This version and all later ones stay readable for some time after `renewed_ms`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3337,6 +3351,35 @@ pub struct ReaderRow {
     /// feature level 20: of the generated appends that it has read last, oldest first
     #[prost(message, repeated, tag = "22")]
     pub append_sizes: ::prost::alloc::vec::Vec<AppendSize>,
+    /// feature level 20
+    #[prost(message, optional, tag = "23")]
+    pub reload: ::core::option::Option<Reload>,
+    /// feature level 20
+    #[prost(message, optional, tag = "24")]
+    pub slot_migration: ::core::option::Option<SlotMigration>,
+}
+/// The versions that a recipient has requested by number or time since its table was replaced or redefined.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reload {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "2")]
+    pub first_version: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_version: u64,
+}
+/// For a recipient's unknown clients, which got lists without slots below feature level 20.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlotMigration {
+    /// with slots
+    #[prost(uint64, tag = "1")]
+    pub first_version: u64,
+    /// one of them has reached that version
+    #[prost(bool, tag = "2")]
+    pub is_migrated: bool,
+    /// they were made to start over
+    #[prost(bool, tag = "3")]
+    pub is_reset: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendSize {

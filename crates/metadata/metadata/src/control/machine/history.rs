@@ -27,8 +27,22 @@ const FORKS_MS: u64 = 366 * 86_400_000;
 /// A stream may be one history window behind, and then pause for another.
 const READ_WINDOWS_MAX: u64 = 2;
 
-/// Starts to keep the history of shared tables, once all nodes can.
+/// Starts to keep the history of shared tables, and to treat unknown clients as streams, each once all nodes can.
 pub(super) fn begin(change: &mut Change<'_>) -> Result<(), Stop> {
+    create(change)?;
+    if let Some(mut history) = change.counters.share_history
+        && history.unknown_streams_revision == 0
+        && change.counters.standby.is_none()
+        && feature_level(change)? >= BOUNDED_RETENTION
+    {
+        history.unknown_streams_revision = change.revise_no_area();
+        history.unknown_streams_ms = change.now_ms();
+        change.counters.share_history = Some(history);
+    }
+    Ok(())
+}
+
+fn create(change: &mut Change<'_>) -> Result<(), Stop> {
     let counters = change.counters;
     if counters.share_history.is_some()
         || counters.standby.is_some()

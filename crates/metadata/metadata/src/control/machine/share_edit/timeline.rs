@@ -1,13 +1,20 @@
 //! Records when the versions of a shared table became visible.
 
 use super::ShareEdit;
+use crate::control::fold_name;
 use crate::control::keys as key;
 use crate::control::machine::change::Stop;
 use crate::control::model::unrecorded;
 use crate::control::promises::promise;
 use crate::control::view::PUBLISHED_CHANGES_MS;
 use lakeport_proto::control::publishing::Mode;
-use lakeport_proto::control::{PublicationRow, PublishedVersion, TableRow, Timeline, table_row};
+use lakeport_proto::control::{
+    PublicationRow, PublishedVersion, TableRow, Timeline, ViewColumn, table_row,
+};
+use std::collections::BTreeMap;
+
+/// A view that drops more columns than this counts as redefined. Every request for the table decodes them.
+const DROPPED_COLUMNS_MAX: usize = 64;
 
 /// Whether a version number means the same in both.
 fn is_same_table(old: &TableRow, new: &TableRow) -> bool {
@@ -25,6 +32,32 @@ fn is_same_table(old: &TableRow, new: &TableRow) -> bool {
     }
 }
 
+fn view_columns(row: &TableRow) -> Option<&[ViewColumn]> {
+    Some(&row.options.as_ref()?.view.as_ref()?.columns)
+}
+
+/// Whether a name that recipients know may mean another column in a new definition. `None` stands for a plain table.
+fn is_redefined(
+    dropped: &mut Vec<ViewColumn>,
+    old: Option<&[ViewColumn]>,
+    new: Option<&[ViewColumn]>,
+) -> bool {
+    let Some((old, new)) = old.zip(new) else {
+        return old
+            .or(new)
+            .into_iter()
+            .flatten()
+            .chain(&*dropped)
+            .any(|column| column.name != column.source);
+    };
+    let sources: BTreeMap<_, _> =
+        new.iter().map(|column| (fold_name(&column.name), &column.source)).collect();
+    dropped.extend_from_slice(old);
+    dropped.retain(|known| sources.get(&fold_name(&known.name)) != Some(&&known.source));
+    dropped.len() > DROPPED_COLUMNS_MAX
+        || dropped.iter().any(|known| sources.contains_key(&fold_name(&known.name)))
+}
+
 impl ShareEdit<'_, '_> {
     fn new_timeline(&self) -> Option<Timeline> {
         let history = self.change.counters.share_history;
@@ -37,10 +70,25 @@ impl ShareEdit<'_, '_> {
         old: Option<&TableRow>,
         new: &TableRow,
     ) -> Option<Timeline> {
-        match old.filter(|old| is_same_table(old, new)) {
-            Some(old) => old.timeline.clone(),
-            None => self.new_timeline(),
+        let old = old.filter(|old| is_same_table(old, new));
+        let mut timeline = old.map_or_else(|| self.new_timeline(), |old| old.timeline.clone());
+        if let Some(timeline) = &mut timeline
+            && self
+                .change
+                .counters
+                .share_history
+                .is_some_and(|history| history.unknown_streams_revision > 0)
+            && is_redefined(
+                &mut timeline.dropped_columns,
+                old.and_then(view_columns),
+                view_columns(new),
+            )
+        {
+            timeline.redefined_revision = self.revision;
+            timeline.redefined_ms = old.map_or(0, |_| self.change.now_ms());
+            timeline.dropped_columns.clear();
         }
+        timeline
     }
 
     /// Records what the table's publishing mode has shown, before it gets another. `visible` is its latest version so far.
@@ -132,5 +180,29 @@ impl ShareEdit<'_, '_> {
             row_key.extend(shown.last_version.to_be_bytes());
             self.change.put(&row_key, &shown);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether each definition redefines those before it. A column is written as its source and then its name.
+    fn redefinitions(definitions: &[&str]) -> Vec<bool> {
+        let column =
+            |text: &str| ViewColumn { source: text[..1].to_owned(), name: text[1..].to_owned() };
+        let all: Vec<Vec<_>> =
+            definitions.iter().map(|one| one.split(' ').map(column).collect()).collect();
+        let mut dropped = Vec::new();
+        all.windows(2)
+            .map(|pair| is_redefined(&mut dropped, Some(&pair[0]), Some(&pair[1])))
+            .collect()
+    }
+
+    #[test]
+    fn only_a_name_that_gets_another_source_redefines_a_view() {
+        assert_eq!(redefinitions(&["aa bb", "bb aa cx", "aa", "aa bb cx"]), [false; 3]);
+        assert_eq!(redefinitions(&["aa bb", "ab ba"]), [true]);
+        assert_eq!(redefinitions(&["aa bb", "aa", "aa cB"]), [false, true]);
     }
 }
