@@ -11,14 +11,18 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import urllib3
 from pyiceberg.avro.file import AvroFile
 
 from ..invariants.routes import DELTA_FORMAT, PARQUET_FORMAT
 from ..server import Credentials, describe, succeeded
-from ..world import World
+from ..world import BOUNDED_RETENTION, World
 
 SHARE, SCHEMA = "pipeline", "s"
 Record = dict[str, Any]
+# The seed's number picks one: Spark's own, Unity Catalog's, or none.
+STREAM_AGENTS = ("Delta-Sharing-SparkStructuredStreaming/1.4.1 Spark/4.1.2", "Delta-Sharing-Unity-Catalog-Databricks-Auth/1.0",
+                 urllib3.util.SKIP_HEADER)
 
 
 class Stopped(Exception):
@@ -59,10 +63,11 @@ class File:
 
 
 class SharingClient(Consumer):
-    agent = "Delta-Sharing-Python/1.4.2"
+    def agent(self) -> str:
+        return "Delta-Sharing-Python/1.4.2"
 
     def call(self, tail: str, body: Any = None) -> Any:
-        headers = {"authorization": f"Bearer {self.token}", "user-agent": self.agent,
+        headers = {"authorization": f"Bearer {self.token}", "user-agent": self.agent(),
                    "delta-sharing-capabilities": DELTA_FORMAT if self.kind == "delta" else PARQUET_FORMAT}
         path = f"/_delta-sharing/v1/shares/{self.share}/schemas/{SCHEMA}/tables/{self.table}/{tail}"
         response = self.world.server.any_node().send("GET" if body is None else "POST", path, body, headers)
@@ -116,13 +121,15 @@ class Offset(NamedTuple):
 class SharingStream(SharingClient):
     """Spark's `deltaSharing` source, in the response format that `kind` names."""
 
-    agent = "Delta-Sharing-SparkStructuredStreaming/1.4.1 Spark/4.1.2"
     table_id: str | None = None
     # The last batch that was planned.
     batch: tuple[Offset, Offset] | None = None
     is_committed = True
     # The last query of a run, and the ids that it gave.
     listed: tuple[dict[str, int], set[str]] | None = None
+
+    def agent(self) -> str:
+        return str(STREAM_AGENTS[self.world.seed % len(STREAM_AGENTS) if self.world.feature_level >= BOUNDED_RETENTION else 0])
 
     def is_inside_version(self) -> bool:
         return bool(self.batch and self.batch[self.is_committed].position)

@@ -383,7 +383,8 @@ def rebuild(line: Pipeline) -> None:
         release(line)
         line.admin("POST", f"/shares/{SHARE}/sync")
         line.tables = successors
-    line.alter(startVersion=0)
+    if world.feature_level < BOUNDED_RETENTION or world.seed % 2:
+        line.alter(startVersion=0)
 
 
 @event(0.15, 0.7)

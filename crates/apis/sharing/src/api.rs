@@ -257,17 +257,17 @@ impl SharingApi {
         found.check_start(source.version())
     }
 
-    /// Refuses the changes since a time at which a recipient may have read the table that this one replaced. Its commits can
-    /// all be older than that, so that the recipient would wait for ever.
+    /// Refuses changes from a version or time that a recipient may have reached in an earlier epoch of the table.
     pub(crate) async fn check_same_table(
         &self,
         found: &FoundTable,
-        since_ms: i64,
+        start: At,
     ) -> Result<(), Error> {
-        if since_ms <= found.table.added.0.cast_signed() {
-            found.check_continuity(u64::MAX)?;
-        }
-        if found.table.options.numbering.is_some() {
+        self.tables
+            .check_start(found.for_history(), start)
+            .await
+            .map_err(|error| found.explain(error))?;
+        if matches!(start, At::Timestamp(_)) && found.table.options.numbering.is_some() {
             found.check_numbering(&self.open(&found.table, At::Latest).await?).await?;
         }
         Ok(())
@@ -325,18 +325,6 @@ impl FoundTable {
             return Ok(());
         }
         Err(Error::parameter(format!("{what} needs a table that is shared with its history")))
-    }
-
-    /// Refuses changes from a version that a recipient may have counted in the table that this one replaced.
-    pub(crate) fn check_continuity(&self, first: u64) -> Result<(), Error> {
-        let lineage = self.table.options.lineage.as_ref();
-        if first == 0 || !lineage.is_some_and(|lineage| lineage.is_successor) {
-            return Ok(());
-        }
-        Err(Error::parameter(
-            "the table has been replaced by another one, whose versions are numbered differently, so a stream can't \
-             continue: read it as a snapshot, or ask its provider to set its start version again, and start a new stream",
-        ))
     }
 
     /// Refuses the history of a table that was written in place of the shared one: its numbers have another meaning.

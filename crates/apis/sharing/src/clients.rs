@@ -29,8 +29,14 @@ impl FoundTable {
             variant: reads("varianttype"),
             geospatial: reads("geospatial"),
         });
-        if capabilities.client.has(Quirk::KeepsPosition) {
-            api.tables.open_stream(&mut self.table, self.reader).await?;
+        if self.table.history && !capabilities.client.has(Quirk::KeepsNoPosition) {
+            api.tables
+                .open_stream(
+                    &mut self.table,
+                    self.reader,
+                    capabilities.client.has(Quirk::ChecksTableId),
+                )
+                .await?;
         }
         Ok(self)
     }

@@ -57,11 +57,12 @@ pub(crate) async fn version(
         Some(text) => {
             found.need_history("'startingTimestamp'")?;
             let timestamp = parse_timestamp(&text)?;
-            api.check_same_table(found, timestamp).await?;
+            api.check_same_table(found, At::Timestamp(timestamp)).await?;
             api.version_from(&found.table, timestamp).await?
         }
     };
     api.check_latest(found, version).await?;
+    api.tables.renew_promise(found.for_history()).await?;
     let mut response = Response::new(Body::empty());
     response.headers_mut().insert(TABLE_VERSION, HeaderValue::from(version));
     Ok(response)

@@ -1,6 +1,8 @@
 //! The clients that the store recognises by their `User-Agent`, and what it does differently for each.
 //!
 //! Delta Sharing, both Iceberg endpoints, the doctor and `docs/reference/client-workarounds.md` all follow [`CLIENTS`].
+//!
+//! **Invariant:** an unknown client gets every guarantee. A quirk only waives one that a client has no use for, or works around a defect.
 
 macro_rules! quirks {
     ($(#[doc = $what:literal] $name:ident: $response:literal,)+) => {
@@ -23,14 +25,16 @@ macro_rules! quirks {
 }
 
 quirks! {
-    /// keeps a position in the files of a version
-    KeepsPosition: "keeps their order, and changes the table's id when it can't",
-    /// renews URLs by repeating its query
-    RepeatsQueries: "keeps the query's date and write properties",
+    /// keeps no position in the files of a version
+    KeepsNoPosition: "lists no empty files, and retains no snapshot for it",
+    /// does not renew URLs by repeating its query
+    RenewsNoUrls: "always uses the present date and write properties",
+    /// refuses a checkpoint that has another table id
+    ChecksTableId: "does not take it for one of the recipient's pollers",
+    /// only checks that a table can be read
+    OnlyChecks: "retains nothing for its loads",
     /// lists all files if a table has no size
     NeedsSize: "sends a placeholder while the size is unknown",
-    /// discards the metadata with its last batch when a change feed in the delta format resumes
-    DiscardsMetadata: "repeats the metadata for each version",
     /// reads INT96 timestamps without a time zone
     MisreadsInt96: "copies such files of restricted tables",
     /// reports live rows as deleted when a file's deletion vector changes
@@ -73,60 +77,71 @@ pub struct Client {
 }
 
 /// The first match counts. The doctor lists all files as the first one that it imitates.
-pub const CLIENTS: [Client; 10] = [
+pub const CLIENTS: [Client; 11] = [
     Client {
         name: "Spark streams",
         agent: "Delta-Sharing-SparkStructuredStreaming",
         versions: "Delta 3.3 and 4.4",
         capabilities: "",
-        quirks: &[
-            Quirk::KeepsPosition,
-            Quirk::RepeatsQueries,
-            Quirk::NeedsSize,
-            Quirk::DiscardsMetadata,
-        ],
+        quirks: &[Quirk::ChecksTableId, Quirk::NeedsSize],
     },
     Client {
         name: "Spark",
-        agent: "Delta-Sharing-Spark",
+        agent: "Delta-Sharing-Spark/",
         versions: "Delta 3.3 and 4.4",
         capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype,variantshredding,geospatial",
-        quirks: &[Quirk::RepeatsQueries, Quirk::NeedsSize],
+        quirks: &[Quirk::KeepsNoPosition, Quirk::NeedsSize],
     },
     Client {
         name: "Python",
         agent: "Delta-Sharing-Python/",
         versions: "1.4.2",
         capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz",
-        quirks: &[Quirk::MisreadsInt96, Quirk::MisreadsVectorChanges],
+        quirks: &[
+            Quirk::KeepsNoPosition,
+            Quirk::RenewsNoUrls,
+            Quirk::MisreadsInt96,
+            Quirk::MisreadsVectorChanges,
+        ],
     },
     Client {
         name: "Power BI",
         agent: "Delta-Sharing-PowerBI",
         versions: "connector 1.1.2",
         capabilities: "responseformat=parquet,delta;readerfeatures=deletionvectors,columnmapping",
-        quirks: &[Quirk::ReadsSomeDelta, Quirk::FailsOnEmptyList, Quirk::IgnoresSize],
+        quirks: &[
+            Quirk::KeepsNoPosition,
+            Quirk::RenewsNoUrls,
+            Quirk::ReadsSomeDelta,
+            Quirk::FailsOnEmptyList,
+            Quirk::IgnoresSize,
+        ],
     },
     Client {
         name: "Tableau",
         agent: "Delta-Sharing-Tableau",
         versions: "connector 1.0.1",
         capabilities: "responseformat=parquet",
-        quirks: &[Quirk::ReadsBareFiles],
+        quirks: &[Quirk::KeepsNoPosition, Quirk::RenewsNoUrls, Quirk::ReadsBareFiles],
     },
     Client {
         name: "DuckDB's sharing extension",
         agent: "delta-sharing-spark/",
         versions: "0.6.1",
         capabilities: "responseformat=delta;readerfeatures=deletionvectors,columnmapping,timestampntz",
-        quirks: &[Quirk::IgnoresVectors, Quirk::IgnoresFieldIds],
+        quirks: &[
+            Quirk::KeepsNoPosition,
+            Quirk::RenewsNoUrls,
+            Quirk::IgnoresVectors,
+            Quirk::IgnoresFieldIds,
+        ],
     },
     Client {
         name: "R",
         agent: "r-delta-sharing/",
         versions: "0.2.0",
         capabilities: "",
-        quirks: &[Quirk::IgnoresErrorLine],
+        quirks: &[Quirk::KeepsNoPosition, Quirk::RenewsNoUrls, Quirk::IgnoresErrorLine],
     },
     Client {
         name: "DuckDB's Iceberg extension",
@@ -148,6 +163,13 @@ pub const CLIENTS: [Client; 10] = [
         versions: "0.10",
         capabilities: "",
         quirks: &[Quirk::IgnoresPartitionValues],
+    },
+    Client {
+        name: "`share doctor`",
+        agent: "lakeport-doctor/",
+        versions: "all",
+        capabilities: "",
+        quirks: &[Quirk::KeepsNoPosition, Quirk::RenewsNoUrls, Quirk::OnlyChecks],
     },
 ];
 
@@ -175,7 +197,8 @@ mod tests {
 
 <!-- Generated from crates/base/diagnostics/src/clients.rs by `UPDATE_DOCS=1 make unit CRATE=diagnostics`. -->
 
-Lakeport recognises these clients by the beginning of their `User-Agent`, in every version. A request without that header counts as iceberg-rust's.
+Lakeport recognises these clients by the beginning of their `User-Agent`, in every version. A download without that header counts as iceberg-rust's.
+Any other client gets all [guarantees for streams](../guides/streams.md).
 Each refusal names a remedy, usually `--rewrite on`. The [sharing reference](sharing.md#clients) lists the faults that the store can't work around.
 
 | Client | `User-Agent` | Seen in | The client | The store |

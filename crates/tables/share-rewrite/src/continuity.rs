@@ -1,5 +1,7 @@
-//! Lets a recipient continue a read where it stopped, or tells it that it can't (`docs/internals/adr/0024-share-history.md`).
+//! Lets a recipient continue a read where it stopped (`docs/internals/adr/0024-share-history.md`).
 
+use crate::epoch::{Epoch, Reading};
+use crate::former_lists::{FormerLists, ListForm};
 use crate::reads::{Reader, from_version};
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
@@ -9,10 +11,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::READER_BYTES_MAX;
-use lakeport_proto::control::{
-    DayLease, ListingScope, PromiseKind, ReaderRow, RecordRead, ShareHistory,
-};
-use lakeport_table_read::{Error, rewrites_files};
+use lakeport_proto::control::{DayLease, ListingScope, PromiseKind, ReaderRow, RecordRead};
+use lakeport_table_read::Error;
 
 /// The different filters under which one recipient's promised versions can have been listed.
 const SCOPES_MAX: usize = 32;
@@ -20,70 +20,29 @@ const SCOPES_MAX: usize = 32;
 const LEASES_MAX: usize = 64;
 const DAY_MS: u64 = 86_400_000;
 
-/// The events after which a recipient's checkpoints were no longer valid.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamLineage {
-    fork_revision: u64,
-    n_resets: u64,
-}
-
-impl StreamLineage {
-    /// What replaces the table's id, if there were any. Spark refuses a checkpoint that has another id.
-    pub fn table_id(self, id: &str) -> Option<String> {
-        (self != Self::default()).then(|| {
-            let hash =
-                blake3::hash(format!("{id} {} {}", self.fork_revision, self.n_resets).as_bytes());
-            let bytes = std::array::from_fn(|at| hash.as_bytes()[at]);
-            uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
-        })
-    }
-}
-
-/// What is known of a client that keeps a position in a version's files.
+/// What is known of a client that may keep a position in a version's files.
 #[derive(Clone)]
 pub(crate) struct Stream {
-    lineage: StreamLineage,
-    /// Whether the files would still be listed as they were before the store kept a history.
-    has_former_order: bool,
+    epoch: Epoch,
+    /// Whether it is known to be a stream, which compares the table's id. Otherwise it may be a poller too.
+    pub(crate) is_recognised: bool,
+    former: FormerLists,
     /// The last version that it has listed under a filter.
     last_filtered: Option<u64>,
 }
 
-/// Whether nothing has changed that the ids of files depended on before the store kept a history.
-fn has_former_order(
-    (view, history): (&ControlView, ShareHistory),
-    table: &ResolvedTable,
-    (reader, row): (Reader, &ReaderRow),
-) -> Result<bool, Error> {
-    let mut changed = table.generation;
-    if !table.rules.arguments.properties.is_empty() {
-        changed = changed.max(view.recipient(reader.recipient)?.map_or(0, |found| found.revision));
-    }
-    if rewrites_files(&table.options) || row.first_ordered_version > Some(0) {
-        // Each site has its own sealing key.
-        let site = view.site()?;
-        let promoted = if site.epoch > 0 { site.revision } else { 0 };
-        let moved = if view.is_read_only() { u64::MAX } else { promoted };
-        changed = changed.max(view.sealing_key()?.revision).max(moved);
-    }
-    Ok(table.timeline.epoch == 0 && table.day().is_none() && changed < history.since_revision)
-}
-
-/// Whether a stream may have a position in a list that can't be produced any more.
-fn needs_reset(table: &ResolvedTable, row: &ReaderRow, has_former_order: bool) -> bool {
-    table.timeline.epoch == 0 && !row.is_migrated && !has_former_order
+fn is_same_scope(old: &ListingScope, new: &ListingScope) -> bool {
+    ListingScope { last_version: new.last_version, ..old.clone() } == *new
 }
 
 /// Notes that versions are listed under `scope`. Returns `false` if a scope of a version from `needed` on had to be dropped.
 fn add_scope(scopes: &mut Vec<ListingScope>, scope: &ListingScope, needed: u64) -> bool {
-    let is_same = |old: &ListingScope| {
-        ListingScope { last_version: scope.last_version, ..old.clone() } == *scope
-    };
-    if scopes.iter().any(|old| old.last_version >= scope.last_version && is_same(old)) {
+    if scopes.iter().any(|old| old.last_version >= scope.last_version && is_same_scope(old, scope))
+    {
         return true;
     }
     // Only the last one can be extended: another would come before scopes under which these versions were listed.
-    scopes.pop_if(|last| is_same(last));
+    scopes.pop_if(|last| is_same_scope(last, scope));
     scopes.push(scope.clone());
     let bytes =
         |s: &ListingScope| s.partition_filter.len() + s.row_filter.len() + s.properties.len();
@@ -100,8 +59,8 @@ fn add_scope(scopes: &mut Vec<ListingScope>, scope: &ListingScope, needed: u64) 
 }
 
 impl ResolvedTable {
-    pub fn stream_lineage(&self) -> StreamLineage {
-        self.stream.as_ref().map(|stream| stream.lineage).unwrap_or_default()
+    pub fn stream_epoch(&self) -> Epoch {
+        self.stream.as_ref().map(|stream| stream.epoch).unwrap_or_default()
     }
 
     /// Prepares for listing the versions from `first` on, whose order may depend on filters that have been removed.
@@ -117,33 +76,51 @@ impl ResolvedTable {
 }
 
 impl Rewriter {
-    /// Marks a table as read by a stream.
+    /// Marks a table as read by a client that is, or may be, a stream.
     pub fn open_stream<'a>(
         &'a self,
         table: &'a mut ResolvedTable,
         reader: Reader,
+        is_recognised: bool,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let view = self.history_view().await?;
-            let Some(history) = view.share_history().filter(|_| table.history) else {
+            if !view
+                .share_history()
+                .is_some_and(|history| is_recognised || history.unknown_streams_revision > 0)
+            {
                 return Ok(());
-            };
-            // A stream that waits for a commit lists its last batch again when it restarts.
-            let renewal = RecordRead { renews: true, ..RecordRead::default() };
-            self.record_promise((&view, &table.table, reader), renewal).await?;
+            }
             let row = reader.of_streams().row(&view, table)?;
-            let has_former_order = has_former_order((&view, history), table, (reader, &row))?;
-            let n_resets = row.n_resets + u64::from(needs_reset(table, &row, has_former_order));
+            let former = FormerLists::of((&view, table, reader), &row, is_recognised)?;
             let filtered = row
                 .scopes
                 .iter()
                 .filter(|s| !s.partition_filter.is_empty() || !s.row_filter.is_empty());
             table.stream = Some(Stream {
-                lineage: StreamLineage { fork_revision: history.fork_revision, n_resets },
+                epoch: Epoch::of(&view, table, former.n_resets(&row)),
                 last_filtered: filtered.map(|scope| scope.last_version).max(),
-                has_former_order,
+                is_recognised,
+                former,
             });
             Ok(())
+        })
+    }
+
+    /// Renews the last promise to a stream that waits for a commit, because it lists its last batch again when it restarts.
+    pub fn renew_promise<'a>(
+        &'a self,
+        (view, table, reader): Reading<'a>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if table.stream.is_none() {
+                return Ok(());
+            }
+            self.record_promise(
+                (view, &table.table, reader),
+                RecordRead { renews: true, ..RecordRead::default() },
+            )
+            .await
         })
     }
 
@@ -151,7 +128,7 @@ impl Rewriter {
     /// its versions, as a stream's does.
     pub fn record_listing<'a>(
         &'a self,
-        (view, table, reader): (&'a ControlView, &'a ResolvedTable, Reader),
+        (view, table, reader): Reading<'a>,
         listed: &'a mut TableView,
         (versions, is_named): ((u64, u64), bool),
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -166,26 +143,19 @@ impl Rewriter {
                 self.record_promise((view, &table.table, reader), from_version(versions.0, kind))
                     .await?;
             }
-            if has_missed_fork(view, table, reader)? {
-                let mark = |row: &mut ReaderRow| row.fork_revision = history.fork_revision;
-                self.update_reader(table, reader, mark).await?;
-            }
-            // A snapshot is a reload.
-            let (followed, id) =
-                (reader.row(view, table)?.followed_id, &listed.source().metadata.id);
-            if table.stream.is_none() && !followed.is_empty() && followed != *id {
-                self.update_reader(table, reader, |row| row.followed_id.clone_from(id)).await?;
-            }
+            let source_id = &listed.source().metadata.id;
+            self.record_reload((view, table, reader), source_id, is_named.then_some(versions))
+                .await?;
             let mut slots = Slots::new(history, &table.rules, listed.source());
             if let Some(stream) = stream {
-                let asked = (view, table, reader.of_streams());
-                let row = self.record_scope(asked, stream, listed, versions).await?;
-                let first_ordered = row.first_ordered_version.filter(|_| stream.has_former_order);
-                slots.follow(
-                    &table.rules,
-                    listed.source(),
+                let row =
+                    self.record_scope((view, table, reader), stream, listed, versions).await?;
+                let former = (stream.former.form, stream.former.end(&row).unwrap_or(0));
+                slots = slots.for_stream(
+                    (&table.rules, listed.source()),
                     &row.scopes,
-                    (versions.0, first_ordered.unwrap_or(0)),
+                    versions.0,
+                    former,
                 )?;
             }
             listed.set_slots(slots);
@@ -195,98 +165,56 @@ impl Rewriter {
 
     async fn record_scope(
         &self,
-        (view, table, reader): (&ControlView, &ResolvedTable, Reader),
+        (view, table, reader): Reading<'_>,
         stream: &Stream,
         listed: &TableView,
         (first, last): (u64, u64),
     ) -> Result<ReaderRow, Error> {
-        let mut first_ordered = 0;
-        if stream.has_former_order
-            && (listed.is_plain() || has_variable_filter(&table.rules))
-            && reader.row(view, table)?.first_ordered_version.is_none()
-        {
-            let since_ms = view.share_history().unwrap_or_default().since_ms;
-            let former = self.committed_by(table, since_ms.cast_signed()).await?;
-            first_ordered = former.map_or(0, |version| version + 1);
+        let (former, known) = (stream.former, reader.of_streams().row(view, table)?);
+        let (mut scope, source_id) = (scope_of(&table.rules, last), &listed.source().metadata.id);
+        let mut first_slotted = 0;
+        if former.end(&known).is_none() {
+            let last_former = self.committed_by(table, former.until_ms.cast_signed()).await?;
+            let has_other_scopes = former.form == ListForm::Unslotted
+                && !known.scopes.iter().all(|old| is_same_scope(old, &scope));
+            if listed.is_plain() || has_variable_filter(&table.rules) || has_other_scopes {
+                first_slotted = last_former.map_or(0, |version| version + 1);
+            } else {
+                // The former lists are the slots of this scope.
+                scope.last_version = last.max(last_former.unwrap_or(0));
+            }
         }
-        let (scope, source_id) = (scope_of(&table.rules, last), &listed.source().metadata.id);
         let needed = view.promised(table)?.from_version.unwrap_or(first).min(first);
         let edit = |row: &mut ReaderRow| {
-            if needs_reset(table, row, stream.has_former_order) {
-                row.n_resets += 1;
-                row.first_ordered_version = Some(0);
-            }
-            row.is_migrated |= first >= *row.first_ordered_version.get_or_insert(first_ordered);
+            former.record(row, first, first_slotted);
             if row.source_id != *source_id {
                 row.source_id.clone_from(source_id);
                 row.scopes.clear();
             }
-            row.n_resets += u64::from(!add_scope(&mut row.scopes, &scope, needed));
+            let has_room = add_scope(&mut row.scopes, &scope, needed);
+            row.n_resets += u64::from(!has_room);
+            has_room
         };
-        let (row, ()) = self.update_reader(table, reader, edit).await?;
-        if row.n_resets != stream.lineage.n_resets {
-            let why = "the table's filters have changed too often for a stream to keep its position: start it again \
-                       with a new checkpoint";
-            return Err(Error::ChangesUnavailable { version: first, why: why.to_owned() });
-        }
+        let (row, has_room) = self.update_reader(table, reader.of_streams(), edit).await?;
         // Only a listing shows that a table is rewritten automatically, so that its order depended on the sealing key.
-        if let Some(history) = view.share_history().filter(|_| !view.is_read_only())
-            && stream.has_former_order
-            && needs_reset(table, &row, has_former_order((view, history), table, (reader, &row))?)
-        {
-            let why = "the order of the table's files has changed since the provider's store was upgraded: start the \
-                       stream again with a new checkpoint";
-            return Err(Error::ChangesUnavailable { version: first, why: why.to_owned() });
-        }
-        Ok(row)
-    }
-
-    /// Refuses changes to a recipient who may have read a commit, up to version `known`, that a restore or a promotion lost.
-    pub fn check_fork<'a>(
-        &'a self,
-        (view, table, reader): (&'a ControlView, &'a ResolvedTable, Reader),
-        (first, known): (u64, Option<u64>),
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let common_ms = view.share_history().unwrap_or_default().common_ms;
-            if !has_missed_fork(view, table, reader)?
-                || !has_missed_fork(&self.history_view().await?, table, reader)?
-                || known <= self.committed_by(table, common_ms.cast_signed()).await?
-            {
-                return Ok(());
-            }
-            let why = "the provider's store was restored or has failed over, and may have lost commits that you have \
-                       read: reload the table as a snapshot, or start the stream again with a new checkpoint";
-            Err(Error::ChangesUnavailable { version: first, why: why.to_owned() })
-        })
-    }
-
-    /// Records which table a recipient follows under this name, and refuses to continue from a version of another one.
-    /// Streams compare the table's id themselves.
-    pub fn check_followed<'a>(
-        &'a self,
-        (view, table, reader): (&'a ControlView, &'a ResolvedTable, Reader),
-        source_id: &'a str,
-        (first, known): (u64, Option<u64>),
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            if table.stream.is_some()
-                || view.share_history().is_none()
-                || reader.row(view, table)?.followed_id == source_id
-            {
-                return Ok(());
-            }
-            let follow = |row: &mut ReaderRow| {
-                if row.followed_id.is_empty() || known < Some(table.start_version) {
-                    source_id.clone_into(&mut row.followed_id);
-                }
+        let former =
+            match former.are_kept && former.form == ListForm::Unordered && !view.is_read_only() {
+                true => FormerLists::of((view, table, reader), &row, stream.is_recognised)?,
+                false => former,
             };
-            if self.update_reader(table, reader, follow).await?.0.followed_id == source_id {
-                return Ok(());
+        if former.n_resets(&row) == stream.epoch.n_resets {
+            return Ok(row);
+        }
+        let cause = match has_room {
+            true => {
+                "the order of the table's files has changed since the provider's store was upgraded"
             }
-            let why = "another table has replaced the one whose changes you have read: reload the table as a snapshot";
-            Err(Error::ChangesUnavailable { version: first, why: why.to_owned() })
-        })
+            false => "the table's filters have changed too often for a stream to keep its position",
+        };
+        let why = format!(
+            "{cause}: start a stream again with a new checkpoint, and repeat any other query"
+        );
+        Err(Error::ChangesUnavailable { version: first, why })
     }
 
     /// For a client that renews its URLs by repeating `request`: while they are valid, the query keeps its `current_date`,
@@ -320,22 +248,6 @@ impl Rewriter {
             Ok(())
         })
     }
-}
-
-/// Whether a recipient may have read a table before the last restore or promotion, and has not since.
-fn has_missed_fork(
-    view: &ControlView,
-    table: &ResolvedTable,
-    reader: Reader,
-) -> Result<bool, Error> {
-    let history = view.share_history().unwrap_or_default();
-    if !table.history || history.fork_revision <= table.timeline.epoch {
-        return Ok(false);
-    }
-    // A job may have got a new token in the meantime.
-    let new_ms = history.fork_ms + view.history_window_ms();
-    Ok(reader.row(view, table)?.fork_revision != history.fork_revision
-        && view.recipient(reader.recipient)?.is_none_or(|found| found.created.0 < new_ms))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! file whose partition passes one of the scopes that it has listed the version under. The slots of later scopes sort last.
 
 use crate::filter::Arguments;
+use crate::former_lists::ListForm;
 use crate::internal;
 use crate::plan::Plan;
 use crate::rules::Rules;
@@ -11,6 +12,7 @@ use crate::source::SourceFile;
 use lakeport_env::Mutant;
 use lakeport_proto::control::{ListingScope, ShareHistory};
 use lakeport_table_read::{Error, FileAction, FileRow, TableSnapshot, rewrites_files};
+use std::sync::Arc;
 
 /// In the delta format Spark sorts a snapshot by modification time first, so each later scope adds this, about 70 years.
 const LATER_MS: i64 = 1 << 41;
@@ -54,8 +56,9 @@ pub(crate) struct Slots {
     scopes: Vec<Scope>,
     /// Whether a slot is listed even if it has no rows.
     pub(crate) is_for_stream: bool,
-    /// Earlier versions are listed as they were before the store kept a history.
-    pub(crate) first_version: u64,
+    /// Earlier versions are listed as they were before an upgrade: with `former`, or unordered.
+    first_version: u64,
+    former: Option<Arc<Self>>,
 }
 
 /// Whether the filters' values can change without an edit by the owner.
@@ -113,19 +116,21 @@ impl Slots {
             scopes: vec![Scope { plan: None, is_keyed: is_keyed(rules), last_version: u64::MAX }],
             is_for_stream: false,
             first_version: 0,
+            former: None,
         }
     }
 
-    /// Makes them those of a stream that lists the versions from `first` on.
-    pub(crate) fn follow(
-        &mut self,
-        rules: &Rules,
-        source: &TableSnapshot,
+    /// Those of a stream that lists the versions from `first` on, and has slots from `first_version` on.
+    pub(crate) fn for_stream(
+        self,
+        (rules, source): (&Rules, &TableSnapshot),
         scopes: &[ListingScope],
-        (first, first_ordered): (u64, u64),
-    ) -> Result<(), Error> {
-        (self.is_for_stream, self.first_version) = (true, first_ordered);
-        self.scopes.clear();
+        first: u64,
+        (form, first_version): (ListForm, u64),
+    ) -> Result<Self, Error> {
+        let (key, former) = (self.key, (form == ListForm::Unslotted).then(|| Arc::new(self)));
+        let mut slots =
+            Self { key, scopes: Vec::new(), is_for_stream: true, first_version, former };
         for scope in scopes.iter().filter(|scope| scope.last_version >= first) {
             let plan = plan_of_scope(rules, source, scope).map_err(|error| match error {
                 Error::InvalidView { .. } => Error::ChangesUnavailable {
@@ -135,13 +140,17 @@ impl Slots {
                 },
                 other => other,
             })?;
-            self.scopes.push(Scope {
+            slots.scopes.push(Scope {
                 plan,
                 is_keyed: scope.is_keyed,
                 last_version: scope.last_version,
             });
         }
-        Ok(())
+        Ok(slots)
+    }
+
+    pub(crate) fn of_version(self: Arc<Self>, version: u64) -> Option<Arc<Self>> {
+        if version >= self.first_version { Some(self) } else { self.former.clone() }
     }
 
     /// Whether the ids of a table's own files are the plain hashes of their paths.

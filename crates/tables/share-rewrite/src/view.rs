@@ -219,7 +219,7 @@ impl TableView {
         rows: Vec<usize>,
     ) -> BoxFuture<'static, Result<ListedFiles, Error>> {
         let mapping = self.mapping.clone();
-        let slots = self.slots.clone().filter(|slots| batch.version >= slots.first_version);
+        let slots = self.slots.clone().and_then(|slots| slots.of_version(batch.version));
         // A stream from before the store kept a history has a position that depends on the bytes of copies.
         let may_splice = slots.is_some() || self.slots.is_none();
         let is_for_stream = slots.as_ref().is_some_and(|slots| slots.is_for_stream);

@@ -37,7 +37,7 @@ pub enum Error {
         "version {version} is no longer available: its snapshot has expired. A stream must reload the table, with a new checkpoint"
     )]
     Expired { version: u64 },
-    /// The changes of a version of an Iceberg table can't be served. The text names no path, column or value.
+    /// The changes of a version can't be served. The text names no path, column or value.
     #[error("the changes of version {version} are not available: {why}")]
     ChangesUnavailable {
         /// The first such version in the range asked for.

@@ -6,8 +6,10 @@ use super::published;
 use super::restricted::explain;
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
+use crate::request::CatalogRequest;
 use crate::table_files::if_readable;
 use bytes::Bytes;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::Grant;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_share_rewrite::SnapshotChain;
@@ -59,13 +61,19 @@ pub(super) async fn of_grant(
 
 /// Records a load in the chain, and adds the chain to the metadata. If nothing can be recorded, the
 /// table is still served.
-pub(super) async fn extend(chain: Option<SnapshotChain>, json: Bytes) -> Result<Bytes, Error> {
+pub(super) async fn extend(
+    req: &CatalogRequest,
+    chain: Option<SnapshotChain>,
+    json: Bytes,
+) -> Result<Bytes, Error> {
     let Some(mut chain) = chain else {
         return Ok(json);
     };
     let mut metadata: Value = serde_json::from_slice(&json)
         .map_err(|error| Error::new(Kind::Internal, error.to_string()))?;
-    match chain.extend(&metadata).await {
+    let is_recorded =
+        if req.client_has(Quirk::OnlyChecks) { Ok(true) } else { chain.extend(&metadata).await };
+    match is_recorded {
         Ok(true) => {}
         // This kind of error makes the caller load the table again.
         Ok(false) => return Err(Error::new(Kind::Gone, "the table changed while it was loaded")),

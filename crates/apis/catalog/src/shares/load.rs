@@ -95,7 +95,7 @@ async fn with_chain(
 ) -> Result<Bytes, Error> {
     let reader = (found.share, req.recipient()?.recipient_id);
     let chain = chain::open(&req.api, view, reader, (&found.table, At::Version(version)));
-    chain::extend(Box::pin(chain).await?, json.into()).await
+    chain::extend(req, Box::pin(chain).await?, json.into()).await
 }
 
 async fn load_copies(
@@ -113,7 +113,7 @@ async fn load_copies(
     }
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
     let chain = copies.chain(view, found.share).await.map_err(restricted::explain)?;
-    let json = chain::extend(chain, json).await?;
+    let json = chain::extend(req, chain, json).await?;
     let tag = tag(&file, "all", &etag_suffix(req, view, found)?);
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
         answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })

@@ -6,7 +6,7 @@ use crate::gate::protocol_for;
 use crate::query::FileSigner;
 use lakeport_diagnostics::clients::Quirk;
 use lakeport_metadata::control::{Publications, TableSource};
-use lakeport_share_rewrite::{Label, ResolvedTable, StreamLineage};
+use lakeport_share_rewrite::{Epoch, Label, ResolvedTable};
 use lakeport_table_read::{
     At, FileAction, FileRow, TableMetadata, TableProtocol, TableRef, TableSnapshot,
 };
@@ -94,7 +94,7 @@ pub(crate) struct StateLines {
     is_iceberg: bool,
     /// `location` and `accessModes` of a table with directory access. Without them clients assume URLs.
     access: Map<String, Value>,
-    lineage: StreamLineage,
+    epoch: Epoch,
 }
 
 impl StateLines {
@@ -102,7 +102,7 @@ impl StateLines {
         let access = Some(Access::of(table)).filter(|access| access.location.is_some());
         Self {
             format,
-            lineage: table.stream_lineage(),
+            epoch: table.stream_epoch(),
             with_history: table.history,
             is_iceberg: matches!(table.source, TableSource::Uniform(_)),
             access: match serde_json::to_value(access) {
@@ -133,7 +133,7 @@ impl StateLines {
         facts: TableFacts,
     ) -> Result<(), Error> {
         let renamed =
-            self.lineage.table_id(&metadata.id).map(|id| TableMetadata { id, ..metadata.clone() });
+            self.epoch.table_id(&metadata.id).map(|id| TableMetadata { id, ..metadata.clone() });
         let metadata = renamed.as_ref().unwrap_or(metadata);
         match self.format {
             Format::Parquet => {

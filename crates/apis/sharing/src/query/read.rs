@@ -273,10 +273,10 @@ impl<'a> Read<'a> {
         self.changes.as_ref().map_or(self.request.at(), |changes| changes.start)
     }
 
-    /// Checks that the versions are shared, and returns the table as Spark's earlier queries of the same versions saw it.
+    /// Checks that the versions are shared, and returns the table as the client's earlier queries of the same versions saw it.
     pub(super) async fn as_before(&self) -> Result<Cow<'a, FoundTable>, Error> {
         self.check_history()?;
-        if !self.capabilities.client.has(Quirk::RepeatsQueries) {
+        if self.capabilities.client.has(Quirk::RenewsNoUrls) {
             return Ok(Cow::Borrowed(self.found));
         }
         let mut found = self.found.clone();

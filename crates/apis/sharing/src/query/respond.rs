@@ -94,8 +94,8 @@ impl Read<'_> {
             state: StateLines::of(format, &found.table),
             with_metadata: changes.with_metadata,
             with_protocols: changes.with_protocols,
-            // A later page does not know which metadata is in force.
-            repeated: (self.capabilities.client.has(Quirk::DiscardsMetadata)
+            // Spark discards the metadata with its last batch when such a feed resumes. A later page does not know which metadata is in force.
+            repeated: (!self.capabilities.client.has(Quirk::KeepsNoPosition)
                 && (format, changes.wanted, changes.with_metadata)
                     == (Format::Delta, ChangesOf::Rows, true)
                 && token.is_none())

@@ -351,7 +351,8 @@ impl<'a> Edit<'a> {
             let (schema, name) = (&old.schema, &old.name);
             self.cautions.push(format!(
                 "{schema}.{name}: it replaces a table with other version numbers, so streams and change feeds are \
-                 refused. Have recipients reload it, and then pass `--table {} --start-version 0`",
+                 refused until their recipient has reloaded it by its version number. To allow them for all recipients, \
+                 pass `--table {} --start-version 0`",
  shell_word(&format!("{schema}/{name}"))
             ));
         }

@@ -218,7 +218,8 @@ pub(super) fn warnings(
         } else if table.history && table.options.lineage.as_ref().is_some_and(|l| l.is_successor) {
             all.push(format!(
                 "{schema}.{name} has replaced another table, so streams and change feeds that begin after version 0 are \
-                 refused. Once recipients have discarded their checkpoints, set `--start-version` again"
+                 refused until their recipient has reloaded it by its version number, as a new stream does. To allow them \
+                 for all recipients, set `--start-version` again"
             ));
         }
     }

@@ -16,7 +16,6 @@ impl Read<'_> {
         changes: &ChangesRequest,
     ) -> Result<(SourceTable, Pin), Error> {
         let (latest, versions) = self.bounds(changes).await?;
-        self.found.check_continuity(versions.0)?;
         self.check_first_commit(changes, &latest, versions.0).await?;
         let pin = self.pin(&latest, self.api.pin(&latest), Some(versions));
         Ok((self.subject(latest, &pin).await?, pin))
@@ -28,11 +27,7 @@ impl Read<'_> {
         request: &ChangesRequest,
     ) -> Result<(SourceTable, (u64, u64)), Error> {
         let (api, table) = (self.api, &self.found.table);
-        match request.start {
-            At::Timestamp(time) => api.check_same_table(self.found, time).await?,
-            At::Version(first) => self.found.check_continuity(first)?,
-            At::Latest => {}
-        }
+        api.check_same_table(self.found, request.start).await?;
         // In this order: what is found for a time is never behind the last version.
         let start = match request.start {
             At::Version(version) => Some(version),
@@ -92,10 +87,9 @@ impl Read<'_> {
         latest: &SourceTable,
         versions: (u64, Option<u64>),
     ) -> Result<(), Error> {
-        let (tables, history) = (&self.api.tables, self.found.for_history());
-        let explain = |error| self.found.explain(error);
-        tables.check_fork(history, versions).await.map_err(explain)?;
-        tables.check_followed(history, latest.table_id(), versions).await.map_err(explain)
+        let checked =
+            self.api.tables.check_known(self.found.for_history(), latest.table_id(), versions);
+        checked.await.map_err(|error| self.found.explain(error))
     }
 
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.

@@ -1,0 +1,195 @@
+//! The breaks after which a recipient can't continue from what it has read (`docs/internals/adr/0024-share-history.md`).
+//!
+//! Each break begins a new epoch. A stream that restarts sees that in the table's id. A running stream or a poller sends only a
+//! number, so its requests for changes are refused until its recipient has reloaded the table.
+
+use crate::reads::Reader;
+use crate::rewriter::Rewriter;
+use crate::rules::ResolvedTable;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView};
+use lakeport_proto::control::{ReaderRow, Reload};
+use lakeport_table_read::{At, Error};
+
+const RESTORED: &str = "the provider's store was restored or has failed over, and may have lost commits that you have read: \
+                        reload the table as a snapshot, or start the stream again with a new checkpoint";
+const OTHER_TABLE: &str = "another table has replaced the one whose changes you have read: reload the table as a snapshot";
+const REPLACED: &str =
+    "the table has been replaced by another one, whose versions are numbered differently";
+const REDEFINED: &str = "a column of the view has got the name of another one";
+const RELOAD: &str = "start the stream with a new checkpoint and no starting version, or reload the table by its version \
+                      number and request the changes after that version";
+
+/// A table as one recipient reads it, in a state of control.
+pub(crate) type Reading<'a> = (&'a ControlView, &'a ResolvedTable, Reader);
+
+/// The epoch of a recipient's streams of a table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Epoch {
+    /// Rises at the breaks that concern all recipients. A replacement needs none, since it brings an id of its own.
+    shared: u64,
+    /// The breaks that concern only this recipient.
+    pub(crate) n_resets: u64,
+}
+
+impl Epoch {
+    pub(crate) fn of(view: &ControlView, table: &ResolvedTable, n_resets: u64) -> Self {
+        let restored = view.share_history().unwrap_or_default().fork_revision;
+        Self { shared: restored + table.timeline.redefined_revision, n_resets }
+    }
+
+    /// What replaces the table's id after the first epoch. Spark refuses a checkpoint that has another id.
+    pub fn table_id(self, id: &str) -> Option<String> {
+        (self != Self::default()).then(|| {
+            let hash = blake3::hash(format!("{id} {} {}", self.shared, self.n_resets).as_bytes());
+            let bytes = std::array::from_fn(|at| hash.as_bytes()[at]);
+            uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+        })
+    }
+}
+
+impl ResolvedTable {
+    fn is_successor(&self) -> bool {
+        self.options.lineage.as_ref().is_some_and(|lineage| lineage.is_successor)
+    }
+
+    /// The revision at which it was last replaced or redefined.
+    fn last_break(&self) -> Option<u64> {
+        let timeline = &self.timeline;
+        let redefined = (timeline.redefined_ms > 0).then_some(timeline.redefined_revision);
+        redefined.or(self.is_successor().then_some(timeline.epoch))
+    }
+
+    fn client_checks_id(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.is_recognised)
+    }
+}
+
+fn refusal(version: u64, why: impl Into<String>) -> Error {
+    Error::ChangesUnavailable { version, why: why.into() }
+}
+
+impl Rewriter {
+    /// Refuses changes from a version or time that the recipient may have reached before a replacement or a redefinition.
+    pub fn check_start<'a>(
+        &'a self,
+        (_, table, reader): Reading<'a>,
+        start: At,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(epoch) = table.last_break() else {
+                return Ok(());
+            };
+            let redefined_ms = table.timeline.redefined_ms;
+            let (cause, break_ms) = match table.is_successor() {
+                true => (REPLACED, redefined_ms.max(table.added.0).cast_signed()),
+                false => (REDEFINED, redefined_ms.cast_signed()),
+            };
+            let first = match start {
+                At::Version(first) if first > 0 => first,
+                // All commits of a successor can be older than that, so that the recipient would wait for ever.
+                At::Timestamp(time) if time <= break_ms => {
+                    return Err(refusal(table.start_version, format!("{cause}: {RELOAD}")));
+                }
+                _ => return Ok(()),
+            };
+            let reload = reader
+                .row(&self.history_view().await?, table)?
+                .reload
+                .filter(|reload| reload.epoch == epoch);
+            let continues = reload.is_some_and(|reload| {
+                (reload.first_version..=reload.last_version + 1).contains(&first)
+            });
+            // A view keeps its numbers, so a reader of a later commit has the new definition.
+            if continues
+                || !table.is_successor()
+                    && (first <= table.start_version
+                        || Some(first - 1) > self.committed_by(table, break_ms).await?)
+            {
+                return Ok(());
+            }
+            Err(refusal(first, format!("{cause}: {RELOAD}")))
+        })
+    }
+
+    /// Refuses changes from version `first` on if those that the recipient has read, up to `known`, may have been lost or belong
+    /// to another table. Records which table it follows under this name.
+    pub fn check_known<'a>(
+        &'a self,
+        (view, table, reader): Reading<'a>,
+        source_id: &'a str,
+        (first, known): (u64, Option<u64>),
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(history) = view.share_history() else {
+                return Ok(());
+            };
+            if has_missed_fork(view, table, reader)?
+                && has_missed_fork(&self.history_view().await?, table, reader)?
+                && known > self.committed_by(table, history.common_ms.cast_signed()).await?
+            {
+                return Err(refusal(first, RESTORED));
+            }
+            let follow = |row: &mut ReaderRow| {
+                if row.followed_id.is_empty() || known < Some(table.start_version) {
+                    source_id.clone_into(&mut row.followed_id);
+                }
+            };
+            let follows = table.client_checks_id()
+                || reader.row(view, table)?.followed_id == source_id
+                || self.update_reader(table, reader, follow).await?.0.followed_id == source_id;
+            if follows { Ok(()) } else { Err(refusal(first, OTHER_TABLE)) }
+        })
+    }
+
+    /// Records that a recipient reads the table in its present epoch. `named` has the versions, if the request names them: a
+    /// dashboard that reads the latest version must not let a poller continue in a replacement.
+    pub(crate) async fn record_reload(
+        &self,
+        (view, table, reader): Reading<'_>,
+        source_id: &str,
+        named: Option<(u64, u64)>,
+    ) -> Result<(), Error> {
+        let fork = has_missed_fork(view, table, reader)?
+            .then(|| view.share_history().unwrap_or_default().fork_revision);
+        let reloaded =
+            if view.has_level(BOUNDED_RETENTION)? { table.last_break().zip(named) } else { None };
+        let edit = |row: &mut ReaderRow| {
+            row.fork_revision = fork.unwrap_or(row.fork_revision);
+            if !table.client_checks_id() && !row.followed_id.is_empty() {
+                source_id.clone_into(&mut row.followed_id);
+            }
+            if let Some((epoch, (first_version, last_version))) = reloaded {
+                row.reload.take_if(|reload| reload.epoch != epoch);
+                let reload =
+                    row.reload.get_or_insert(Reload { epoch, first_version, last_version });
+                reload.first_version = reload.first_version.min(first_version);
+                reload.last_version = reload.last_version.max(last_version);
+            }
+        };
+        // Most queries change nothing, and need no linearizable read.
+        let old = reader.row(view, table)?;
+        let mut new = old.clone();
+        edit(&mut new);
+        if new != old {
+            self.update_reader(table, reader, edit).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a recipient may have read a table before the last restore or promotion, and has not since.
+fn has_missed_fork(
+    view: &ControlView,
+    table: &ResolvedTable,
+    reader: Reader,
+) -> Result<bool, Error> {
+    let history = view.share_history().unwrap_or_default();
+    if !table.history || history.fork_revision <= table.timeline.epoch {
+        return Ok(false);
+    }
+    // A job may have got a new token in the meantime.
+    let new_ms = history.fork_ms + view.history_window_ms();
+    Ok(reader.row(view, table)?.fork_revision != history.fork_revision
+        && view.recipient(reader.recipient)?.is_none_or(|found| found.created.0 < new_ms))
+}

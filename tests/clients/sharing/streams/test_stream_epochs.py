@@ -1,0 +1,116 @@
+"""Any client may be a stream. It keeps its position, or gets another table id and an error."""
+
+import pytest
+import urllib3
+from harness.last_release import OLD, needs_old
+from harness.rule_owner import TABLES, Owner
+from harness.store import Store
+from harness.view_owner import ViewOwner, staff
+
+from sharing.streams import test_share_successors as successors
+from sharing.streams.test_share_continuity import ALL, BATCH, FIRST, STREAM, ask, files, ids, lines, now, rows, upgrade
+
+UNITY = "Delta-Sharing-Unity-Catalog-Databricks-Auth/1.0"
+OWN_ROWS = "--row-filter", "id >= current_recipient('first')"
+
+
+@pytest.fixture(scope="module")
+def store(tmp_path_factory):
+    started = Store(tmp_path_factory.mktemp("epochs"), n_drives=1).start()
+    yield started
+    started.close()
+
+
+def table_id(reader, table, agent=UNITY):
+    return lines(ask(reader, table, "metadata", agent), "metaData")[0]["id"]
+
+
+def slots(reader, table, agent=UNITY):
+    return [file["id"][:32] for file in files(ask(reader, table, agent=agent, version=FIRST[table]))]
+
+
+@pytest.mark.ci
+def test_only_known_batch_clients_get_no_slots(store):
+    owner = Owner(store, rows(ALL), "part").share(*OWN_ROWS)
+    reader, agents = owner.recipient("r", "first=4"), (UNITY, urllib3.util.SKIP_HEADER, "Delta-Sharing-SparkNext/1", STREAM)
+    before = [slots(reader, "d", agent) for agent in agents]
+    store.cli("recipient", "update", f"{owner.path}-r", "--property", "first=14")
+    assert [slots(reader, "d", agent) for agent in agents] == before == [before[0]] * 4
+    assert (len(before[0]), len(slots(reader, "d", BATCH))) == (12, 5)
+
+
+@pytest.mark.parametrize("agent", [STREAM, pytest.param(UNITY, marks=pytest.mark.ci)])
+def test_a_new_stream_follows_a_successor_without_the_owner(store, agent):
+    owner, reader = successors.by_name(store, True, "--history", "on")
+    other, known = owner.recipient("other"), table_id(reader, "i", agent)
+    successors.swap(owner, 2)
+    since = now()
+    for n in 3, 4, 5:
+        owner.iceberg().append(successors.rows(n))
+    assert table_id(reader, "i", agent) != known
+    assert ids(files(ask(reader, "i", agent=BATCH))) == [2, 3, 4, 5]
+    assert "replaced by another" in ask(reader, "i", agent=agent, startingVersion=2).text, "a dashboard's read is no reload"
+    assert ids(files(ask(reader, "i", agent=agent, version=1))) == [2]
+    assert "replaced by another" in ask(reader, "i", agent=agent, startingVersion=4).text
+    assert [ids(files(ask(reader, "i", agent=agent, startingVersion=n, endingVersion=n))) for n in (2, 3, 4)] == [[3], [4], [5]]
+    assert "replaced by another" in ask(other, "i", agent=agent, startingVersion=2).text
+    assert ids(files(ask(other, "i", "changes", BATCH, startingTimestamp=since))) == [3, 4, 5]
+
+
+@pytest.mark.parametrize("agent", [STREAM, pytest.param(UNITY, marks=pytest.mark.ci)])
+def test_a_view_that_swaps_two_names_ends_its_streams(store, agent):
+    owner = ViewOwner(store, "SELECT id, mail, salary, region FROM i")
+    reader = owner.share_view("--history", "on")
+    known = table_id(reader, "v", agent)
+
+    def define(query):
+        owner.define(query)
+        store.cli("share", "sync", owner.path)
+        if "--approve-view" in owner.printed():
+            owner.follow_remedy()
+
+    define("SELECT id, mail, salary FROM i")
+    assert table_id(reader, "v", agent) == known
+    assert ids(files(ask(reader, "v", agent=agent, version=1))) == list(range(9))
+    define("SELECT id, salary AS mail, mail AS salary FROM i")
+    owner.append(staff(9))
+    assert table_id(reader, "v", agent) != known
+    assert "name of another one" in ask(reader, "v", agent=agent, startingVersion=2).text
+    assert ids(files(ask(reader, "v", agent=agent, version=1))) == list(range(9))
+    assert ids(files(ask(reader, "v", agent=agent, startingVersion=2))) == list(range(9, 18))
+
+
+def test_the_doctor_retains_nothing(store):
+    owner = Owner(store, rows([1])).share()
+    reader = owner.recipient()
+    store.cli("share", "doctor", owner.path, "--recipient", f"{owner.name}-r")
+    owner.iceberg().overwrite(rows([2]))
+    table = owner.iceberg()
+    first = table.snapshots()[0].snapshot_id
+    table.maintenance.expire_snapshots().by_id(first).commit()
+    assert first not in [snapshot.snapshot_id for snapshot in reader.iceberg("i").snapshots()]
+
+
+@needs_old
+@pytest.mark.parametrize("table", TABLES)
+def test_unknown_streams_stay_right_or_stop_across_the_upgrade(tmp_path, table):
+    store = Store(tmp_path, n_drives=1)
+    store.binary = OLD
+    try:
+        owner = Owner(store.start(), rows(ALL), "part").share(*OWN_ROWS)
+        stopped, running = (owner.recipient(name, "first=5") for name in ("stopped", "running"))
+        known, before = table_id(stopped, table), [slots(stopped, table, agent) for agent in (UNITY, STREAM)]
+        assert list(map(len, before)) == [10, 12]
+        upgrade(store)
+        assert [slots(stopped, table, agent) for agent in (UNITY, STREAM)] == before
+        assert table_id(stopped, table) == known
+        owner.append(rows([0, 30]))
+        assert sorted(ids([file]) for file in files(ask(running, table, agent=UNITY, startingVersion=FIRST[table] + 1))) == [[], [30]]
+        owner.update("--row-filter", "id >= 11")
+        assert table_id(stopped, table) != known == table_id(stopped, table, STREAM) == table_id(running, table)
+        assert slots(stopped, table) == slots(stopped, table, STREAM) == before[1]
+        assert "new checkpoint" in ask(running, table, agent=UNITY, version=FIRST[table]).text, "a second stream, which is behind"
+        assert table_id(running, table) != known
+        assert ids(files(ask(running, table, agent=UNITY, version=FIRST[table]))) == list(range(11, 24))
+    finally:
+        store.close()
