@@ -89,6 +89,8 @@ pub struct Event {
     pub is_about_bucket: bool,
     /// The kind of login, if it is one.
     pub login: Option<&'static str>,
+    /// For a file URL, `holder` or `other`.
+    pub file_url_at: Option<&'static str>,
     pub principal: Option<String>,
     /// The access key that the request named, if it exists.
     pub access_key: Option<String>,

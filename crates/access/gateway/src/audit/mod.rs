@@ -144,6 +144,11 @@ pub(crate) fn grant(grant: &Grant) {
     note(|event| event.grant = Some(*grant));
 }
 
+/// Whether the request for a file URL has come to the file's holder, as a label of metrics.
+pub(crate) fn file_url_at(at: &'static str) {
+    note(|event| event.file_url_at = Some(at));
+}
+
 /// A decision of the authorisation point.
 pub(crate) fn decision(
     decision: &Result<(), Denied>,

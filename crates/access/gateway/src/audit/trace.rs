@@ -213,6 +213,10 @@ impl Drop for Counted {
     fn drop(&mut self) {
         let mut event = std::mem::take(&mut self.event);
         event.latency = self.trace.began.elapsed();
+        if let Some(at) = event.file_url_at.filter(|_| event.status < Some(300)) {
+            metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
+                .increment(event.bytes);
+        }
         if let Some(share) = &self.share {
             share_metrics::count(share, self.kind, &event);
         }

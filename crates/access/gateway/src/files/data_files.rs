@@ -7,6 +7,7 @@
 use crate::authn::error::AuthError;
 use crate::files::file_url::{HOLDER, is_file_url};
 use crate::files::grant::Grant;
+use crate::files::short_reads::ShortReads;
 use crate::files::virtual_files::{self, VirtualFiles, is_virtual};
 use crate::gateway::Gateway;
 use crate::http::request::Ingress;
@@ -40,6 +41,7 @@ pub struct DataFiles {
     gateway: Arc<Gateway>,
     engine: Engine,
     virtual_files: Arc<dyn VirtualFiles>,
+    short_reads: Arc<ShortReads>,
 }
 
 impl DataFiles {
@@ -49,7 +51,7 @@ impl DataFiles {
         engine: Engine,
         virtual_files: Arc<dyn VirtualFiles>,
     ) -> Self {
-        Self { node, gateway, engine, virtual_files }
+        Self { node, gateway, engine, virtual_files, short_reads: ShortReads::new() }
     }
 
     /// Whether a request is for this handler.
@@ -76,9 +78,20 @@ impl DataFiles {
 
     async fn answer(&self, parts: &Parts) -> Result<Response<Body>, Refusal> {
         let grant = self.gateway.verify_file_url(parts).await?;
+        crate::audit::file_url_at(self.at(parts));
         let read = async move {
-            let response = self.read(grant, parts).await;
-            response.unwrap_or_else(Refusal::into_response)
+            let mut download = self.short_reads.begin(parts);
+            if let Some(short) = download.take_if(|download| download.is_likely_short()) {
+                let this = self.clone();
+                return Box::pin(
+                    short.in_two_parts(parts, move |parts| this.clone().read_part(grant, parts)),
+                )
+                .await;
+            }
+            match (self.read(grant, parts).await, download) {
+                (Ok(response), Some(download)) => download.watch(response),
+                (response, _) => response.unwrap_or_else(Refusal::into_response),
+            }
         };
         Ok(self
             .gateway
@@ -90,6 +103,12 @@ impl DataFiles {
                 Box::pin(read),
             )
             .await)
+    }
+
+    fn read_part(self, grant: Grant, parts: Parts) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(
+            async move { self.read(grant, &parts).await.unwrap_or_else(Refusal::into_response) },
+        )
     }
 
     async fn read(&self, grant: Grant, parts: &Parts) -> Result<Response<Body>, Refusal> {
@@ -112,8 +131,6 @@ impl DataFiles {
         let (at, get) = (self.at(parts), self.gateway.get_shared(&self.engine, &grant, &request));
         let answer = with_local_copies(at == AT_HOLDER, get).await?;
         check_version(&grant, &answer.info)?;
-        metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
-            .increment(answer.range.len());
         let body = answer.body.inspect_err(|error| tracing::error!(%error, "download failed"));
         let body =
             Body::from_stream(self.gateway.watch_shared_file(body, grant, &object.0, &object.1));

@@ -10,4 +10,5 @@ pub(crate) mod neighbours;
 pub(crate) mod prepared_urls;
 pub(crate) mod retained_files;
 pub(crate) mod shared_files;
+mod short_reads;
 pub(crate) mod virtual_files;

@@ -116,8 +116,6 @@ pub(crate) async fn answer(
     let body = match parts.method {
         Method::HEAD => Body::empty(),
         _ => {
-            metrics::counter!("lakeport_sharing_bytes_sent_total", "at" => at)
-                .increment(range.len());
             let bytes = file.download(range, at == AT_HOLDER).await.map_err(refuse)?;
             Body::from_stream(gateway.watch_shared_file(bytes, grant, bucket, key))
         }
