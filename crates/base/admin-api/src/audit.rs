@@ -338,6 +338,9 @@ pub struct ActivityRow {
     /// The description of a token that has no named recipient, while it exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// What the recipient should change, if its requests show a known defect of a client. Absent with an interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
     /// Queries that were answered.
     pub queries: u64,
     /// File requests that were answered, whole or in part.

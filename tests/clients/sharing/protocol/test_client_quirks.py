@@ -1,6 +1,7 @@
 """Requests as some clients make them, which get the right rows or a refusal."""
 
 import json
+import random
 
 import boto3
 import pyarrow as pa
@@ -8,9 +9,9 @@ import pytest
 import requests
 from botocore.exceptions import ClientError
 from deltalake import write_deltalake
-from harness.rule_owner import Owner
+from harness.rule_owner import Owner, counted
 from harness.rule_readers import data_files
-from harness.store import Store
+from harness.store import Store, wait_for
 from harness.upserts import position_deletes, row_delta
 
 pytestmark = pytest.mark.ci
@@ -100,3 +101,20 @@ def test_statements_about_kms_grant_nothing_and_a_range_error_has_the_size(store
     with pytest.raises(ClientError) as caught:
         s3.get_object(Bucket="empty", Key="k", Range="bytes=0-9")
     assert [caught.value.response["Error"][name] for name in ("ActualObjectSize", "RangeRequested")] == ["0", "bytes=0-9"]
+
+
+def test_a_client_that_abandons_its_downloads_is_named_and_still_gets_whole_ranges(store):
+    noise = random.Random(1)
+    owner = Owner(store, pa.table({"noise": [noise.randbytes(1_000) for _ in range(3_000)]})).share()
+    sent, before = "lakeport_sharing_bytes_sent_total", counted(store, "lakeport_sharing_bytes_sent_total")
+    [file] = owner.recipient().lines("d")
+    content = requests.get(file["url"]).content
+    for n in range(1, 401):
+        with requests.get(file["url"], headers={"Range": f"bytes={n * 100}-{len(content) - 1}"}, stream=True) as response:
+            assert response.headers["Content-Range"] == f"bytes {n * 100}-{len(content) - 1}/{len(content)}"
+            assert response.raw.read(8_192) == content[n * 100:][:8_192]
+    assert requests.get(file["url"], headers={"Range": "bytes=7-"}).content == content[7:]
+    wait_for(lambda: store.cli_json("share", "activity", owner.path)[0]["reads"] == 402, "all downloads are recorded")
+    assert counted(store, sent) - before == store.cli_json("share", "activity", owner.path)[0]["bytes"]
+    advice = store.cli("share", "activity", owner.path).stderr
+    assert f"recipient '{owner.name}-r'" in advice and "vectored.io.enabled=false" in advice

@@ -74,6 +74,7 @@ export async function activity(view) {
   if (!rows.length) return [warnings(response), card(null, empty("No activity in this period", "Recipients' queries and downloads appear here.", linkButton("Open recipients", ["recipients"])))];
   return [
     warnings(response),
+    rows.filter((one) => one.advice).map((one) => notice("warn", one.advice)),
     stats([
       ["Queries", count(sum(rows, (one) => one.queries))],
       ["File requests", count(sum(rows, (one) => one.reads))],

@@ -13,6 +13,10 @@ const ADDRESSES_MAX: usize = 8;
 const HASHES_MAX: usize = 256;
 /// Buckets of latency for each doubling: one is 19 % wide.
 const BUCKETS_PER_DOUBLING: f64 = 4.0;
+/// A download that is cut off within this many bytes was abandoned for a seek.
+const ABANDONED_BYTES_MAX: u64 = 1 << 20;
+/// Other clients abandon at most one download for each column chunk. Spark 4.1 abandons about 250 for each megabyte.
+const ABANDONED_PER_FILE_MAX: u64 = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Key {
@@ -29,6 +33,11 @@ pub(super) struct Sums {
     reads: Histogram,
     #[serde(default)]
     files: Distinct,
+    #[serde(default)]
+    abandoned_reads: u64,
+    /// Their files, once for each query.
+    #[serde(default)]
+    abandoned_files: Distinct,
     metadata_requests: u64,
     denied: u64,
     throttled: u64,
@@ -114,6 +123,13 @@ impl Summary {
                 sums.bytes += record.bytes;
                 if let (Some(path), None) = (&record.path, interval_ms) {
                     sums.files.add(path);
+                    if record.outcome == AuditOutcome::Aborted
+                        && record.api == "file"
+                        && record.bytes <= ABANDONED_BYTES_MAX
+                    {
+                        sums.abandoned_reads += 1;
+                        sums.abandoned_files.add(&format!("{path} {:?}", record.query_id));
+                    }
                 }
             }
             _ => sums.metadata_requests += 1,
@@ -133,6 +149,8 @@ impl Summary {
         sums.queries.merge(other.queries);
         sums.reads.merge(other.reads);
         sums.files.merge(other.files.0);
+        sums.abandoned_reads += other.abandoned_reads;
+        sums.abandoned_files.merge(other.abandoned_files.0);
         sums.metadata_requests += other.metadata_requests;
         sums.denied += other.denied;
         sums.throttled += other.throttled;
@@ -155,6 +173,7 @@ impl Summary {
     pub(super) fn into_rows(self) -> Vec<ActivityRow> {
         let row = |(key, sums): (Key, Sums)| {
             let (first_ms, last_ms) = sums.times_ms.unwrap_or_default();
+            let advice = sums.advice(&key);
             let (source, source_id) = sums.source.map(|(_, name, id)| (name, id)).unzip();
             let buckets = |of: &Histogram| key.start_ms.map(|_| of.buckets()).unwrap_or_default();
             ActivityRow {
@@ -169,6 +188,7 @@ impl Summary {
                 table: key.table,
                 recipient: key.recipient,
                 description: None,
+                advice,
                 queries: sums.queries.count(),
                 reads: sums.reads.count(),
                 metadata_requests: sums.metadata_requests,
@@ -190,6 +210,18 @@ impl Summary {
 }
 
 impl Sums {
+    fn advice(&self, key: &Key) -> Option<String> {
+        let per_file = self.abandoned_reads.checked_div(self.abandoned_files.count())?;
+        let (recipient, share, schema, table) =
+            (key.recipient.as_ref()?, &key.share, key.schema.as_ref()?, key.table.as_ref()?);
+        (per_file > ABANDONED_PER_FILE_MAX).then(|| {
+            format!(
+                "recipient '{recipient}' abandons about {per_file} downloads for each file of {share}.{schema}.{table}, as Spark 4.1 does \
+                 by default, which makes its reads slow. Ask it to set spark.hadoop.parquet.hadoop.vectored.io.enabled=false"
+            )
+        })
+    }
+
     fn add_addresses(&mut self, addresses: impl IntoIterator<Item = String>) {
         for address in addresses {
             if self.addresses.len() < ADDRESSES_MAX {

@@ -121,6 +121,9 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
     }
     let headings = &HEADINGS[usize::from(query.interval.is_none())..];
     context.out.list("ShareActivity", &found.summary, headings, cells)?;
+    for advice in found.summary.iter().filter_map(|row| row.advice.as_deref()) {
+        context.out.warning(&plain(advice));
+    }
     print_warnings(context, &found.warnings)
 }
 
