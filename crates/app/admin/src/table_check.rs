@@ -295,7 +295,8 @@ fn unreadable(
         }
         ErrorClass::NotFound => AdminError::new(ErrorClass::NotFound, "NoSuchTable", message)
             .with_remedy(match iceberg {
-                None => "`lakeport table list ALIAS` lists the tables; a Delta table's path is the folder that contains _delta_log",
+                None => "`lakeport table list ALIAS` lists the tables; a Delta table's path is the folder that contains _delta_log. \
+                         Use `lakeport table register` first for an Iceberg table of another catalog, and `lakeport table import` for plain files",
                 Some(_) => "`lakeport table list ALIAS` lists the tables",
             })
             .with_code(Code::TableNotFound),

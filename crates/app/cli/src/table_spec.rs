@@ -79,6 +79,9 @@ fn parse_table(spec: &str) -> Result<TableView, ClientError> {
     let mut parts = spec.splitn(3, ':');
     let name = parts.next().unwrap_or_default();
     let kind = parts.next().ok_or_else(|| wrong("missing ':'"))?;
+    if kind.starts_with("//") {
+        return Err(wrong("write its location with s3://, whichever scheme its writer uses"));
+    }
     let rest = parts.next().ok_or_else(|| wrong("too few fields"))?;
     let source = match kind {
         "delta" => {
