@@ -99,7 +99,7 @@ test-packages: dist last-release ## Install the packages in a namespace; run the
 	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider tests/packages
 
 test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The reference deployment in namespaces; SPARK4_JARS=… adds Spark, and TPCH_SCALE=8 large tables (as root)
-	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference.py
+	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference*.py
 
 test-samba: build venv ## LDAP sign-in with Debian's Samba as a domain controller, in a network namespace (as root)
 	@deploy/setup.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules iproute2

@@ -117,6 +117,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("spark/commits", ("spark-commits",), ("java",)),
         Suite("spark/variant", ("spark-variant",), ("java",)),
         Suite("spark/views", ("spark-views",), ("java",)),
+        *(Suite(f"spark/4.1-{name}", (f"spark4-{name}",), ("java",)) for name in ("sharing", "end-to-end", "streams", "views")),
         Suite("spark/matrix", ("sharing-matrix",), ("java",)),
         Suite("flink/v2", ("flink",), ("java", "mvn")),
         Suite("flink/v3", ("flink", "FORMAT_VERSION=3", "FLINK=--sink IcebergSink"), ("java", "mvn")),

@@ -27,8 +27,8 @@ from pyiceberg.catalog import load_catalog
 
 from harness import delta_fixture
 from harness import duck
+from harness import spark_packages
 
-CONNECTOR = "io.delta:delta-sharing-spark_2.12:3.3.2"
 USER, PASSWORD = "minioadmin", "minioadmin"
 BUCKET, SHARE, WAREHOUSE = "spark", "spark-share", "lake"
 
@@ -330,7 +330,7 @@ def check_join(checks, rows, answer):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True)
-    parser.add_argument("--connector", default=CONNECTOR, help="Maven coordinates of the connector")
+    parser.add_argument("--connector", default=spark_packages.connector(), help="Maven coordinates of the connector")
     parser.add_argument("--jars", help="local jars in its place, with commas")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="lakeport-spark-") as home:

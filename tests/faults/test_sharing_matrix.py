@@ -23,6 +23,7 @@ from harness.balancer import Authority, TlsBalancer
 from harness.bi_clients import PowerBi, RefusedError, Tableau
 from harness.cluster import Cluster
 from harness.selection import LONG
+from harness.spark_packages import connector
 from harness.store import wait_for
 from matrix_tables import BUCKET, WAREHOUSE, WRITERS
 
@@ -163,7 +164,7 @@ def spark(world):
         "spark.delta.sharing.maxFilesPerQueryRequest": "1",
         "spark.delta.sharing.query.includeEndStreamAction": "true",
         "spark.delta.sharing.network.asyncQueryRetryInterval": "100",
-    } | ({"spark.jars": jars} if jars else {"spark.jars.packages": "io.delta:delta-sharing-spark_2.12:3.3.2"})
+    } | ({"spark.jars": jars} if jars else {"spark.jars.packages": connector()})
     session = sql.SparkSession.builder.master("local[2]").config(map=settings).getOrCreate()
     session.sparkContext.setLogLevel("FATAL")
     # Only now: fetching the connector needs the public authorities, and is done by another JVM.

@@ -1,12 +1,15 @@
 """Runs at the partner: `reader.py CLIENT PROFILE`. For each input line `SHARE.SCHEMA.TABLE KEY TEXT` it reads those two columns.
 
-It prints `result` and the JSON of [rows, sum of the keys, distinct texts, greatest text], or of the error's text.
+It prints `result` and the JSON of [rows, sum of the keys, distinct texts, greatest text], or of the error's text. The client
+`spark_stream` takes `SHARE.SCHEMA.TABLE CHECKPOINT BATCHES` instead, and prints the `id` of each row that it has committed.
 """
 
 import json
 import os
+import shutil
 import subprocess
 import sys
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,6 +19,8 @@ import duckdb
 from pyiceberg.catalog import load_catalog
 
 Read = Callable[[str, str, str], Any]
+DELTA = {"spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
+         "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog"}
 
 
 def digest(key: str, text: str) -> list[str]:
@@ -58,13 +63,39 @@ def spark_session(settings: dict[str, str]) -> Any:
     }).getOrCreate()
 
 
-def spark(file: Path) -> Read:
-    session = spark_session({
-        "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
-        "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
-        "spark.hadoop.parquet.hadoop.vectored.io.enabled": "false",
-    })
+def spark_at_defaults(file: Path, settings: dict[str, str] | None = None) -> Read:
+    session = spark_session(DELTA | (settings or {}))
     return lambda table, key, text: session.read.format("deltaSharing").load(f"{file}#{table}").selectExpr(*digest(key, text)).first()
+
+
+def spark(file: Path) -> Read:
+    return spark_at_defaults(file, {"spark.hadoop.parquet.hadoop.vectored.io.enabled": "false"})
+
+
+def spark_stream(file: Path) -> Read:
+    """A checkpoint's name begins with the response format. The stream crashes if it gets more batches than it is asked for."""
+    session = spark_session(DELTA | {"spark.databricks.delta.snapshotPartitions": "1"})
+
+    def read(table: str, checkpoint: str, n_batches: str) -> Any:
+        batches: list[list[int]] = []
+
+        def take(frame: Any, _: int) -> None:
+            assert len(batches) < int(n_batches), "planned crash"
+            batches.append([row.id for row in frame.collect()])
+
+        # Under a new name, the JVM has no cached URLs, as after a restart.
+        profile = shutil.copy(file, file.with_stem(uuid.uuid4().hex))
+        source = session.readStream.format("deltaSharing").options(responseFormat=checkpoint.split("-", 1)[0], maxFilesPerTrigger=7)
+        query = source.load(f"{profile}#{table}").writeStream.foreachBatch(take).option("checkpointLocation", checkpoint).start()
+        try:
+            query.processAllAvailable()
+        except Exception as error:
+            if "planned crash" not in str(error):
+                raise
+        query.stop()
+        return [n for batch in batches for n in batch]
+
+    return read
 
 
 def spark_iceberg(file: Path) -> Read:
@@ -74,7 +105,8 @@ def spark_iceberg(file: Path) -> Read:
 
 
 def main(client: str, profile: str) -> None:
-    read = {one.__name__: one for one in (pandas, pyiceberg, spark, spark_iceberg)}[client](Path(profile).resolve())
+    clients: list[Callable[[Path], Read]] = [pandas, pyiceberg, spark, spark_at_defaults, spark_stream, spark_iceberg]
+    read = {one.__name__: one for one in clients}[client](Path(profile).resolve())
     for line in sys.stdin:
         try:
             result = read(*line.split())

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from harness import spark_packages
+
 from ..data import DELTA, ICEBERG, SSE_S3
 from ..world import World
 from . import events
@@ -16,9 +18,7 @@ from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
 from .pipeline import DELAY, Job, Pipeline
 from .terms import COLUMNS, OWN_ROWS, WINDOW
 
-PACKAGES = ["io.delta:delta-sharing-spark_2.12:3.3.2", "org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.12.0",
-            "org.apache.iceberg:iceberg-aws-bundle:1.12.0"]
-# The connector streams a change feed only in the parquet format.
+# Connector 3.3 streams a change feed only in the parquet format.
 KINDS = ["parquet", "delta", "iceberg", "parquet feed"]
 CRASH = "the test ends this run"
 
@@ -28,8 +28,9 @@ def session() -> Any:
     from pyspark.sql import SparkSession
 
     jars = os.environ.get("LAKEPORT_SPARK_JARS", "")
-    packages = [] if "iceberg-spark-runtime" in jars else PACKAGES[bool(jars):]
+    packages = [] if "iceberg-spark-runtime" in jars else [spark_packages.connector(), *spark_packages.iceberg()][bool(jars):]
     os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
+    streaming = "org.apache.spark.sql.execution.streaming" + ".checkpointing" * spark_packages.is_spark4()
     settings = {
         "spark.jars": jars,
         "spark.jars.packages": ",".join(packages),
@@ -46,7 +47,7 @@ def session() -> Any:
         "spark.sql.shuffle.partitions": "1",
         "spark.databricks.delta.snapshotPartitions": "1",
         # The default starts several processes for each file of a checkpoint.
-        "spark.sql.streaming.checkpointFileManagerClass": "org.apache.spark.sql.execution.streaming.FileSystemBasedCheckpointFileManager",
+        "spark.sql.streaming.checkpointFileManagerClass": f"{streaming}.FileSystemBasedCheckpointFileManager",
     }
     spark = SparkSession.builder.master("local[2]").config(map={name: value for name, value in settings.items() if value}).getOrCreate()
     spark.sparkContext.setLogLevel("OFF")

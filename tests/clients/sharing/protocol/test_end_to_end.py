@@ -22,6 +22,7 @@ import pytest
 import requests
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from deltalake import DeltaTable, Field
+from harness.spark_packages import connector
 from harness.store import wait_for
 from pyiceberg.catalog import load_catalog
 from pyiceberg.io.pyarrow import compute_statistics_plan, data_file_statistics_from_parquet_metadata, parquet_path_to_id_mapping
@@ -263,7 +264,7 @@ def spark(tmp_path_factory):
         # URLs are valid for an hour. This has them refreshed after five seconds instead of 45 minutes.
         "spark.delta.sharing.driver.refreshThresholdMs": str(3_600_000 - 5_000),
         "spark.delta.sharing.driver.refreshCheckIntervalMs": "1000",
-    } | ({"spark.jars": jars} if jars else {"spark.jars.packages": "io.delta:delta-sharing-spark_2.12:3.3.2"})
+    } | ({"spark.jars": jars} if jars else {"spark.jars.packages": connector()})
     session = sql.SparkSession.builder.master("local[2]").config(map=settings).getOrCreate()
     session.sparkContext.setLogLevel("FATAL")
     yield session

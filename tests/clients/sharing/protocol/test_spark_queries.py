@@ -1,9 +1,13 @@
 """Queries of Spark's sharing connector that depend on details of the responses. `make spark-end-to-end` runs them."""
 
+import json
+import random
+
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
 from harness.delta_fixture import put_commit
+from harness.store import wait_for
 
 from sharing.protocol import test_end_to_end
 
@@ -79,3 +83,19 @@ def test_imported_column_names_with_spaces(spark, cli, bucket, warehouse, shared
     for name in "delta", "iceberg":
         frame = spark.read.format("deltaSharing").option("responseFormat", response_format).load(profile.table(name))
         assert [row.asDict() for row in frame.collect()] == [{"id": 1, "Order Name": "first"}], name
+
+
+def test_one_large_read_takes_few_requests_with_the_setting_of_the_guide(spark, cli, bucket, shared, storage_options):
+    noise = random.Random(1)
+    texts = [noise.randbytes(50).hex() for _ in range(200_000)]
+    write_deltalake(f"s3://{bucket}/t", pa.table({"text": texts}), storage_options=storage_options)
+    profile, session = shared(f"t:delta:{bucket}:t"), spark.newSession()
+    session.conf.set("parquet.hadoop.vectored.io.enabled", "false")
+    assert session.read.format("deltaSharing").load(profile.table("t")).selectExpr("max(text)").first()[0] == max(texts)
+
+    def activity():
+        return json.loads(cli("share", "activity", f"it/{profile.share}", "--json").stdout.splitlines()[0])
+
+    wait_for(lambda: activity()["bytes"] > 10_000_000, "the read is recorded")
+    print(row := activity())
+    assert row["reads"] <= 20 and row["bytes"] < 25_000_000 and "advice" not in row

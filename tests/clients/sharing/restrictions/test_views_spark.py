@@ -11,6 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY, Cli
+from harness import spark_packages
 from harness.rule_readers import Reader
 from harness.store import wait_for
 
@@ -18,8 +19,6 @@ from sharing.formats.test_variant_spark import add_catalog, typed_rows
 
 pytestmark = pytest.mark.release_only("needs Spark with Iceberg and the sharing connector")
 
-PACKAGES = ("io.delta:delta-sharing-spark_2.12:3.3.2,org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.12.0,"
-            "org.apache.iceberg:iceberg-aws-bundle:1.12.0")
 ROWS = """SELECT id, int(nullif(id % 7, 3)) AS n, 100 - id AS other, concat('p', nullif(id % 3, 2)) AS part,
     array('a', 'A', 'a ', '', NULL, "it's", 'its', 'part', 'é', '😀', '\uff5a', 'a\\nb', '-- x')[int(id % 13)] AS s,
     double(array('NaN', '-0.0', '0.0', '0.1', 'Infinity', NULL, '-2.5')[int(id % 7)]) AS d, float(id / 4) AS f,
@@ -76,7 +75,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     sql = pytest.importorskip("pyspark.sql", reason="needs PySpark: make spark-views")
     jars = os.environ.get("LAKEPORT_SPARK_JARS")
     session = sql.SparkSession.builder.master("local[1]").config(map={
-        "spark.jars" if jars else "spark.jars.packages": jars or PACKAGES,
+        "spark.jars" if jars else "spark.jars.packages": jars or ",".join([spark_packages.connector(), *spark_packages.iceberg()]),
         "spark.ui.enabled": "false",
         "spark.ui.showConsoleProgress": "false",
         "spark.driver.host": "127.0.0.1",

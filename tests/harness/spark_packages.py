@@ -1,0 +1,16 @@
+"""The Maven packages for the PySpark that is first on Python's path, which is 3.5 or 4.1."""
+
+from importlib.metadata import version
+
+
+def is_spark4() -> bool:
+    return version("pyspark").startswith("4.")
+
+
+def connector() -> str:
+    return "io.delta:delta-sharing-spark_" + ("4.1_2.13:4.4.0" if is_spark4() else "2.12:3.3.2")
+
+
+def iceberg() -> list[str]:
+    runtime = "4.1_2.13" if is_spark4() else "3.5_2.12"
+    return [f"org.apache.iceberg:iceberg-spark-runtime-{runtime}:1.12.0", "org.apache.iceberg:iceberg-aws-bundle:1.12.0"]
