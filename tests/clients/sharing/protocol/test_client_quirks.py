@@ -49,9 +49,10 @@ def test_a_listing_that_fails_late_is_aborted_for_the_r_client(store):
     folder = f"d/part={reader.lines('d')[-1]['partitionValues']['part']}/"
     s3.delete_object(Bucket=owner.name, Key=s3.list_objects_v2(Bucket=owner.name, Prefix=folder)["Contents"][0]["Key"])
     owner.update("--row-filter", "id >= 0")
-    assert "errorMessage" in reader.ask("d", capabilities="includeendstreamaction=true").text
+    # With a limit, the response begins after one file, however many CPUs copy them.
+    assert "errorMessage" in reader.ask("d", capabilities="includeendstreamaction=true", limitHint=999).text
     with pytest.raises(requests.RequestException):
-        reader.ask("d", capabilities="includeendstreamaction=true", agent="r-delta-sharing/0.2.0")
+        reader.ask("d", capabilities="includeendstreamaction=true", limitHint=999, agent="r-delta-sharing/0.2.0")
 
 
 def test_a_change_feed_stream_gets_the_metadata_of_each_version(store):
@@ -109,12 +110,12 @@ def test_a_client_that_abandons_its_downloads_is_named_and_still_gets_whole_rang
     sent, before = "lakeport_sharing_bytes_sent_total", counted(store, "lakeport_sharing_bytes_sent_total")
     [file] = owner.recipient().lines("d")
     content = requests.get(file["url"]).content
-    for n in range(1, 401):
-        with requests.get(file["url"], headers={"Range": f"bytes={n * 100}-{len(content) - 1}"}, stream=True) as response:
-            assert response.headers["Content-Range"] == f"bytes {n * 100}-{len(content) - 1}/{len(content)}"
-            assert response.raw.read(8_192) == content[n * 100:][:8_192]
+    for n in range(1, 201):
+        with requests.get(file["url"], headers={"Range": f"bytes={n * 8_192}-{len(content) - 1}"}, stream=True) as response:
+            assert response.headers["Content-Range"] == f"bytes {n * 8_192}-{len(content) - 1}/{len(content)}"
+            assert response.raw.read(8_192) == content[n * 8_192:][:8_192]
     assert requests.get(file["url"], headers={"Range": "bytes=7-"}).content == content[7:]
-    wait_for(lambda: store.cli_json("share", "activity", owner.path)[0]["reads"] == 402, "all downloads are recorded")
+    wait_for(lambda: store.cli_json("share", "activity", owner.path)[0]["reads"] == 202, "all downloads are recorded")
     assert counted(store, sent) - before == store.cli_json("share", "activity", owner.path)[0]["bytes"]
     advice = store.cli("share", "activity", owner.path).stderr
     assert f"recipient '{owner.name}-r'" in advice and "vectored.io.enabled=false" in advice

@@ -27,6 +27,8 @@ use std::sync::Arc;
 use trace::{CURRENT, note};
 use uuid::Uuid;
 
+/// The detail of a download whose client keeps disconnecting after 8 KiB.
+pub const SHORT_READ: &str = "short read";
 /// Marks a query ID that carries a table version. Earlier releases made random IDs.
 const VERSION_MARK: [u8; 3] = *b"LPV";
 /// A query ID has 5 bytes for the version.

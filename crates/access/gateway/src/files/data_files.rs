@@ -80,18 +80,14 @@ impl DataFiles {
         let grant = self.gateway.verify_file_url(parts).await?;
         crate::audit::file_url_at(self.at(parts));
         let read = async move {
-            let mut download = self.short_reads.begin(parts);
-            if let Some(short) = download.take_if(|download| download.is_likely_short()) {
+            if let Some(short) = self.short_reads.detect(parts) {
                 let this = self.clone();
                 return Box::pin(
                     short.in_two_parts(parts, move |parts| this.clone().read_part(grant, parts)),
                 )
                 .await;
             }
-            match (self.read(grant, parts).await, download) {
-                (Ok(response), Some(download)) => download.watch(response),
-                (response, _) => response.unwrap_or_else(Refusal::into_response),
-            }
+            self.read(grant, parts).await.unwrap_or_else(Refusal::into_response)
         };
         Ok(self
             .gateway

@@ -9,70 +9,77 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode};
-use lakeport_object::{RangeSpec, ReadAhead};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use lakeport_object::RangeSpec;
 use quick_cache::sync::Cache;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-const FIRST_BYTES: u64 = 16 << 10;
-const PAUSE: Duration = Duration::from_millis(50);
-/// Abandoned downloads of one URL before the first pause. A client that waits through one starts at zero, so a wrong guess costs
-/// it less than 2 ms for each request.
-const ABANDONED_MIN: u32 = 32;
-const URLS_MAX: usize = 16_384;
+/// Such a client repeats its range without so many bytes at its start. Behind a proxy, that is all that shows of a disconnect.
+const STEP_BYTES: u64 = 8 << 10;
+/// Such steps for one URL before the first pause. They are counted anew once a client has waited through one.
+const STEPS_MIN: u32 = 4;
+const FIRST_BYTES: u64 = 2 * STEP_BYTES;
+/// Longer than a round trip between continents.
+const PAUSE: Duration = Duration::from_millis(250);
+const REMEMBERED: usize = 16_384;
 
-/// Counts abandoned downloads by the hash of their URL.
+/// Finds such clients. URLs are known by their hashes.
 pub(super) struct ShortReads {
-    counts: Cache<u64, u32>,
+    /// Recent requests: the URL, and the first and last byte.
+    ranges: Cache<[u64; 3], ()>,
+    steps: Cache<u64, u32>,
     hasher: RandomState,
 }
 
-/// A download of a range, which counts as abandoned if it ends before its length and before the end of slow start.
-pub(super) struct Download {
+/// A request whose client is expected to disconnect.
+pub(super) struct ShortRead {
     all: Arc<ShortReads>,
     url: u64,
     first: u64,
     range: RangeSpec,
-    bytes_expected: u64,
-}
-
-impl Drop for Download {
-    fn drop(&mut self) {
-        if self.bytes_expected > 0 {
-            self.all.counts.insert(self.url, self.all.counts.get(&self.url).unwrap_or(0) + 1);
-        }
-    }
 }
 
 impl ShortReads {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { counts: Cache::new(URLS_MAX), hasher: RandomState::new() })
+        Arc::new(Self {
+            ranges: Cache::new(REMEMBERED),
+            steps: Cache::new(REMEMBERED),
+            hasher: RandomState::new(),
+        })
     }
 
-    pub(super) fn begin(self: &Arc<Self>, parts: &Parts) -> Option<Download> {
+    pub(super) fn detect(self: &Arc<Self>, parts: &Parts) -> Option<ShortRead> {
         let range = range_of(&parts.headers).filter(|_| parts.method == Method::GET)?;
-        let first = match range {
-            RangeSpec::From(first) => first,
-            RangeSpec::FromTo(first, last) if last - first >= FIRST_BYTES => first,
+        let (first, last) = match range {
+            RangeSpec::From(first) => (first, u64::MAX),
+            RangeSpec::FromTo(first, last) if last - first >= FIRST_BYTES => (first, last),
             _ => return None,
         };
-        Some(Download {
-            all: Arc::clone(self),
-            url: self.hasher.hash_one(&parts.uri),
-            first,
-            range,
-            bytes_expected: 0,
-        })
+        let url = self.hasher.hash_one(&parts.uri);
+        let n_steps = self.steps.get(&url).unwrap_or(0);
+        if n_steps >= STEPS_MIN {
+            crate::audit::detail(&crate::audit::SHORT_READ);
+            return Some(ShortRead { all: Arc::clone(self), url, first, range });
+        }
+        if self.ranges.remove(&[url, first.wrapping_sub(STEP_BYTES), last]).is_some() {
+            self.steps.insert(url, n_steps + 1);
+        }
+        self.ranges.insert([url, first, last], ());
+        None
+    }
+}
+
+fn replace(headers: &mut HeaderMap, name: HeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        headers.insert(name, value);
     }
 }
 
 fn with_range(parts: &Parts, first: u64, last: u64) -> Parts {
     let mut parts = parts.clone();
-    parts
-        .headers
-        .extend(HeaderValue::try_from(format!("bytes={first}-{last}")).map(|value| (RANGE, value)));
+    replace(&mut parts.headers, RANGE, &format!("bytes={first}-{last}"));
     parts
 }
 
@@ -81,25 +88,7 @@ fn file_size(response: &Response<Body>) -> Option<u64> {
     response.headers().get(CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1.parse().ok()
 }
 
-impl Download {
-    pub(super) fn is_likely_short(&self) -> bool {
-        self.all.counts.get(&self.url) >= Some(ABANDONED_MIN)
-    }
-
-    pub(super) fn watch(mut self, response: Response<Body>) -> Response<Body> {
-        let range = file_size(&response).and_then(|size| self.range.resolve(size).ok());
-        self.bytes_expected = range.map_or(0, |range| range.len().min(ReadAhead::SLOW_START_BYTES));
-        response.map(|body| {
-            Body::from_stream(
-                body.into_data_stream().inspect_ok(move |bytes| self.count(bytes.len())),
-            )
-        })
-    }
-
-    fn count(&mut self, n_bytes: usize) {
-        self.bytes_expected = self.bytes_expected.saturating_sub(n_bytes as u64);
-    }
-
+impl ShortRead {
     /// Responds with the requested range, which `read` gives in two parts.
     pub(super) async fn in_two_parts(
         self,
@@ -115,14 +104,11 @@ impl Download {
         };
         let (headers, last) = (response.headers_mut(), range.end - 1);
         headers.insert(CONTENT_LENGTH, range.len().into());
-        headers.extend(
-            HeaderValue::try_from(format!("bytes {first}-{last}/{size}"))
-                .map(|value| (CONTENT_RANGE, value)),
-        );
+        replace(headers, CONTENT_RANGE, &format!("bytes {first}-{last}/{size}"));
         let (etag, parts) = (headers.get(ETAG).cloned(), with_range(parts, next, last));
         let rest = async move {
             tokio::time::sleep(PAUSE).await;
-            self.all.counts.remove(&self.url);
+            self.all.steps.remove(&self.url);
             let rest = read(parts).await;
             match (rest.status(), rest.headers().get(ETAG), file_size(&rest))
                 == (StatusCode::PARTIAL_CONTENT, etag.as_ref(), Some(size))

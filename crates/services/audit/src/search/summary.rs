@@ -1,6 +1,7 @@
 //! Adds up records by table, recipient and interval. Sums of several nodes can be added again.
 
 use lakeport_admin_api::{ActivityRow, AuditEvent, AuditOutcome, AuditRecord, Latency};
+use lakeport_gateway::audit::SHORT_READ;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +14,8 @@ const ADDRESSES_MAX: usize = 8;
 const HASHES_MAX: usize = 256;
 /// Buckets of latency for each doubling: one is 19 % wide.
 const BUCKETS_PER_DOUBLING: f64 = 4.0;
-/// A download that is cut off within this many bytes was abandoned for a seek.
-const ABANDONED_BYTES_MAX: u64 = 1 << 20;
-/// Other clients abandon at most one download for each column chunk. Spark 4.1 abandons about 250 for each megabyte.
-const ABANDONED_PER_FILE_MAX: u64 = 300;
+/// Spark 4.1 makes about 250 for each megabyte.
+const SHORT_READS_MAX: u64 = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Key {
@@ -34,10 +33,7 @@ pub(super) struct Sums {
     #[serde(default)]
     files: Distinct,
     #[serde(default)]
-    abandoned_reads: u64,
-    /// Their files, once for each query.
-    #[serde(default)]
-    abandoned_files: Distinct,
+    short_reads: u64,
     metadata_requests: u64,
     denied: u64,
     throttled: u64,
@@ -123,13 +119,7 @@ impl Summary {
                 sums.bytes += record.bytes;
                 if let (Some(path), None) = (&record.path, interval_ms) {
                     sums.files.add(path);
-                    if record.outcome == AuditOutcome::Aborted
-                        && record.api == "file"
-                        && record.bytes <= ABANDONED_BYTES_MAX
-                    {
-                        sums.abandoned_reads += 1;
-                        sums.abandoned_files.add(&format!("{path} {:?}", record.query_id));
-                    }
+                    sums.short_reads += u64::from(record.detail.as_deref() == Some(SHORT_READ));
                 }
             }
             _ => sums.metadata_requests += 1,
@@ -149,8 +139,7 @@ impl Summary {
         sums.queries.merge(other.queries);
         sums.reads.merge(other.reads);
         sums.files.merge(other.files.0);
-        sums.abandoned_reads += other.abandoned_reads;
-        sums.abandoned_files.merge(other.abandoned_files.0);
+        sums.short_reads += other.short_reads;
         sums.metadata_requests += other.metadata_requests;
         sums.denied += other.denied;
         sums.throttled += other.throttled;
@@ -211,12 +200,12 @@ impl Summary {
 
 impl Sums {
     fn advice(&self, key: &Key) -> Option<String> {
-        let per_file = self.abandoned_reads.checked_div(self.abandoned_files.count())?;
+        let n = self.short_reads;
         let (recipient, share, schema, table) =
             (key.recipient.as_ref()?, &key.share, key.schema.as_ref()?, key.table.as_ref()?);
-        (per_file > ABANDONED_PER_FILE_MAX).then(|| {
+        (n > SHORT_READS_MAX).then(|| {
             format!(
-                "recipient '{recipient}' abandons about {per_file} downloads for each file of {share}.{schema}.{table}, as Spark 4.1 does \
+                "recipient '{recipient}' has abandoned {n} downloads of {share}.{schema}.{table} after 8 KiB, as Spark 4.1 does \
                  by default, which makes its reads slow. Ask it to set spark.hadoop.parquet.hadoop.vectored.io.enabled=false"
             )
         })
