@@ -46,8 +46,10 @@ impl CommitRules {
             .await
             .map_err(|error| from_engine(error.into()))?;
         let (guard, keeps_time) =
-            (DELTA_COMMIT_GUARD.get(&view), view.has_level(BOUNDED_RETENTION).unwrap_or(false));
+            (DELTA_COMMIT_GUARD.get(&view), view.has_level(BOUNDED_RETENTION));
         drop(view);
+        let keeps_time = keeps_time
+            .map_err(|error| from_engine(lakeport_metadata::MetadataError::from(error).into()))?;
         let keeps_content = match guard {
             Some(guard) => Log { api, bucket, folder }.may_be_race(version, guard).await?,
             None => false,
