@@ -17,7 +17,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 /// While other queries wait for its thread, a scan waits this long for its client at a time,
@@ -67,7 +67,6 @@ struct Scan<T> {
     reader: Arc<TableReader>,
     client: Option<Uuid>,
     work: Arc<Work<T>>,
-    ends: Instant,
 }
 
 /// The results. Dropping it stops the work.
@@ -135,7 +134,7 @@ impl<T: Item> Scan<T> {
             slots.push(reader.resumed.take().await?);
             Ok::<_, Error>((slots, reader.pool.permit_to_resume().await?))
         };
-        let admitted = timeout_at(self.ends, waiting).await;
+        let admitted = timeout(SCAN_DEADLINE, waiting).await;
         let (slots, thread) = admitted.map_err(|_| Error::Deadline)??;
         self.start(slots, thread, from.clone())
     }
@@ -155,7 +154,6 @@ impl<T: Item> Scan<T> {
             started: Instant::now(),
             replay: Duration::ZERO,
             waited: Duration::ZERO,
-            ends: self.ends,
             error: None,
             is_suspended: false,
         };
@@ -205,7 +203,6 @@ pub(crate) struct Giver<T> {
     replay: Duration,
     /// How long this run has waited for the client.
     waited: Duration,
-    ends: Instant,
     error: Option<Error>,
     is_suspended: bool,
 }
@@ -213,7 +210,7 @@ pub(crate) struct Giver<T> {
 impl<T: Item> Giver<T> {
     /// Hands a result to the client. After `false` the work must end.
     pub(crate) fn give(&mut self, item: T) -> bool {
-        let given = if Instant::now() > self.ends {
+        let given = if self.started.elapsed() > SCAN_DEADLINE {
             Err(Error::Deadline)
         } else if self.skipped.count < self.delivered.count {
             self.skip(&item)
@@ -289,12 +286,7 @@ impl TableReader {
             slots.push(self.scan_limits.take(client).await?);
         }
         let thread = self.pool.permit().await?;
-        let scan = Scan {
-            reader: Arc::clone(self),
-            client,
-            work: Arc::new(work),
-            ends: Instant::now() + SCAN_DEADLINE,
-        };
+        let scan = Scan { reader: Arc::clone(self), client, work: Arc::new(work) };
         let state = scan.start(slots, thread, Position::default())?;
         Ok(HandedOut { scan, taken: Position::default(), state })
     }

@@ -15,7 +15,7 @@ pub(crate) const SCANNING_CLIENTS: usize = 4;
 pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
 /// Longest pause of a client between two batches for which its scan keeps its thread.
 pub(crate) const SUSPEND_AFTER: Duration = Duration::from_secs(2);
-/// Longest scan of a table's files as a whole.
+/// Longest run of a scan of a table's files. One that is suspended, as while files are copied, holds no thread and has no limit.
 pub(crate) const SCAN_DEADLINE: Duration = Duration::from_secs(3600);
 /// Commits that one query of changes goes through. All are looked at before the first line is sent, at about a
 /// millisecond each, and Spark waits for an answer for little more than five minutes.

@@ -39,6 +39,8 @@ pub struct Column {
     pub is_partition: bool,
     /// Whether its strings are compared by a collation, which statistics don't follow.
     pub is_collated: bool,
+    /// If set, a file is pruned only where any subset of its rows would be too, by statistics with strings of this many characters.
+    pub subset_prefix: Option<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +88,7 @@ impl TableSchema {
                 type_name: field.type_name().to_owned(),
                 is_partition,
                 is_collated: field.is_collated,
+                subset_prefix: None,
             }),
         }
     }

@@ -28,6 +28,7 @@ pub(crate) struct PrunedColumn {
     /// Older files may have the statistics of a narrower type.
     may_be_widened: bool,
     max_rules_out_nan: bool,
+    subset_prefix: Option<usize>,
 }
 
 /// The values that a column may have in a file.
@@ -71,6 +72,7 @@ impl PrunedColumn {
             is_partition: column.is_partition,
             may_be_widened: schema.is_widened,
             max_rules_out_nan: schema.max_rules_out_nan,
+            subset_prefix: column.subset_prefix,
             kind,
             scale,
         })
@@ -137,6 +139,12 @@ impl PrunedColumn {
         {
             // The writer ordered the values differently.
             (min, max) = (None, None);
+        }
+        if let Some(prefix) = self.subset_prefix.map(|prefix| prefix.min(STRING_PREFIX - 1)) {
+            (min, max) = (
+                min.and_then(|min| for_subsets(min, prefix, false)),
+                max.and_then(|max| for_subsets(max, prefix, true)),
+            );
         }
         Values {
             may_be_null: n_null != Some(0),
@@ -238,7 +246,29 @@ fn above_truncated(max: &str) -> Option<String> {
     if !has_suffix && max.encode_utf16().nth(STRING_PREFIX - 1).is_none() {
         return Some(max.to_owned());
     }
-    let mut above = prefix.strip_suffix('?').unwrap_or(prefix).to_owned();
+    above_prefix(prefix.strip_suffix('?').unwrap_or(prefix).to_owned())
+}
+
+/// Widens a bound so that it includes the range that this module reads from the statistics of any subset of the rows.
+fn for_subsets(bound: Value, prefix: usize, is_upper: bool) -> Option<Value> {
+    Some(match bound {
+        Value::String(text) if is_upper && text.chars().count() < prefix => Value::String(text),
+        Value::String(text) if is_upper => {
+            Value::String(above_prefix(text.chars().take(prefix).collect())?)
+        }
+        Value::String(text) => Value::String(text.chars().take(prefix).collect()),
+        Value::Timestamp(micros) if is_upper => {
+            Value::Timestamp(micros - micros.rem_euclid(1_000) + MILLI_REMAINDER)
+        }
+        Value::Timestamp(micros) if micros <= 0 => Value::Timestamp(micros - MILLI_REMAINDER),
+        // Their bounds can be missing.
+        Value::Bool(_) | Value::Single(_) | Value::Float(_) => return None,
+        exact => exact,
+    })
+}
+
+/// A string that is greater than all with this prefix.
+fn above_prefix(mut above: String) -> Option<String> {
     while let Some(last) = above.pop() {
         if let Some(next) = (last..=char::MAX).nth(1) {
             above.push(next);
@@ -258,6 +288,7 @@ mod tests {
             physical: vec!["x".to_owned()],
             is_partition: false,
             may_be_widened: false,
+            subset_prefix: None,
             max_rules_out_nan: false,
             kind,
             scale,

@@ -190,6 +190,12 @@ impl Pruning {
         batch.rows().map(|row| self.keeps(&row))
     }
 
+    /// Whether a file's bounds leave room for a row for which a predicate is false.
+    pub fn may_fail(&self, row: &FileRow<'_>) -> bool {
+        let file = FileFacts::new(row, self.needs_stats);
+        self.is_empty() || self.predicates.iter().any(|predicate| predicate.on(&file).no)
+    }
+
     /// Whether a file may have matching rows.
     pub fn keeps(&self, row: &FileRow<'_>) -> bool {
         if self.is_empty() {
