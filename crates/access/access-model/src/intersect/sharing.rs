@@ -107,7 +107,8 @@ impl Merge<'_> {
             }
             return Ok(());
         };
-        let row = ShareRow { rule, publishing, ..new };
+        let prunes_before_copy = old.prunes_before_copy && new.prunes_before_copy;
+        let row = ShareRow { rule, publishing, prunes_before_copy, ..new };
         if self.put(key, &row)? {
             self.note(tag::SHARE, row.name, false);
         }

@@ -130,6 +130,7 @@ mod tests {
     fn names_that_no_client_escapes() {
         let id = Uuid::from_u128(7);
         let share = |name: &str| Share {
+            prunes_before_copy: false,
             id,
             name: name.to_owned(),
             description: String::new(),

@@ -533,6 +533,7 @@ impl<'a> Edit<'a> {
                 sources: update.set_sources,
                 publishing: update.publishing,
                 owner: update.owner,
+                prunes_before_copy: update.prunes_before_copy.unwrap_or_default(),
                 rule: update.rule,
                 withhold: update.withhold,
             }),

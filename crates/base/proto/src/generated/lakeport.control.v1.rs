@@ -925,6 +925,9 @@ pub struct ShareRow {
     /// feature level 15
     #[prost(message, optional, tag = "450")]
     pub rule: ::core::option::Option<ShareRule>,
+    /// feature level 20: hints may use statistics that describe withheld rows too
+    #[prost(bool, tag = "620")]
+    pub prunes_before_copy: bool,
 }
 /// Restrictions that the proposer adds to the options of every table and source of a share. Feature level 15.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2505,6 +2508,9 @@ pub struct CreateShare {
     /// feature level 19
     #[prost(message, repeated, tag = "600")]
     pub withhold: ::prost::alloc::vec::Vec<WithheldRow>,
+    /// feature level 20
+    #[prost(bool, tag = "620")]
+    pub prunes_before_copy: bool,
 }
 /// Removals first, then additions, then alterations: all or none.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2577,6 +2583,9 @@ pub struct UpdateShare {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// feature level 20
+    #[prost(bool, optional, tag = "620")]
+    pub prunes_before_copy: ::core::option::Option<bool>,
 }
 /// Publishes these versions of a share's Delta tables, and the latest ones of all its Iceberg tables.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -230,6 +230,8 @@ fn has_bounded_retention(command: &Kind) -> bool {
             matches!(&history.kind, Some(History::Read(read)) if !read.reader.is_empty() || read.erased_below > 0)
                 || matches!(&history.kind, Some(History::Reader(put)) if put.row.iter().any(|row| !row.append_sizes.is_empty() || row.reload.is_some() || row.slot_migration.is_some()))
         }
+        Kind::CreateShare(create) => create.prunes_before_copy,
+        Kind::UpdateShare(update) => update.prunes_before_copy.is_some(),
         Kind::PutErasure(put) => {
             put.row.iter().any(|row| row.purge.is_some() || !row.left.is_empty())
         }

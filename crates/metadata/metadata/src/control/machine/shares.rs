@@ -44,6 +44,7 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
         created_ms: change.now_ms(),
         publishing: command.publishing.filter(|p| p.mode.is_some()),
         owner: command.owner,
+        prunes_before_copy: command.prunes_before_copy,
         rule: command.rule.map_or(Ok(None), checked_rule)?,
         ..ShareRow::default()
     };
@@ -89,6 +90,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         && command.rule.is_none()
         && command.withhold.is_empty()
         && command.release.is_empty()
+        && command.prunes_before_copy.is_none()
         && command.owner.is_empty();
     if nothing_listed && !command.set_description {
         return Ok(OutcomeKind::Share(share));
@@ -98,6 +100,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         check::description(&command.description)?;
         share.description = command.description;
     }
+    share.prunes_before_copy = command.prunes_before_copy.unwrap_or(share.prunes_before_copy);
     if !command.owner.is_empty() {
         share.owner = command.owner;
     }

@@ -31,6 +31,8 @@ pub struct Share {
     pub publishing: Publishing,
     /// The user who created or adopted it; empty if that is not recorded.
     pub owner: String,
+    /// Whether hints prune files by statistics that describe withheld rows too. Only the duration of a query depends on it.
+    pub prunes_before_copy: bool,
     /// The options of its tables and sources include it, unless they are exempt.
     pub rule: Option<ShareRule>,
 }
@@ -51,6 +53,7 @@ impl Share {
             n_tables: _,
             n_grants: _,
             owner: _,
+            prunes_before_copy: _,
         } = self;
         let of_rule = rule.as_ref().map_or_else(Restrictions::default, Restrictions::of_rule);
         Restrictions { publishing: publishing.text().map(Cow::Owned), ..of_rule }
@@ -309,6 +312,7 @@ impl TryFrom<ShareRow> for Share {
             n_volumes: _,
             publishing,
             owner,
+            prunes_before_copy,
             rule,
         } = row;
         Ok(Self {
@@ -323,6 +327,7 @@ impl TryFrom<ShareRow> for Share {
             n_grants,
             publishing: publishing.into(),
             owner,
+            prunes_before_copy,
             rule,
         })
     }
