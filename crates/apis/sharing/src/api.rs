@@ -1,6 +1,6 @@
 use crate::directories::forbidden;
 use crate::error::Error;
-use crate::query::{Submitted, recipient_of};
+use crate::query::{HELD_BYTES_MAX, Submitted, recipient_of};
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -14,6 +14,7 @@ use lakeport_types::NodeId;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 /// Asynchronous queries that are remembered by their idempotency keys. Each has at most a few kilobytes.
@@ -44,6 +45,8 @@ pub struct SharingApi {
     pub(crate) settings: Settings,
     /// So that a repeated submission gets the same query id, also after a commit.
     pub(crate) submitted: Cache<u128, Submitted>,
+    /// Bytes for the files of responses that wait for copies.
+    pub(crate) held_memory: Arc<Semaphore>,
 }
 
 /// A share that the caller may read, in the state of control in which that was found.
@@ -68,7 +71,14 @@ impl SharingApi {
         engine: Engine,
         settings: Settings,
     ) -> Arc<Self> {
-        Arc::new(Self { gateway, tables, engine, settings, submitted: Cache::new(SUBMISSIONS_MAX) })
+        Arc::new(Self {
+            gateway,
+            tables,
+            engine,
+            settings,
+            submitted: Cache::new(SUBMISSIONS_MAX),
+            held_memory: Arc::new(Semaphore::new(HELD_BYTES_MAX)),
+        })
     }
 
     pub(crate) async fn view(&self, freshness: Freshness) -> Result<ControlView, Error> {

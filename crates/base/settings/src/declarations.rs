@@ -101,6 +101,14 @@ settings! {
         parse: parse::names,
     }
 
+    SHARING_PREPARE_ICEBERG_COPIES: Vec<String> {
+        name: "delta_sharing.prepare_iceberg_copies",
+        default: "*",
+        help: "Those among the shares of delta_sharing.prepare_copies whose files for Iceberg clients are written too: off, *, \
+               or a comma-separated list of names",
+        parse: parse::names,
+    }
+
     SHARING_REWRITE_CACHE: u64 {
         name: "delta_sharing.rewrite_cache_size",
         default: "100GiB",

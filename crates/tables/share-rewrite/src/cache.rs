@@ -4,6 +4,7 @@ use crate::eviction::Usage;
 use crate::filter::Arguments;
 use crate::internal;
 use crate::packs::Packed;
+use crate::patched::Patched;
 use crate::source::SourceFile;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_gateway::Gateway;
@@ -65,6 +66,20 @@ pub(crate) struct Entry {
     /// Set if the file is not an object of its own. Earlier releases take it for evicted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pack: Option<Packed>,
+    /// Set if the cached object, which `size` and `etag` describe, is only a patch for its source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) patched: Option<Patched>,
+}
+
+impl Entry {
+    pub(crate) fn served_size(&self) -> u64 {
+        self.patched.map_or(self.size, |patched| patched.size)
+    }
+
+    /// Some S3 clients take an ETag without a suffix for the MD5 of the served bytes.
+    pub(crate) fn served_etag(&self) -> String {
+        format!("{}{}", self.etag, if self.patched.is_some() { "-1" } else { "" })
+    }
 }
 
 /// The object that a file was rewritten from.

@@ -90,7 +90,9 @@ impl RowFilter for Columns<'_> {
         let len = lower.num_rows();
         let (lower, upper) = (self.of(&lower.into())?, self.of(&upper.into())?);
         self.pass_any(len, |condition, may_pass| {
-            condition.apply_to_bounds([&lower, &upper], may_pass);
+            for (group, may_pass) in may_pass.iter_mut().enumerate() {
+                *may_pass &= condition.may_be_within(true, [&lower, &upper], group);
+            }
             Ok(())
         })
     }

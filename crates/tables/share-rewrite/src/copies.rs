@@ -4,6 +4,7 @@ use crate::cache::{ENTRY_REFRESH, Entry, FILES, SourceObject, unavailable};
 use crate::delegate::{DELEGATED_BYTES_MIN, Request};
 use crate::internal;
 use crate::output::{self, Selection};
+use crate::patched::Patched;
 use crate::plan::Plan;
 use crate::rewriter::Context;
 use crate::source::{Located, SourceFile, Vector};
@@ -30,8 +31,20 @@ pub(crate) const FOOTER_DEADLINE: Duration = Duration::from_secs(60);
 /// Pieces between the thread that writes a file and the store.
 const PIECES_IN_FLIGHT: usize = 4;
 
-/// The size, ETag and statistics of a rewritten file; 0 and empty if no row is left.
-pub(crate) type Written = (u64, String, String);
+/// What an [`Entry`] says of a rewritten file. It is the default if no row is left.
+#[derive(Clone, Default)]
+pub(crate) struct Written {
+    pub(crate) size: u64,
+    pub(crate) etag: String,
+    pub(crate) stats: String,
+    pub(crate) patched: Option<Patched>,
+}
+
+impl From<Entry> for Written {
+    fn from(Entry { size, etag, stats, patched, .. }: Entry) -> Self {
+        Self { size, etag, stats, patched }
+    }
+}
 
 /// One version of a data file.
 pub(crate) struct Found {
@@ -103,6 +116,15 @@ impl Context {
             }
             None => store.for_files(self.table.files_view).head(&bucket, &key).await?,
         };
+        // An object that has replaced it may have rows that fail.
+        if file
+            .decision
+            .as_ref()
+            .and_then(|decision| decision.confirmed_by)
+            .is_some_and(|identity| identity != facts.identity)
+        {
+            return Err(StoreError::NotFound { key }.into());
+        }
         Ok(Found {
             bucket,
             object: StoredFile { key, size: facts.size },
@@ -134,16 +156,26 @@ impl Context {
         if let Some(known) = self.rewriter.plain_files.get(&name) {
             return Ok(known.then_some(found));
         }
+        let is_plain =
+            self.examine((plan, file, &found), FOOTER_DEADLINE, |source| source.is_plain()).await?;
+        self.rewriter.plain_files.insert(name, is_plain);
+        Ok(is_plain.then_some(found))
+    }
+
+    /// Reads little of a file, on a thread of the table reader.
+    pub(crate) async fn examine<T: Send + 'static>(
+        &self,
+        (plan, file, found): (&Arc<Plan>, &SourceFile, &Found),
+        deadline: Duration,
+        read: fn(&Located<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let _permit = self.rewriter.footers.acquire().await.map_err(internal)?;
         let (files, object) = (self.files_of(&found.bucket, found.identity), found.object.clone());
         let (plan, file) = (Arc::clone(plan), file.clone());
-        let look = move |cancel: &Cancel| {
-            let located = Located { plan: &plan, file: &file, files: files.until(cancel), object };
-            located.is_plain()
+        let work = move |cancel: &Cancel| {
+            read(&Located { plan: &plan, file: &file, files: files.until(cancel), object })
         };
-        let is_plain = self.reader.run_blocking(FOOTER_DEADLINE, look).await?;
-        self.rewriter.plain_files.insert(name, is_plain);
-        Ok(is_plain.then_some(found))
+        self.reader.run_blocking(deadline, work).await
     }
 
     async fn record(&self, location: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {
@@ -190,7 +222,9 @@ impl Job {
         plan: &Arc<Plan>,
         file: SourceFile,
     ) -> Result<Arc<Self>, Error> {
-        let Found { bucket, object, identity, modified_ms } = context.find(&file).await?;
+        let found = context.find(&file).await?;
+        let plan = context.file_plan(plan, &file, &found).await?;
+        let Found { bucket, object, identity, modified_ms } = found;
         let mut selection = Selection::default();
         if let Some(vector) = &file.deleted {
             selection.deleted = context.rows_of(vector).await?;
@@ -211,7 +245,7 @@ impl Job {
         let name = context.rewriter.cache.name(&context.source, &id).await?;
         Ok(Arc::new(Self {
             context: Arc::clone(context),
-            plan: Arc::clone(plan),
+            plan,
             object,
             identity,
             modified_ms,
@@ -264,11 +298,11 @@ impl Job {
             stored => return stored.map(|entry| (entry, true)),
         }
         // An old entry that could not be refreshed saves the rewrite.
-        let (size, etag, stats) = match Box::pin(self.valid_entry()).await {
-            Ok(Some((old, _))) => (old.size, old.etag, old.stats),
+        let written = match Box::pin(self.valid_entry()).await {
+            Ok(Some((old, _))) => old.into(),
             _ => self.measure().await?,
         };
-        Ok((self.entry_of((size, etag, stats)).await?, false))
+        Ok((self.entry_of(written).await?, false))
     }
 
     /// In a cluster, the entry of a large file from the cache or from the file's owner.
@@ -295,7 +329,11 @@ impl Job {
         Ok(self.entry_with(self.source_object().await?, written))
     }
 
-    pub(crate) fn entry_with(&self, object: SourceObject, (size, etag, stats): Written) -> Entry {
+    pub(crate) fn entry_with(
+        &self,
+        object: SourceObject,
+        Written { size, etag, stats, patched }: Written,
+    ) -> Entry {
         let (mut arguments, properties) =
             (self.context.options.arguments.clone(), self.plan.spec.properties());
         // An Iceberg table keeps no earlier properties, with which an evicted file could be written again.
@@ -312,6 +350,7 @@ impl Job {
             size,
             etag,
             stats,
+            patched,
             ..Entry::default()
         }
     }
@@ -396,8 +435,7 @@ impl Job {
             || (entry.is_rebased, entry.is_checked)
                 != (reads_dates(&self.plan), self.may_copy_surplus())
         {
-            let Entry { size, etag, stats, pack, .. } = entry;
-            entry = Entry { pack, ..self.entry_of((size, etag, stats)).await? };
+            entry = Entry { pack: entry.pack.take(), ..self.entry_of(entry.into()).await? };
             cache.put_entry(&self.name, &entry, self.encryption().await?).await?;
             if let Some(pack) = &entry.pack {
                 Box::pin(self.keep_pack(&pack.name)).await?;
@@ -422,7 +460,7 @@ impl Job {
     /// The rewrite on a thread of the table reader, which ends with the statistics, and the bytes that it produces.
     pub(crate) fn start(
         self: &Arc<Self>,
-    ) -> (BoxFuture<'_, Result<Option<String>, Error>>, mpsc::Receiver<Bytes>) {
+    ) -> (BoxFuture<'_, Result<Option<Written>, Error>>, mpsc::Receiver<Bytes>) {
         let (sink, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
         let rewrite = async move {
             let (reader, job) = (&self.context.reader, Arc::clone(self));
@@ -468,7 +506,9 @@ impl Job {
             (stats, stored) => (stats?, stored?),
         };
         match (stats, stored) {
-            (Some(stats), Some(stored)) => Ok((stored.size, stored.etag, stats)),
+            (Some(written), Some(stored)) => {
+                Ok(Written { size: stored.size, etag: stored.etag, ..written })
+            }
             (None, None) => Ok(Written::default()),
             _ => Err(unavailable("a file was not stored")),
         }
@@ -481,7 +521,7 @@ pub(crate) async fn counted(
 ) -> Result<Written, Error> {
     let began = Instant::now();
     let written = rewrite.await;
-    count(written.as_ref().ok().map(|(size, ..)| *size), began.elapsed());
+    count(written.as_ref().ok().map(|written| written.size), began.elapsed());
     written
 }
 

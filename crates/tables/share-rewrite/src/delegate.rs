@@ -5,8 +5,8 @@
 //! a node of an earlier release, the node with the query rewrites the file.
 
 use crate::cache::{Entry, unavailable};
-use crate::internal;
 use crate::rewriter::Rewriter;
+use crate::{internal, progress};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Holders};
 use lakeport_rpc::{Method, Peers, Refusal, Router, Services};
@@ -14,6 +14,7 @@ use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_types::NodeId;
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
@@ -22,14 +23,25 @@ const REWRITE: Method<Request, Entry> = Method::new("share-rewrite", "rewrite").
 /// For a smaller file, the call and the second plan cost about as much as the rewrite.
 pub(crate) const DELEGATED_BYTES_MIN: u64 = 1 << 20;
 /// Calls that a node has open at once. They share connections with the shards that they wait for.
-const CALLS_MAX: usize = 512;
-/// How many nodes one query keeps busy.
-pub(crate) const NODES_PER_QUERY: usize = 4;
+pub(crate) const CALLS_MAX: usize = 512;
 
 pub(crate) struct Cluster {
-    node: NodeId,
-    peers: Arc<Peers>,
+    pub(crate) node: NodeId,
+    pub(crate) peers: Arc<Peers>,
     calls: Semaphore,
+    /// The holders when a table was last opened.
+    n_nodes: AtomicUsize,
+}
+
+impl Cluster {
+    pub(crate) fn n_nodes(&self) -> usize {
+        self.n_nodes.load(Relaxed)
+    }
+
+    pub(crate) fn count_nodes(&self, view: &ControlView) -> Result<(), Error> {
+        self.n_nodes.store(holders(view)?.nodes().len(), Relaxed);
+        Ok(())
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,11 +61,15 @@ pub(crate) fn holders(view: &ControlView) -> Result<Holders, Error> {
 impl Rewriter {
     /// From now on, this node shares rewrites with the others.
     pub fn join(self: &Arc<Self>, node: NodeId, peers: &Arc<Peers>, services: &Services) {
-        Router::new(Arc::downgrade(self)).on(REWRITE, rewrite).register(services);
+        Router::new(Arc::downgrade(self))
+            .on(REWRITE, rewrite)
+            .on(progress::REPORT, progress::report)
+            .register(services);
         self.cluster.get_or_init(|| Cluster {
             node,
             peers: Arc::clone(peers),
             calls: Semaphore::new(CALLS_MAX),
+            n_nodes: AtomicUsize::new(1),
         });
     }
 

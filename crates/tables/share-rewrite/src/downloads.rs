@@ -4,7 +4,10 @@
 use crate::cache::{ENTRIES, Entry, FILES, SourceObject, unavailable};
 use crate::copies::Job;
 use crate::delegate::Request;
+use crate::filter::Arguments;
 use crate::internal;
+use crate::parts::Opening;
+use crate::patched::parse_layout;
 use crate::plan::Plan;
 use crate::retention::granted_at;
 use crate::rewriter::Rewriter;
@@ -13,8 +16,8 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
@@ -22,6 +25,7 @@ use lakeport_object::ReadView;
 use lakeport_table_read::{
     At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector, needs_view,
 };
+use lakeport_table_write::Part;
 use lakeport_types::{ByteRange, ErrorClass, HasClass, TimestampMs};
 use std::io;
 use std::ops::Range;
@@ -151,7 +155,7 @@ impl Rewriter {
         let file = file.strip_suffix(".parquet");
         let (id, etag) = file.and_then(|file| file.split_once('-')).ok_or_else(|| gone(path))?;
         let name = self.cache.name(&table.source, id).await?;
-        let is_listed = |entry: &Entry| entry.etag == etag;
+        let is_listed = |entry: &Entry| entry.served_etag() == etag;
         let mut entry = sealed.and_then(|sealed| self.unseal(id, sealed));
         // The URL may be from before tables had folders.
         for name in [name.as_str(), id] {
@@ -173,7 +177,7 @@ impl Rewriter {
         };
         let Granted { view, table, since, .. } = &copy.granted;
         match self.has_source(&source, view, std::slice::from_ref(table), *since).await? {
-            true => Ok(Box::new(Download { copy, source })),
+            true => Ok(Box::new(Download { copy: Arc::new(copy), source })),
             false => Err(gone(path)),
         }
     }
@@ -199,7 +203,7 @@ impl Rewriter {
         entry: &Entry,
         is_stored: bool,
     ) -> Result<String, Error> {
-        let name = format!("{id}-{}.parquet", entry.etag);
+        let name = format!("{id}-{}.parquet", entry.served_etag());
         if is_stored || entry.size == 0 {
             return Ok(name);
         }
@@ -270,15 +274,19 @@ struct Listed {
 
 /// One whose source is still there.
 struct Download {
-    copy: Listed,
+    copy: Arc<Listed>,
     source: SourceObject,
 }
 
 impl Listed {
     async fn rules(&self) -> Result<Rules, Error> {
         let Granted { view, share, table, is_for_iceberg, .. } = &self.granted;
-        let rules =
-            self.rewriter.rules(view, (*share, table), self.entry.arguments.clone()).await?;
+        // Another share, with other conditions, may have written the entry.
+        let arguments = Arguments {
+            are_partial: self.entry.source.decision.is_some(),
+            ..self.entry.arguments.clone()
+        };
+        let rules = self.rewriter.rules(view, (*share, table), arguments).await?;
         Ok(if *is_for_iceberg { rules.for_iceberg() } else { rules })
     }
 
@@ -362,10 +370,30 @@ impl Listed {
         body.ok_or_else(|| unavailable("a file was evicted before it could be read"))
     }
 
+    async fn layout(&self) -> Result<Arc<[Part]>, Error> {
+        let Some(patched) = self.entry.patched else {
+            return self.job().await?.spliced_parts(&self.entry.etag).await;
+        };
+        let body = self.written_body(patched.layout_start..self.entry.size).await?;
+        parse_layout(&body.try_collect::<Vec<_>>().await?.concat())
+    }
+
+    fn open_patch(self: Arc<Self>, range: Range<u64>) -> Opening {
+        Box::pin(async move {
+            self.written_body(range).await.map_err(|error| match error {
+                Error::Store(error) => error,
+                other => StoreError::Unavailable { what: other.to_string() },
+            })
+        })
+    }
+
     /// If the footer can't be generated again, the entry goes, so that the next query lists a new one.
-    async fn spliced_body(&self, range: Range<u64>) -> Result<Body, Error> {
+    async fn spliced_body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
         let (file, cache) = ((self.id.as_str(), &self.entry), &self.rewriter.cache);
-        let body = self.rewriter.read_spliced(file, Box::pin(self.job()), range).await;
+        let this = Arc::clone(self);
+        let open_patch = move |range| Arc::clone(&this).open_patch(range);
+        let body =
+            self.rewriter.read_spliced(file, Box::pin(self.layout()), open_patch, range).await;
         let is_gone = body.as_ref().is_err_and(is_final);
         if is_gone && cache.head(ENTRIES, &self.name).await?.is_some() {
             cache.delete(ENTRIES, &self.name).await?;
@@ -373,10 +401,15 @@ impl Listed {
         body
     }
 
-    async fn body(&self, range: Range<u64>) -> Result<Body, Error> {
-        if self.entry.is_spliced {
-            return Box::pin(self.spliced_body(range)).await;
+    async fn body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
+        match self.entry.is_spliced || self.entry.patched.is_some() {
+            true => Box::pin(self.spliced_body(range)).await,
+            false => self.written_body(range).await,
         }
+    }
+
+    /// A range of its copy or its patch.
+    async fn written_body(&self, range: Range<u64>) -> Result<Body, Error> {
         let unstored = &self.rewriter.unstored;
         if let Some(body) = unstored.read(&self.id, &self.entry.etag, range.clone()) {
             return Ok(body);
@@ -396,7 +429,7 @@ impl Listed {
 #[async_trait]
 impl VirtualFile for Download {
     fn size(&self) -> u64 {
-        self.copy.entry.size
+        self.copy.entry.served_size()
     }
 
     fn source(&self) -> (&str, &str) {

@@ -1,5 +1,6 @@
 //! Estimates the copies that a table's options need, from its list of files alone.
 
+use crate::filter::Condition;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
 use crate::source::SourceFile;
@@ -47,7 +48,10 @@ impl Rewriter {
                     }
                     let constants = plan.constants(&file)?;
                     let mut is_copied = copies_all || file.deleted.is_some();
-                    for condition in &conditions {
+                    let is_open = |c: &&Condition| {
+                        c.arguments.iter().any(Vec::is_empty) || !plan.suggests_all(c, &file, &row)
+                    };
+                    for condition in conditions.iter().filter(is_open) {
                         for path in
                             condition.columns.iter().filter(|path| constants[path[0]].is_none())
                         {

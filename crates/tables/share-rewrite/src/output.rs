@@ -2,6 +2,7 @@
 
 use crate::columns::Columns;
 use crate::convert;
+use crate::copies::Written;
 use crate::filter::Condition;
 use crate::internal;
 use crate::plan::Plan;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
-use lakeport_table_write::{FileStats, FileWriter, ParquetReader};
+use lakeport_table_write::{FileStats, FileWriter, ParquetReader, RowFilter};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -24,7 +25,7 @@ use tokio::sync::mpsc;
 /// Bytes that are handed to the store at a time.
 const PIECE_BYTES: usize = 1 << 20;
 /// A smaller file is always encoded again, which costs little and gives it a page index.
-const COPIED_BYTES_MIN: u64 = 1 << 20;
+pub(crate) const COPIED_BYTES_MIN: u64 = 1 << 20;
 
 /// Which rows of a file count, by their positions.
 #[derive(Default)]
@@ -75,7 +76,7 @@ fn change_type(source: &Located<'_>) -> Option<Field> {
     source.file.is_change_data.then(|| Field::primitive(CHANGE_TYPE, "string"))
 }
 
-fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
+pub(crate) fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
     let (plan, change_type) = (source.plan, change_type(source));
     let written = plan.written.iter().map(|at| &plan.projection.fields[*at]);
     let columns = written.chain(&change_type);
@@ -93,15 +94,20 @@ pub(crate) fn decode(
     let mut wanted = columns.fields();
     wanted.extend(&change_type);
     let filter = Columns::of_filters(source, filters)?;
-    source.read(&wanted, filter.as_ref(), &mut |first, batch| {
-        let (n_rows, stored) = (batch.num_rows(), StructArray::from(batch));
-        let change_type = change_type.as_ref().map(|field| {
-            let position = convert::locate([field], stored.fields())?[0];
-            convert::column(field, &DataType::Utf8, &stored, position)
-        });
-        let change_type = change_type.transpose().map_err(|error| source.file.mismatch(&error))?;
-        each(Decoded { first, n_rows, columns: columns.of(&stored)?, change_type })
-    })
+    source.read(
+        &wanted,
+        filter.as_ref().map(|filter| (filter, filter as &dyn RowFilter)),
+        &mut |first, batch| {
+            let (n_rows, stored) = (batch.num_rows(), StructArray::from(batch));
+            let change_type = change_type.as_ref().map(|field| {
+                let position = convert::locate([field], stored.fields())?[0];
+                convert::column(field, &DataType::Utf8, &stored, position)
+            });
+            let change_type =
+                change_type.transpose().map_err(|error| source.file.mismatch(&error))?;
+            each(Decoded { first, n_rows, columns: columns.of(&stored)?, change_type })
+        },
+    )
 }
 
 /// Passes on the rows that recipients get, in batches that may be empty. Blocks.
@@ -114,29 +120,32 @@ pub(crate) fn read(
     decode(source, vec![filter], &mut |batch| each(output.rows(&batch, None)?))
 }
 
-/// Sends the new file's bytes to `sink`, and returns its statistics. If no row is left, nothing is sent and the result is
+/// Sends the new file's bytes to `sink`, and describes it apart from their number and ETag. If no row is left, nothing is sent and the result is
 /// `None`. Blocks.
 pub(crate) fn rewrite(
     source: &Located<'_>,
     selection: &Selection,
     sink: &mpsc::Sender<Bytes>,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Written>, Error> {
     let write = || {
-        if !source.plan.is_plain {
-            return without_surplus(source, sink).map(Some);
-        }
-        match copy_chunks(source, selection, sink)? {
-            Some(stats) => Ok(Some(listed_stats(source, &stats))),
-            None => encode(source, &mut None, pipe(sink), |each| read(source, selection, each)),
-        }
+        let stats = if !source.plan.is_plain {
+            Some(without_surplus(source, sink)?)
+        } else if let Some(patch) = source.write_patch(pipe(sink))? {
+            return Ok(Some(patch));
+        } else if let Some(stats) = copy_chunks(source, selection, sink)? {
+            Some(listed_stats(source.plan, &stats))
+        } else {
+            encode(source, &mut None, pipe(sink), |each| read(source, selection, each))?
+        };
+        Ok(stats.map(|stats| Written { stats, ..Written::default() }))
     };
     write().map_err(|error| if sink.is_closed() { Error::Cancelled } else { error })
 }
 
-fn listed_stats(source: &Located<'_>, stats: &FileStats) -> String {
-    match &source.plan.layout {
+pub(crate) fn listed_stats(plan: &Plan, stats: &FileStats) -> String {
+    match &plan.layout {
         Some(layout) => layout.metrics(stats),
-        None => source.plan.spec.delta_stats(stats),
+        None => plan.spec.delta_stats(stats),
     }
 }
 
@@ -150,8 +159,7 @@ fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<S
 /// Whether a file of this size only loses columns.
 pub(crate) fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
     // Also no partition filter: a dictionary may have values of other partitions.
-    let keeps_rows =
-        plan.conditions.is_empty() && selection.deleted.is_empty() && selection.only.is_none();
+    let keeps_rows = !plan.is_filtered && selection.deleted.is_empty() && selection.only.is_none();
     let keeps_values = |at: &usize| {
         plan.projection.is_whole(*at)
             && !plan.partitions.contains(at)
@@ -219,7 +227,7 @@ pub(crate) fn encode<'a>(
     for mark in footer.calendar().marks_of_copy(is_misread) {
         writer.add_metadata(mark);
     }
-    Ok(Some(listed_stats(source, &writer.finish().map_err(internal)?)))
+    Ok(Some(listed_stats(source.plan, &writer.finish().map_err(internal)?)))
 }
 
 fn begin<W: Write + Send>(

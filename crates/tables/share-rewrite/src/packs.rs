@@ -4,7 +4,7 @@
 //! offset can't meet another layout. It has a hyphen, which no id in a URL has.
 
 use crate::cache::{ENTRIES, ENTRY_REFRESH, Entry, FILES};
-use crate::copies::Job;
+use crate::copies::{Job, Written};
 use crate::parts::{self, Opening};
 use crate::rewriter::Rewriter;
 use crate::split::Encoded;
@@ -89,7 +89,10 @@ impl Job {
         }
         let (mut entries, mut offset, object) = (Vec::new(), 0, self.source_object().await?);
         for (job, Encoded { bytes, etag, stats }) in members {
-            let mut entry = job.entry_with(object.clone(), (bytes.len() as u64, etag, stats));
+            let mut entry = job.entry_with(
+                object.clone(),
+                Written { size: bytes.len() as u64, etag, stats, patched: None },
+            );
             entry.pack = (is_pack && entry.size > 0).then(|| Packed { name: name.clone(), offset });
             offset += entry.size;
             let encryption = encryption.clone();

@@ -1,6 +1,7 @@
 //! What recipients get of one version of a table: which columns, which rows, and whether as plain Parquet.
 
 use crate::convert;
+use crate::file_plan::FilePlans;
 use crate::filter::{self, Condition};
 use crate::projection::Projection;
 use crate::rules::Rules;
@@ -14,8 +15,8 @@ use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{
-    ColumnMapping, Error, FileRow, Pruning, TableMetadata, TableProtocol, TableSchema,
-    TableSnapshot, rewrites_files,
+    ColumnMapping, Error, Pruning, TableMetadata, TableProtocol, TableSchema, TableSnapshot,
+    rewrites_files,
 };
 use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec, annotated_schema};
 use lakeport_types::Secret;
@@ -37,6 +38,7 @@ const READER_PROPERTIES: [&str; 5] = [
 ];
 
 /// One version of a table under the options that it is shared with.
+#[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) version: u64,
     /// The source's top-level columns. The lists below have positions in it.
@@ -77,12 +79,15 @@ pub(crate) struct Plan {
     pub(crate) pruning: Pruning,
     /// Of everything above that determines a rewritten file.
     pub(crate) fingerprint: blake3::Hash,
+    /// Whether the table has a filter, even if this plan is for a file that needs none.
+    pub(crate) is_filtered: bool,
+    pub(crate) file_plans: FilePlans,
 }
 
 /// The values that all rows of a file have, by top-level column, as arrays of one row.
 pub(crate) type Constants = Vec<Option<ArrayRef>>;
 
-fn invalid(what: String) -> Error {
+pub(crate) fn invalid(what: String) -> Error {
     Error::InvalidView { what }
 }
 
@@ -138,6 +143,9 @@ impl Plan {
         let mut conditions = parse("partition filter", &options.partition_filter)?;
         let n_partition_conditions = conditions.len();
         conditions.extend(parse("row filter", &options.row_filter)?);
+        for condition in &mut conditions {
+            condition.pruning = Pruning::of_predicates(&source, [condition.predicate.clone()]);
+        }
         let predicates = conditions.iter().map(|c| c.predicate.clone());
         let mut plan = Self {
             version,
@@ -170,6 +178,8 @@ impl Plan {
             source_metadata: metadata.clone(),
             pruning: Pruning::of_predicates(&source, predicates),
             fingerprint: blake3::hash(&[]),
+            is_filtered: !conditions.is_empty(),
+            file_plans: FilePlans::default(),
             fields,
             projection,
             partitions,
@@ -224,7 +234,7 @@ impl Plan {
     }
 
     /// For the fingerprint: the forms in which copies have variants and geospatial columns, if there are any.
-    fn forms_of_types(&self, rules: &Rules) -> String {
+    pub(crate) fn forms_of_types(&self, rules: &Rules) -> String {
         let (kept, mut variant, mut geo) = (rules.arguments.kept_types, "", "");
         for at in &self.written {
             self.fields[*at].walk(&mut |field| {
@@ -302,7 +312,7 @@ impl Plan {
     /// The same for the copy of a file that may have passing rows. A parameter that its partition satisfies changes no
     /// row, so recipients and days share that copy.
     pub(crate) fn fingerprint_of(&self, file: &SourceFile) -> Result<blake3::Hash, Error> {
-        if self.conditions.iter().all(|c| c.arguments.is_empty()) {
+        if file.decision.is_some() || self.conditions.iter().all(|c| c.arguments.is_empty()) {
             return Ok(self.fingerprint);
         }
         let constants = self.constants(file)?;
@@ -321,7 +331,7 @@ impl Plan {
         self
     }
 
-    fn read_columns(&self) -> Vec<usize> {
+    pub(crate) fn read_columns(&self) -> Vec<usize> {
         let filtered = self.conditions.iter().flat_map(|c| &c.columns);
         let mut all: Vec<usize> = filtered.map(|path| path[0]).collect();
         all.extend(self.written.iter().filter(|_| self.is_plain));
@@ -383,46 +393,6 @@ impl Plan {
             })?);
         }
         Ok(constants)
-    }
-
-    /// Whether all rows of a file pass the filters, or none, by its partition alone. `None` if that takes reading it.
-    pub(crate) fn decide(&self, file: &SourceFile) -> Result<Option<bool>, Error> {
-        if self.conditions.is_empty() {
-            return Ok(Some(true));
-        }
-        let constants = self.constants(file)?;
-        let (mut passes, mut is_decided) = ([true], true);
-        for condition in &self.conditions {
-            let mut columns = condition.columns.iter();
-            match columns.all(|path| constants[path[0]].is_some()) {
-                true => condition.apply(&constants, &mut passes)?,
-                false => is_decided = false,
-            }
-        }
-        Ok((is_decided || !passes[0]).then_some(passes[0]))
-    }
-
-    /// The same where files are not rewritten, so that the partition must decide.
-    pub(crate) fn decide_unread(&self, file: &SourceFile) -> Result<bool, Error> {
-        self.decide(file)?.ok_or_else(|| {
-            invalid(format!(
-                "the partition filter can't be applied to '{}', which was written with another partition spec; add \
-                 --rewrite on, or use --row-filter instead",
-                file.path
-            ))
-        })
-    }
-
-    /// Whether all rows of a file are known to pass. `None` if its partition or statistics show that none does.
-    pub(crate) fn all_pass(
-        &self,
-        file: &SourceFile,
-        row: &FileRow<'_>,
-    ) -> Result<Option<bool>, Error> {
-        Ok(match self.decide(file)? {
-            Some(passes) => passes.then_some(true),
-            None => self.pruning.keeps(row).then_some(false),
-        })
     }
 
     /// Whether a file of a Delta table was written with this version's partition columns.

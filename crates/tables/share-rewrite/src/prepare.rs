@@ -10,6 +10,7 @@ use crate::filter::Arguments;
 use crate::internal;
 use crate::passes::{COPIES_PER_PASS, POOL_BYTES_PER_REWRITE};
 use crate::plan::Plan;
+use crate::progress::Progress;
 use crate::rewriter::{Context, Rewriter};
 use crate::rules::{ResolvedTable, Rules};
 use crate::source::{SourceFile, Vector};
@@ -19,7 +20,7 @@ use lakeport_gateway::Attributes;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Holders, SharedTable};
-use lakeport_settings::SHARING_PREPARE_COPIES;
+use lakeport_settings::{SHARING_PREPARE_COPIES, SHARING_PREPARE_ICEBERG_COPIES};
 use lakeport_table_read::{At, Error, FileBatch, TableSnapshot, rewrites_files};
 use lakeport_types::NodeId;
 use std::collections::{BTreeMap, HashMap};
@@ -63,6 +64,7 @@ struct Work {
     arguments: BTreeMap<String, Arguments>,
     /// The nodes that share the work.
     holders: Holders,
+    progress: Arc<Progress>,
 }
 
 impl Work {
@@ -94,10 +96,13 @@ impl Rewriter {
     }
 }
 
-fn is_chosen(view: &ControlView, share: &str) -> bool {
-    let names = SHARING_PREPARE_COPIES.get(view);
+fn is_chosen(view: &ControlView, share: &str, is_for_iceberg: bool) -> bool {
+    let has = |names: &[String]| {
+        names.iter().any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
+    };
     !view.is_read_only()
-        && names.iter().any(|name| name == "*" || name.to_lowercase() == share.to_lowercase())
+        && has(&SHARING_PREPARE_COPIES.get(view))
+        && (!is_for_iceberg || has(&SHARING_PREPARE_ICEBERG_COPIES.get(view)))
 }
 
 /// Runs all of them, and returns the first error.
@@ -112,7 +117,7 @@ impl Preparer {
         metadata.control(Freshness::Confirmed).await.map_err(unavailable)
     }
 
-    async fn round(&self, attempts: &mut HashMap<Uuid, Attempt>) -> Result<(), Failure> {
+    async fn round(&self, attempts: &mut HashMap<(bool, Uuid), Attempt>) -> Result<(), Failure> {
         // A lost quorum is reported elsewhere.
         let Ok(view) = self.view().await else {
             return Ok(());
@@ -120,8 +125,15 @@ impl Preparer {
         let mut tables = BTreeMap::new();
         if !SHARING_PREPARE_COPIES.get(&view).is_empty() {
             view.for_each_shared_table(|share, table| {
-                if rewrites_files(&table.options) && is_chosen(&view, &share.name) {
-                    tables.insert(table.id, (share.id, share.name.clone(), table));
+                for (is_for_iceberg, has_copies) in
+                    [(false, rewrites_files(&table.options)), (true, table.is_filtered())]
+                {
+                    if has_copies && is_chosen(&view, &share.name, is_for_iceberg) {
+                        tables.insert(
+                            (is_for_iceberg, table.id),
+                            (share.id, share.name.clone(), table.clone()),
+                        );
+                    }
                 }
             })?;
         }
@@ -129,7 +141,7 @@ impl Preparer {
         attempts.retain(|id, _| tables.contains_key(id));
         for (id, (share, share_name, table)) in tables {
             // A query reports why a table can't be opened.
-            let Ok(Some(work)) = self.open(share, table).await else {
+            let Ok(Some(work)) = self.open(share, table, id.0).await else {
                 continue;
             };
             let (table, snapshot, arguments) =
@@ -149,15 +161,16 @@ impl Preparer {
             }
             let result = self.prepare_table(&work).await;
             match &result {
-                Ok(()) => {
-                    metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => "ok")
-                        .increment(1)
-                }
+                Ok(()) => {}
                 Err(Error::Cancelled) => continue,
                 Err(error) => {
-                    metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => "error").increment(1);
                     tracing::warn!(share = share_name, table = table.name, %error, "failed to prepare the copies of a shared table");
                 }
+            }
+            let outcome = if result.is_ok() { "ok" } else { "error" };
+            match table.rules.is_for_iceberg {
+                false => metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => outcome).increment(1),
+                true => metrics::counter!("lakeport_sharing_prepared_iceberg_versions_total", "result" => outcome).increment(1),
             }
             attempts.insert(id, (state, result.is_err().then(Instant::now)));
         }
@@ -165,7 +178,12 @@ impl Preparer {
     }
 
     /// `None` if no recipient can read it.
-    async fn open(&self, share: Uuid, table: SharedTable) -> Result<Option<Work>, Error> {
+    async fn open(
+        &self,
+        share: Uuid,
+        table: SharedTable,
+        is_for_iceberg: bool,
+    ) -> Result<Option<Work>, Error> {
         let (view, rewriter, mut arguments) = (self.view().await?, &self.rewriter, BTreeMap::new());
         for id in view.recipients_of_share(share, None, usize::MAX)? {
             if let Some(recipient) = view.recipient(id)?.filter(|recipient| !recipient.is_suspended)
@@ -184,9 +202,11 @@ impl Preparer {
         }
         let holders = holders(&view)?;
         let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
+        let rules = if is_for_iceberg { rules.for_iceberg() } else { rules };
         let table = ResolvedTable { table, rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
-        Ok(Some(Work { share, table, snapshot, arguments, holders }))
+        let progress = rewriter.running.begin(Some(table.id), is_for_iceberg, &snapshot);
+        Ok(Some(Work { share, table, snapshot, arguments, holders, progress }))
     }
 
     async fn prepare_table(&self, work: &Work) -> Result<(), Error> {
@@ -194,7 +214,11 @@ impl Preparer {
         for some in Vec::from_iter(&work.arguments).chunks(COPIES_PER_PASS) {
             let (mut variants, mut pass) = (Vec::new(), 0);
             for &(text, arguments) in some {
-                let rules = Rules { arguments: arguments.clone(), ..work.table.rules.clone() };
+                let arguments = Arguments {
+                    kept_types: work.table.rules.arguments.kept_types,
+                    ..arguments.clone()
+                };
+                let rules = Rules { arguments, ..work.table.rules.clone() };
                 let context = rewriter.context((&work.table.source, &rules), &work.snapshot);
                 let plan = match context.plan(&work.snapshot).await {
                     Err(Error::Parameter { .. }) => continue,
@@ -257,8 +281,9 @@ impl Preparer {
     /// Stops the work when the setting or the table's options have changed, or it has left its share.
     async fn check_wanted(&self, Work { share, table, .. }: &Work) -> Result<(), Error> {
         let view = self.view().await?;
-        let is_chosen =
-            view.share_by_id(*share)?.is_some_and(|share| is_chosen(&view, &share.name));
+        let is_chosen = view
+            .share_by_id(*share)?
+            .is_some_and(|share| is_chosen(&view, &share.name, table.rules.is_for_iceberg));
         match is_chosen && view.is_shared(*share, table.id, table.generation)? {
             true => Ok(()),
             false => Err(Error::Cancelled),
@@ -274,16 +299,19 @@ impl Preparer {
     ) -> Result<(), Error> {
         self.check_wanted(work).await?;
         let (row, mut jobs) = (listed.row(0), BTreeMap::new());
-        let file = SourceFile::of(&row, None);
         for (context, plan) in variants {
-            if let Some(all_pass) = plan.all_pass(&file, &row)? {
+            let mut file = SourceFile::of(&row, None);
+            if let Some(mut all_pass) = plan.all_pass(&file, &row)? {
+                if context.options.decides_files {
+                    all_pass = Box::pin(context.decide(plan, &mut file, &row)).await?;
+                }
                 if all_pass
                     && let Some(found) = context.plain_object(plan, &file).await?
                     && !context.has_surplus(plan, &file, Some(found)).await?
                 {
                     continue;
                 }
-                let job = Job::new(context, plan, file.clone()).await?;
+                let job = Job::new(context, plan, file).await?;
                 let stats = row.stats().unwrap_or_default();
                 if !jobs.contains_key(&job.id)
                     && (!all_pass || Box::pin(job.spliced(stats)).await?.is_none())
@@ -304,6 +332,7 @@ impl Preparer {
             written?;
         }
         self.prepared.insert(key, ());
+        work.progress.count_file();
         Ok(())
     }
 }

@@ -24,6 +24,7 @@ pub(crate) enum Shape {
 }
 
 /// The options, bound to a schema.
+#[derive(Clone)]
 pub(crate) struct Projection {
     /// The top-level columns that recipients get, in their order.
     pub(crate) shared: Vec<usize>,

@@ -2,7 +2,7 @@
 
 use crate::binding::History;
 use crate::cache::Cache;
-use crate::delegate::{Cluster, NODES_PER_QUERY};
+use crate::delegate::{CALLS_MAX, Cluster};
 use crate::eviction::Usage;
 use crate::iceberg::Listings;
 use crate::passes::Passes;
@@ -31,8 +31,8 @@ use tokio::time::Instant;
 
 /// Keeps the lookups of cached files from waiting for each other on a small node.
 const FILES_AT_ONCE_MIN: usize = 16;
-/// Footers that a node reads at once, each on a thread of the table reader.
-const FOOTERS_AT_ONCE: usize = 4;
+/// Footers that a small node reads at once, each on a thread of the table reader.
+const FOOTERS_AT_ONCE_MIN: usize = 4;
 /// Files of which a node remembers whether they are plain, with about 100 bytes each.
 const FOOTERS_REMEMBERED: usize = 200_000;
 /// The same for their surplus. A query of more files under a partition filter reads their footers each time.
@@ -81,8 +81,10 @@ pub struct Rewriter {
     pub(crate) footers: Semaphore,
     /// Also has the files that can't be spliced, under the ids of that form.
     pub(crate) plain_files: quick_cache::sync::Cache<blake3::Hash, bool>,
-    /// Whether files hold values that none of their rows has.
-    pub(crate) surplus: quick_cache::sync::Cache<blake3::Hash, bool>,
+    /// Whether files hold values that none of their rows has, and whether all their rows pass a condition.
+    pub(crate) verdicts: quick_cache::sync::Cache<blake3::Hash, bool>,
+    pub(crate) absent_columns: quick_cache::sync::Cache<blake3::Hash, Arc<[String]>>,
+    pub(crate) running: crate::progress::Running,
     /// Of the rows of copies, by their ids.
     pub(crate) digests: quick_cache::sync::Cache<String, Digest>,
     /// Branches and tags, by the table's latest state and their names.
@@ -125,9 +127,11 @@ impl Rewriter {
             rewrites: Arc::new(Semaphore::new(n_rewrites)),
             leases: Arc::new(Semaphore::new(2 * n_rewrites)),
             cluster: OnceLock::new(),
-            footers: Semaphore::new(FOOTERS_AT_ONCE),
+            footers: Semaphore::new(n_rewrites.max(FOOTERS_AT_ONCE_MIN)),
             plain_files: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
-            surplus: quick_cache::sync::Cache::new(CHECKS_REMEMBERED),
+            verdicts: quick_cache::sync::Cache::new(CHECKS_REMEMBERED),
+            absent_columns: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
+            running: Default::default(),
             digests: quick_cache::sync::Cache::new(FOOTERS_REMEMBERED),
             references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
             listings: Listings::new(),
@@ -138,8 +142,8 @@ impl Rewriter {
 
     /// Files of one request that are looked up or wait for their rewrite at once.
     pub(crate) fn files_at_once(&self) -> usize {
-        (2 * self.n_rewrites * self.cluster.get().map_or(1, |_| NODES_PER_QUERY))
-            .max(FILES_AT_ONCE_MIN)
+        (2 * self.n_rewrites * self.cluster.get().map_or(1, Cluster::n_nodes))
+            .clamp(FILES_AT_ONCE_MIN, CALLS_MAX)
     }
 
     pub fn reader(&self) -> &Arc<TableReader> {

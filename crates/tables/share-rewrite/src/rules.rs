@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableOptions, TableSource,
+    BOUNDED_RETENTION, ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableOptions,
+    TableSource,
 };
 use lakeport_restrictions::Mask;
 use lakeport_table_read::{
@@ -48,6 +49,8 @@ pub(crate) struct Rules {
     pub(crate) renewal: Option<(Reader, At)>,
     /// Whether every node serves spliced files, and the order of listed files does not depend on their bytes.
     pub(crate) splices: bool,
+    /// Whether every node follows the [`crate::decision::Decision`] of a file.
+    pub(crate) decides_files: bool,
     /// Whether the client takes the types of columns from the files, in which INT96 has no time zone.
     pub(crate) avoids_int96: bool,
 }
@@ -174,6 +177,9 @@ impl Rewriter {
             {
                 self.record_visible(view, &table, head.version).await?;
             }
+            if let Some(cluster) = self.cluster.get().filter(|_| table.is_filtered()) {
+                cluster.count_nodes(view)?;
+            }
             if table.serves_reference() {
                 (table.history, table.start_version) = (false, 0);
             }
@@ -203,6 +209,7 @@ impl Rewriter {
             needs_partitions: false,
             renewal: None,
             splices: view.share_history().is_some() && view.has_level(SHARE_HISTORY)?,
+            decides_files: view.has_level(BOUNDED_RETENTION)?,
             avoids_int96: false,
             arguments,
         })

@@ -2,6 +2,7 @@
 
 use crate::columns::Columns;
 use crate::convert;
+use crate::decision::Decision;
 use crate::plan::Plan;
 use arrow::datatypes::Fields;
 use arrow::error::ArrowError;
@@ -31,6 +32,9 @@ pub(crate) struct SourceFile {
     pub(crate) deleted: Option<Vector>,
     /// If there is one, only its rows are kept.
     pub(crate) only: Option<Vector>,
+    /// Without one, its copy is named and written by the whole plan, as below feature level 20.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) decision: Option<Decision>,
 }
 
 /// A [`DeletionVector`] that owns its text.
@@ -81,7 +85,13 @@ impl SourceFile {
             is_change_data: action == Some(FileAction::Cdc),
             deleted: Vector::of(row),
             only: None,
+            decision: None,
         }
+    }
+
+    /// Whether it is a data file of which no deletion vector leaves out rows.
+    pub(crate) fn keeps_rows(&self) -> bool {
+        !self.is_change_data && self.deleted.is_none() && self.only.is_none()
     }
 
     /// `None` for null.
@@ -116,12 +126,30 @@ pub(crate) struct Located<'a> {
 }
 
 impl Located<'_> {
+    /// The columns that it stores, with their field ids. `None` if it lacks a value that only Iceberg's metadata has. Blocks.
+    pub(crate) fn stored_columns(
+        &self,
+        reader: Option<&ParquetReader<'_>>,
+    ) -> Result<Option<Fields>, Error> {
+        match (self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()), reader) {
+            (Some((table, origin)), _) => table.complete_columns(&self.files, &self.object, origin),
+            (None, Some(reader)) => Ok(Some(reader.columns().clone())),
+            (None, None) => {
+                Ok(Some(ParquetReader::open(&self.files, &self.object)?.columns().clone()))
+            }
+        }
+    }
+
+    /// The positions of the table's columns among those. `None` for a fault, which a rewrite reports.
+    pub(crate) fn positions(&self, stored: &Fields) -> Option<Vec<Option<usize>>> {
+        // All columns take part, so that a withheld one is not taken for a shared one with a similar name.
+        convert::require_ids(&self.plan.fields, stored).ok()?;
+        convert::locate(&self.plan.fields, stored).ok()
+    }
+
     /// Whether recipients can read the file as it is, and find no other column in it. Reads its footer, and blocks.
     pub(crate) fn is_plain(&self) -> Result<bool, Error> {
-        let stored = match self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
-            Some((reader, origin)) => reader.complete_columns(&self.files, &self.object, origin)?,
-            None => Some(ParquetReader::open(&self.files, &self.object)?.columns().clone()),
-        };
+        let stored = self.stored_columns(None)?;
         if !self.plan.checks_layout {
             return Ok(stored.is_some_and(|stored| {
                 // Writers of a change data feed leave this column in data files too.
@@ -146,11 +174,11 @@ impl Located<'_> {
     pub(crate) fn read(
         &self,
         wanted: &[&Field],
-        filter: Option<&Columns<'_>>,
+        filter: Option<(&Columns<'_>, &dyn RowFilter)>,
         each: EachBatch<'_>,
     ) -> Result<(), Error> {
-        let filtered = filter.map(Columns::fields).unwrap_or_default();
-        let filter = filter.map(|filter| filter as &dyn RowFilter);
+        let filtered = filter.map(|(columns, _)| columns.fields()).unwrap_or_default();
+        let filter = filter.map(|(_, filter)| filter);
         if let Some((reader, origin)) = self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
             let mut ids = HashSet::new();
             for field in filtered {

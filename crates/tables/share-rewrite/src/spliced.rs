@@ -6,6 +6,7 @@
 use crate::cache::{ENTRY_REFRESH, Entry, SourceObject};
 use crate::copies::{FOOTER_DEADLINE, Job, Written, reads_dates};
 use crate::downloads::gone;
+use crate::output::{COPIED_BYTES_MIN, listed_stats, schema_of};
 use crate::parts::{self, Opening};
 use crate::plan::Plan;
 use crate::projection::Shape;
@@ -13,7 +14,7 @@ use crate::rewriter::Rewriter;
 use crate::source::Located;
 use crate::{convert, internal};
 use arrow::array::{Array, new_null_array};
-use arrow::datatypes::{DataType, Fields, Schema, TimeUnit};
+use arrow::datatypes::{DataType, Fields, TimeUnit};
 use futures::future::BoxFuture;
 use lakeport_metadata::control::TableOptions;
 use lakeport_object::ReadView;
@@ -21,7 +22,8 @@ use lakeport_table_read::delta_schema::{Field, Kind};
 use lakeport_table_read::low_level::{Cancel, Files, REWRITE_DEADLINE};
 use lakeport_table_read::matching::children;
 use lakeport_table_read::{Body, Error, StoreError};
-use lakeport_table_write::{ColumnSource, ParquetReader, Part, Splice, SpliceCheck};
+use lakeport_table_write::{ColumnSource, PATCH_START, ParquetReader, Part, Splice, SpliceCheck};
+use parquet::file::metadata::ParquetMetaData;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde_json::Value;
@@ -64,7 +66,7 @@ fn generated(parts: &[Part]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn has_mask(shape: &Shape) -> bool {
+pub(crate) fn has_mask(shape: &Shape) -> bool {
     match shape {
         Shape::Whole => false,
         Shape::Masked(_) => true,
@@ -118,10 +120,9 @@ impl Located<'_> {
     /// Finds the columns as a rewrite does. `None` also for a fault, which the rewrite then reports.
     fn sources(&self, stored: &Fields, are_ids_mapped: bool) -> Option<Vec<ColumnSource>> {
         let (plan, constants) = (self.plan, self.plan.constants(self.file).ok()?);
-        // All columns take part, so that a withheld one is not taken for a shared one with a similar name.
-        convert::require_ids(&plan.fields, stored).ok()?;
-        let positions = convert::locate(&plan.fields, stored).ok()?;
+        let positions = self.positions(stored)?;
         let sources = plan.written.iter().map(|&at| match (&constants[at], positions[at]) {
+            _ if plan.is_converted(at) => None,
             (Some(value), _) if plan.iceberg.is_none() => {
                 Some(ColumnSource::Constant(Arc::clone(value)))
             }
@@ -134,25 +135,29 @@ impl Located<'_> {
             }
             (_, None) => Some(ColumnSource::Constant(new_null_array(&DataType::Boolean, 1))),
         });
-        sources.collect()
+        Some(sources.map(|source| source.unwrap_or(ColumnSource::Patch)).collect())
     }
 
     /// Blocks.
-    fn splice(&self, reader: &ParquetReader<'_>) -> Result<Option<Splice>, Error> {
-        let (plan, origin) = (self.plan, self.file.origin.as_ref());
-        let stored = match plan.iceberg.as_ref().zip(origin) {
-            Some((table, origin)) => table.complete_columns(&self.files, &self.object, origin)?,
-            None => Some(reader.columns().clone()),
-        };
-        let Some(columns) =
-            stored.and_then(|stored| self.sources(&stored, stored != *reader.columns()))
-        else {
-            return Ok(None);
-        };
-        let fields = plan.written.iter().map(|at| plan.projection.fields[*at].to_arrow(plan.times));
-        let schema = Schema::new(fields.collect::<Result<Fields, _>>()?);
-        let splice =
-            reader.splice(&plan.descriptor(&schema, &plan.projection.shared_fields())?, &columns);
+    pub(crate) fn column_sources(
+        &self,
+        reader: &ParquetReader<'_>,
+    ) -> Result<Option<Vec<ColumnSource>>, Error> {
+        Ok(self
+            .stored_columns(Some(reader))?
+            .and_then(|stored| self.sources(&stored, stored != *reader.columns())))
+    }
+
+    /// Blocks.
+    pub(crate) fn splice(
+        &self,
+        reader: &ParquetReader<'_>,
+        columns: &[ColumnSource],
+        patch: Option<&ParquetMetaData>,
+    ) -> Result<Option<Splice>, Error> {
+        let (plan, origin, schema) = (self.plan, self.file.origin.as_ref(), schema_of(self)?);
+        let target = plan.descriptor(&schema, &plan.projection.shared_fields())?;
+        let splice = reader.splice((&target, columns), self.file.decision.is_some(), patch)?;
         Ok(splice
             .filter(|own| origin.is_none_or(|o| o.n_records == own.stats.n_rows.unsigned_abs())))
     }
@@ -168,22 +173,30 @@ fn is_modern(stats: &Value, path: &[String]) -> bool {
 }
 
 impl Plan {
+    fn is_converted(&self, at: usize) -> bool {
+        has_mask(&self.projection.shapes[at]) || self.fields[at].has_variant_or_geo()
+    }
+
+    fn keeps_values(&self) -> bool {
+        self.is_plain && !self.written.iter().any(|at| self.is_converted(*at))
+    }
+
     /// Whether files are normally spliced if all their rows are shared.
     pub(crate) fn only_drops_columns(&self, options: &TableOptions) -> bool {
-        let is_converted = |at: &usize| {
-            has_mask(&self.projection.shapes[*at]) || self.fields[*at].has_variant_or_geo()
-        };
         let has_list = !options.columns.is_empty() || !options.excluded_columns.is_empty();
-        self.is_plain && has_list && !self.written.iter().any(is_converted)
+        has_list && self.keeps_values()
     }
 }
 
 impl Job {
     fn may_splice(&self) -> bool {
         let (rules, plan, file) = (&self.context.options, &self.plan, &self.file);
+        // Such a file may only need other names or field ids.
+        let is_decided =
+            plan.is_filtered && file.decision.is_some() && self.object.size >= COPIED_BYTES_MIN;
         rules.splices
-            && !(file.is_change_data || file.deleted.is_some() || file.only.is_some())
-            && plan.only_drops_columns(rules)
+            && file.keeps_rows()
+            && (plan.only_drops_columns(rules) || is_decided && plan.keeps_values())
     }
 
     fn spliced_id(&self, allows_int96: bool) -> blake3::Hash {
@@ -233,7 +246,11 @@ impl Job {
                 object: job.object.clone(),
             };
             let reader = ParquetReader::open(&source.files, &source.object)?;
-            let splice = source.splice(&reader)?;
+            let columns = source
+                .column_sources(&reader)?
+                .filter(|all| !all.iter().any(|one| matches!(one, ColumnSource::Patch)));
+            let splice =
+                columns.map_or(Ok(None), |columns| source.splice(&reader, &columns, None))?;
             splice.map(|splice| then(&reader, splice)).transpose()
         };
         rewriter.reader.run_blocking(deadline, work).await
@@ -245,7 +262,7 @@ impl Job {
         allows_int96: bool,
         logged: &str,
     ) -> Result<Option<Splice>, Error> {
-        let is_filtered = !self.plan.conditions.is_empty();
+        let is_filtered = self.plan.is_filtered;
         let has_bounds = self.plan.iceberg.is_none() && reads_dates(&self.plan);
         for decodes in [false, true] {
             let logged = if has_bounds { logged.to_owned() } else { String::new() };
@@ -271,11 +288,12 @@ impl Job {
     }
 
     fn written(&self, splice: &Splice) -> Written {
-        let stats = match &self.plan.layout {
-            Some(layout) => layout.metrics(&splice.stats),
-            None => self.plan.spec.delta_stats(&splice.stats),
-        };
-        (splice.size, self.spliced_etag(splice), stats)
+        Written {
+            size: splice.size,
+            etag: self.spliced_etag(splice),
+            stats: listed_stats(&self.plan, &splice.stats),
+            patched: None,
+        }
     }
 
     async fn store_spliced(&self, name: &str, entry: &Entry) -> Result<(), Error> {
@@ -304,7 +322,7 @@ impl Job {
         let name = rewriter.cache.name(&self.context.source, &id).await?;
         let written = match rewriter.cache.entry(&name).await {
             Ok(Some((entry, age))) if age <= ENTRY_REFRESH => return Ok(Some((id, entry, true))),
-            Ok(Some((old, _))) => (old.size, old.etag, old.stats),
+            Ok(Some((old, _))) => old.into(),
             _ => {
                 let Some(splice) = Box::pin(self.checked_splice(allows_int96, logged)).await?
                 else {
@@ -324,26 +342,33 @@ impl Job {
     }
 }
 
+impl Job {
+    /// The parts of its spliced form, if that has this ETag.
+    pub(crate) async fn spliced_parts(self: &Arc<Self>, etag: &str) -> Result<Arc<[Part]>, Error> {
+        let splice = self.with_splice(false, |_, splice| Ok(splice)).await?;
+        let splice = splice.filter(|splice| self.spliced_etag(splice) == etag);
+        splice.map(|splice| splice.parts.into()).ok_or_else(|| gone(&self.id))
+    }
+}
+
 impl Rewriter {
-    /// A range of a spliced file that was listed. `job` is awaited only if its footer is not in memory.
+    /// A range of a spliced or patched file that was listed. `layout` is awaited only if that is not in memory.
     pub(crate) async fn read_spliced(
         &self,
         (id, entry): (&str, &Entry),
-        job: BoxFuture<'_, Result<Arc<Job>, Error>>,
+        layout: BoxFuture<'_, Result<Arc<[Part]>, Error>>,
+        open_patch: impl Fn(Range<u64>) -> Opening + Send + 'static,
         range: Range<u64>,
     ) -> Result<Body, Error> {
-        let generate = async {
-            let job = job.await?;
-            let splice = job.with_splice(false, |_, splice| Ok(splice)).await?;
-            let splice = splice.filter(|splice| job.spliced_etag(splice) == entry.etag);
-            splice.map(|splice| Arc::<[Part]>::from(splice.parts)).ok_or_else(|| gone(id))
-        };
         let name = format!("{id}-{}", entry.etag);
-        let parts = self.layouts.0.get_or_insert_async(&name, generate).await?;
+        let parts = self.layouts.0.get_or_insert_async(&name, layout).await?;
         let SourceObject { bucket, key, identity, .. } =
             entry.object.clone().ok_or_else(|| gone(id))?;
         let store = self.reader.table_store().with_view(ReadView::CommitOrder(identity));
         let open = move |range: Range<u64>| -> Opening {
+            if range.start >= PATCH_START {
+                return open_patch(range.start - PATCH_START..range.end - PATCH_START);
+            }
             let (store, bucket, key) = (store.clone(), bucket.clone(), key.clone());
             Box::pin(async move {
                 let (facts, found, body) = store.read(&bucket, &key, Some(range.clone())).await?;

@@ -58,7 +58,7 @@ impl Context {
         };
         let id = self.hash(&[Check::of(plan).name, found.name().as_bytes()]);
         let check = async { Box::pin(self.check_surplus(plan, file, found, id)).await };
-        self.rewriter.surplus.get_or_insert_async(&id, check).await
+        self.rewriter.verdicts.get_or_insert_async(&id, check).await
     }
 
     async fn check_surplus(

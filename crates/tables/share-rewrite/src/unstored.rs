@@ -57,7 +57,7 @@ struct Kept {
 struct ByBytes;
 
 impl Weighter<String, Written> for ByBytes {
-    fn weight(&self, _: &String, (_, _, stats): &Written) -> u64 {
+    fn weight(&self, _: &String, Written { stats, .. }: &Written) -> u64 {
         ITEM_BYTES + stats.len() as u64
     }
 }
@@ -137,7 +137,11 @@ impl Job {
             (size, md5.finish().to_hex(), all)
         };
         let (stats, (size, etag, pieces)) = tokio::join!(rewrite, collect);
-        let written = stats?.map_or_else(Written::default, |stats| (size, etag.clone(), stats));
+        let written = stats?.map_or_else(Written::default, |written| Written {
+            size,
+            etag: etag.clone(),
+            ..written
+        });
         *unstored.used.lock() = Some(Instant::now());
         unstored.measured.insert(self.id.clone(), written.clone());
         if !pieces.is_empty()
@@ -162,7 +166,7 @@ impl Job {
             let _permit = rewriter.rewrites.acquire().await.map_err(internal)?;
             // Another range may have been first.
             if kept().is_none() {
-                let (_, etag, _) = counted(Box::pin(self.rewrite_in_memory())).await?;
+                let Written { etag, .. } = counted(Box::pin(self.rewrite_in_memory())).await?;
                 if etag != entry.etag {
                     return Ok(None);
                 }

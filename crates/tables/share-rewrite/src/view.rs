@@ -6,6 +6,7 @@ use crate::files::SourceBatch;
 use crate::known_partitions::KnownPartitions;
 use crate::placeholder::Placeholder;
 use crate::plan::Plan;
+use crate::progress::Progress;
 use crate::rewriter::{Context, Rewriter};
 use crate::rules::ResolvedTable;
 use crate::slots::{Label, Slots};
@@ -14,13 +15,11 @@ use crate::unchanged::Unchanged;
 use crate::{binding, internal};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use lakeport_metadata::control::Restrictions;
-use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
 use lakeport_table_read::{
     ChangesOf, Commits, DeletionVector, Error, Feature, FileAction, FileBatch, FileRow, Pruning,
     Readability, StoreError, TableMetadata, TableProtocol, TableReader, TableSnapshot, Totals,
-    needs_view, rewrites_files,
+    needs_view,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,7 +121,8 @@ impl TableView {
         self.reader.check_distinct_files(&self.source)
     }
 
-    pub(crate) fn is_plain(&self) -> bool {
+    /// Whether recipients get plain Parquet, for which files may have to be copied.
+    pub fn is_plain(&self) -> bool {
         self.mapping.as_ref().is_some_and(|m| m.head.is_plain)
     }
 
@@ -177,13 +177,19 @@ impl TableView {
         }
     }
 
-    /// A client's hints for files of the source, which saves rewriting them. It uses no withheld value, so what it skips
-    /// reveals none.
-    pub fn source_pruning(&self, sql_hints: &[String], json_hints: Option<&str>) -> Pruning {
-        match &self.mapping {
-            Some(mapping) => mapping.source_pruning(sql_hints, json_hints),
-            None => Pruning::new(&self.source.schema, sql_hints, json_hints),
-        }
+    /// A client's hints for files of the source, which saves rewriting them. What it skips reveals no withheld value, except by
+    /// the response's duration if the share `prunes_before_copy`.
+    pub fn source_pruning(
+        &self,
+        sql_hints: &[String],
+        json_hints: Option<&str>,
+        prunes_before_copy: bool,
+    ) -> Pruning {
+        let mapped = self
+            .mapping
+            .as_ref()
+            .map(|m| m.head.schema_for_hints(&m.source, &m.context.options, prunes_before_copy));
+        Pruning::new(mapped.as_ref().unwrap_or(&self.source.schema), sql_hints, json_hints)
     }
 
     /// The rows of a file by its statistics, if the view is the identity.
@@ -286,6 +292,7 @@ struct TableMapping {
     /// Whether the client reads the rows of removed files.
     reads_removed: bool,
     known_partitions: Option<Box<KnownPartitions>>,
+    progress: Arc<Progress>,
 }
 
 impl TableMapping {
@@ -311,6 +318,11 @@ impl TableMapping {
         }
         let snapshot = source.as_view(protocol, head.metadata(options)?, uses_vectors)?;
         let mut mapping = Self {
+            progress: context.rewriter.running.begin(
+                options.table_id.filter(|_| head.is_plain),
+                options.is_for_iceberg,
+                source,
+            ),
             unchanged: Unchanged::default(),
             reads_removed: changes.is_none_or(|(_, request)| request.wanted == ChangesOf::Rows),
             source: Arc::clone(source),
@@ -436,7 +448,7 @@ impl TableMapping {
         };
         let name = self.context.rewriter.url_name(&id, &entry, is_stored)?;
         mapped.file.path = ViewFile::rewritten_path(&name);
-        (mapped.file.size, mapped.file.stats) = (entry.size, entry.stats);
+        (mapped.file.size, mapped.file.stats) = (entry.served_size(), entry.stats);
         mapped.unordered.iter_mut().for_each(|label| label.add_content(&entry.etag));
         mapped.content = Some(entry.etag);
         Ok(entry.size > 0)
@@ -470,6 +482,10 @@ impl TableMapping {
         };
         let mut mapped = Mapped { file: listed, ..Mapped::default() };
         let has_rows = async {
+            let (mut file, mut all_pass) = (file.clone(), all_pass);
+            if may_splice && self.context.options.decides_files {
+                all_pass = Box::pin(self.context.decide(plan, &mut file, &row)).await?;
+            }
             if all_pass && let Some(found) = self.context.plain_object(plan, &file).await? {
                 if !self.context.has_surplus(plan, &file, Some(found)).await? {
                     (mapped.file.path, mapped.file.size) = (file.path.clone(), row.size());
@@ -479,7 +495,7 @@ impl TableMapping {
                 mapped.unordered = Some(Label::unordered(&row));
             }
             let to_splice = (may_splice && all_pass).then(|| row.stats().unwrap_or_default());
-            self.list_copy(plan, file.clone(), to_splice, &mut mapped).await
+            self.list_copy(plan, file, to_splice, &mut mapped).await
         };
         let has_rows = match has_rows.await {
             Err(Error::Store(StoreError::NotFound { key })) => {
@@ -559,32 +575,6 @@ impl TableMapping {
         Ok(labels)
     }
 
-    fn source_pruning(&self, sql_hints: &[String], json_hints: Option<&str>) -> Pruning {
-        let (plan, mut schema) = (&self.head, self.source.schema.clone());
-        let options = &self.context.options;
-        let filters = Restrictions::of(options).filters;
-        // The statistics of a file also describe its withheld and deleted rows.
-        let hides_rows = filters.withholds_rows_within_files()
-            || (plan.iceberg.is_some() && filters.withholds_rows())
-            || plan.check_partition_filter().is_err()
-            || self.source.may_have_deletion_vectors();
-        let uses_stats = !(hides_rows && rewrites_files(options));
-        schema.columns.retain(|column| {
-            let whole = plan.projection.shared.iter().filter(|at| plan.projection.is_whole(**at));
-            let mut shared = whole.map(|at| &plan.fields[*at].name);
-            let is_retyped = column.type_name == "variant"
-                || (column.type_name == "timestamp_ntz" && plan.times == LocalTimes::AsUtc);
-            shared.any(|name| *name == column.path[0])
-                && (uses_stats || column.is_partition)
-                && !is_retyped
-        });
-        // Hints have the recipient's names, and statistics are found by the physical ones.
-        for column in &mut schema.columns {
-            column.path[0] = plan.projection.shared_name(&column.path[0]);
-        }
-        Pruning::new(&schema, sql_hints, json_hints)
-    }
-
     async fn files(
         self: Arc<Self>,
         (version, action): (u64, Option<FileAction>),
@@ -600,12 +590,14 @@ impl TableMapping {
                 at,
                 (may_splice, is_for_stream),
             );
-            file.boxed()
+            let progress = Arc::clone(&self.progress);
+            file.inspect(move |_| progress.count_file()).map_ok(move |file| (at, file)).boxed()
         };
-        let files = stream::iter(0..n_files).map(file).buffered(at_once);
+        // In any order, so that one large file does not leave the other nodes idle.
+        let files = stream::iter(0..n_files).map(file).buffer_unordered(at_once);
         // In a task of its own: a client that stops reading must not keep a permit that others wait for.
-        let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<Vec<_>>()));
-        task.await.map_err(internal)?
+        let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<BTreeMap<_, _>>()));
+        Ok(task.await.map_err(internal)??.into_values().collect())
     }
 
     async fn count(self: Arc<Self>) -> Result<Totals, Error> {

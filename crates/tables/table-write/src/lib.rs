@@ -33,8 +33,9 @@ mod retry;
 
 pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
-    ColumnSource, FileStats, FileWriter, Part, Partition, PartitionedWriter, Splice, SpliceCheck,
-    WriteError, WriteSpec, WrittenFile, annotated_schema,
+    ColumnSource, DerivedValue, FileStats, FileWriter, PATCH_START, Part, Partition,
+    PartitionedWriter, PatchWriter, Splice, SpliceCheck, WriteError, WriteSpec, WrittenFile,
+    annotated_schema,
 };
 pub use delta_as_iceberg::{
     AddedManifests, ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile,

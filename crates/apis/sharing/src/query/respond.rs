@@ -87,9 +87,10 @@ impl Read<'_> {
         // Hints are for snapshots only, and would tell whether a file had an erased value.
         let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
         let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
-        let selection = Selection::new(files, head.view, &found.table, hints, rows_left, page);
+        let selection =
+            Selection::new(files, head.view, (&found.share, &found.table), hints, rows_left, page);
         let echo_end = self.capabilities.end_stream_action;
-        let mut lines = Streaming::new(head.lines, selection, lines);
+        let mut lines = Streaming::new(api, head.lines, selection, lines);
         lines.history = self.changes.as_ref().map(|changes| History {
             state: StateLines::of(format, &found.table),
             with_metadata: changes.with_metadata,

@@ -4,8 +4,9 @@ use super::pages::Page;
 use super::request::QueryRequest;
 use crate::error::Error;
 use crate::ndjson::Versioned;
-use futures::future::BoxFuture;
-use lakeport_metadata::control::SharedTable;
+use futures::TryFutureExt;
+use futures::future::{BoxFuture, try_join_all};
+use lakeport_metadata::control::{Share, SharedTable};
 use lakeport_share_rewrite::{Label, ListedFiles, SourceBatch, SourceFiles, SourceItem, TableView};
 use lakeport_table_read::{
     Change, Error as TableError, FileAction, FileBatch, FileRow, Position, Pruning,
@@ -20,7 +21,10 @@ const COMPARISONS_AT_ONCE: usize = 2_048;
 /// Files looked at between two pauses, however few the comparisons.
 const FILES_AT_ONCE: usize = 256;
 /// Longest silence while files are rewritten. Proxies and clients give up after a minute or more.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Memory of a listed file besides its statistics, about.
+const FILE_BYTES: usize = 600;
 
 /// Some rows of a batch of the table's files.
 type Sources = (SourceBatch, Vec<usize>);
@@ -52,6 +56,18 @@ pub(super) enum Selected {
     State(Change),
     /// Files are being rewritten.
     Waiting,
+}
+
+impl Selected {
+    /// The memory of its files, about.
+    pub(super) fn bytes(&self) -> usize {
+        let Self::Files(chosen) = self else { return 0 };
+        chosen
+            .iter()
+            .flat_map(|files| files.batch.rows())
+            .map(|row| FILE_BYTES + row.stats().map_or(0, str::len))
+            .sum()
+    }
 }
 
 /// A batch that is being looked at.
@@ -91,7 +107,7 @@ impl Selection {
     pub(super) fn new(
         mut files: SourceFiles,
         view: TableView,
-        table: &SharedTable,
+        (share, table): (&Share, &SharedTable),
         hints: Option<&QueryRequest>,
         rows_left: Option<u64>,
         page: Option<Page>,
@@ -99,7 +115,7 @@ impl Selection {
         let sql = hints.map_or(&[][..], |hints| &hints.predicate_hints);
         let json = hints.and_then(|hints| hints.json_predicate_hints.as_deref());
         let schema = &view.snapshot().schema;
-        let source_pruning = view.source_pruning(sql, json);
+        let source_pruning = view.source_pruning(sql, json, share.prunes_before_copy);
         files.skip_unmatched(&source_pruning);
         Self {
             source_pruning,
@@ -167,7 +183,9 @@ impl Selection {
         for Chosen { batch, rows, .. } in &mut rewritten {
             rows.retain(|row| {
                 let row = batch.row(*row);
-                let is_kept = self.view_pruning.keeps(&row);
+                // A placeholder would show that the bounds of withheld rows match the hints.
+                let is_kept = self.view_pruning.is_empty()
+                    || self.view_pruning.keeps(&row) && row.n_rows() != Some(0);
                 self.n_pruned += u64::from(!is_kept);
                 let is_listed = is_kept && self.rows_left != Some(0);
                 if is_listed {
@@ -245,14 +263,17 @@ impl Selection {
 
 /// What the recipient gets for these files of the table.
 async fn through_view(view: TableView, sources: Vec<Sources>) -> Result<Vec<Chosen>, TableError> {
-    let mut chosen = Vec::with_capacity(sources.len());
-    for (batch, rows) in sources {
+    let listed = sources.into_iter().map(|(batch, rows)| {
         let commit = batch.commit.map(|(timestamp, action)| {
             let (version, timestamp) = (batch.version, Some(timestamp));
             (Versioned { version, timestamp }, action)
         });
-        let ListedFiles { batch, rows, labels } = view.list(batch, rows).await?;
-        chosen.push(Chosen { commit, batch, rows, labels });
-    }
-    Ok(chosen)
+        view.list(batch, rows).map_ok(move |ListedFiles { batch, rows, labels }| Chosen {
+            commit,
+            batch,
+            rows,
+            labels,
+        })
+    });
+    try_join_all(Vec::from_iter(listed)).await
 }

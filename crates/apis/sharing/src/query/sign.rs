@@ -67,6 +67,15 @@ impl FileSigner {
         }
     }
 
+    /// Gives further URLs the date of this signer.
+    pub(super) fn renew(&mut self, signer: UrlSigner) {
+        self.expiry_ms = signer.expiry_ms(self.signing.expires_s);
+        self.signing.signer = signer;
+        for urls in self.buckets.values_mut().chain([&mut self.own]) {
+            *urls = BucketUrls::new(&self.signing, urls.grant);
+        }
+    }
+
     /// Prepares URLs of another bucket, whose index group has a commit order of its own.
     pub(super) fn add_bucket(&mut self, bucket: &str, commit_order: u64) {
         let grant = Grant { commit_order, ..self.signing.grant };

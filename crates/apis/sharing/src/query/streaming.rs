@@ -1,12 +1,15 @@
 //! Writes the lines of a response, chunk after chunk.
 
 use super::body::{Counted, Lines};
+use super::held::Held;
 use super::selection::{Chosen, Selected, Selection};
+use crate::api::SharingApi;
 use crate::capabilities::Format;
 use crate::error::Error;
 use crate::ndjson::{EndStreamAction, FileLines, StateLines, TableFacts};
 use async_trait::async_trait;
 use lakeport_gateway::Grant;
+use lakeport_metadata::Freshness;
 use lakeport_metadata::control::Publications;
 use lakeport_table_read::{Change, Changed, TableMetadata};
 use std::sync::Arc;
@@ -45,7 +48,11 @@ impl History {
 pub(super) struct Streaming {
     /// What the next chunk begins with.
     start: Vec<u8>,
+    api: Arc<SharingApi>,
     selection: Selection,
+    held: Held,
+    /// Of the first URL.
+    expiry_ms: Option<u64>,
     lines: FileLines,
     pub(super) history: Option<History>,
     pub(super) wants_end: bool,
@@ -56,7 +63,7 @@ pub(super) struct Streaming {
 #[async_trait]
 impl Lines for Streaming {
     async fn next(&mut self, n_files: usize) -> Result<Option<Vec<u8>>, Error> {
-        let selected = self.selection.next(n_files).await?;
+        let selected = self.select(n_files).await?;
         let mut out = std::mem::take(&mut self.start);
         let is_waiting = matches!(selected, Selected::Waiting);
         match selected {
@@ -64,13 +71,12 @@ impl Lines for Streaming {
             Selected::State(change) => self.write_state(&mut out, &change)?,
             Selected::Waiting => {}
         }
-        if self.selection.is_over() {
+        if self.selection.is_over() && self.held.is_empty() {
             if std::mem::take(&mut self.wants_end) {
                 let end = EndStreamAction {
                     refresh_token: self.refresh_token.take(),
                     next_page_token: self.selection.next_page_token(),
-                    min_url_expiration_timestamp: (self.n_files > 0)
-                        .then(|| self.lines.urls.expiry_ms()),
+                    min_url_expiration_timestamp: self.expiry_ms,
                     ..EndStreamAction::default()
                 };
                 end.write(&mut out);
@@ -102,9 +108,17 @@ impl Lines for Streaming {
 }
 
 impl Streaming {
-    pub(super) fn new(head: Vec<u8>, selection: Selection, lines: FileLines) -> Self {
+    pub(super) fn new(
+        api: &Arc<SharingApi>,
+        head: Vec<u8>,
+        selection: Selection,
+        lines: FileLines,
+    ) -> Self {
         Self {
             start: head,
+            api: Arc::clone(api),
+            held: Held::new(&api.held_memory),
+            expiry_ms: None,
             selection,
             lines,
             history: None,
@@ -112,6 +126,18 @@ impl Streaming {
             refresh_token: None,
             n_files: 0,
         }
+    }
+
+    async fn select(&mut self, n_files: usize) -> Result<Selected, Error> {
+        if !self.selection.view.is_plain() {
+            return self.selection.next(n_files).await;
+        }
+        let (selected, has_waited) = self.held.next(&mut self.selection).await?;
+        if has_waited {
+            let view = self.api.view(Freshness::Confirmed).await?;
+            self.lines.urls.renew(self.api.gateway.url_signer(&view)?);
+        }
+        Ok(selected)
     }
 
     fn write_files(&mut self, out: &mut Vec<u8>, chosen: &[Chosen]) -> Result<(), Error> {
@@ -126,6 +152,7 @@ impl Streaming {
             for (row, label) in files.rows().zip(files.labels()) {
                 self.lines.write(out, &snapshot.table, action, (&row, label))?;
                 self.n_files += 1;
+                self.expiry_ms.get_or_insert(self.lines.urls.expiry_ms());
             }
         }
         Ok(())

@@ -32,6 +32,9 @@ pub(crate) struct Arguments {
     /// Whether conditions on the date or on claims are left out. Such a filter must never select rows.
     #[serde(skip)]
     pub(crate) skips_variables: bool,
+    /// Whether they are those of a cached copy, which has the values only for its own conditions.
+    #[serde(skip)]
+    pub(crate) are_partial: bool,
 }
 
 fn is_parameter(literal: &Literal) -> bool {
@@ -123,7 +126,10 @@ impl Arguments {
         used: &mut Vec<Vec<String>>,
     ) -> Result<(), Error> {
         let mut values_of = |column: &_, parameter: &Literal| {
-            let values = self.values(parameter, resolve(column, fields).map_err(invalid)?.1)?;
+            let values = match self.values(parameter, resolve(column, fields).map_err(invalid)?.1) {
+                Err(_) if self.are_partial => Vec::new(),
+                values => values?,
+            };
             used.push(values.iter().map(|value| value.text.clone()).collect());
             Ok::<_, Error>(values)
         };

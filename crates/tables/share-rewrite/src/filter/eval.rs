@@ -1,6 +1,6 @@
 //! Evaluates conditions on columns of rows.
 
-use super::literal::{Cell, Literal};
+use super::literal::Cell;
 use super::{Condition, Expr};
 use crate::internal;
 use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray, StringViewArray};
@@ -51,17 +51,6 @@ impl Condition {
         }
         Ok(())
     }
-
-    /// Clears `may_pass` for each row group whose bounds rule out that it is true. A null bound is unknown.
-    pub(crate) fn apply_to_bounds(&self, bounds: [&[Option<ArrayRef>]; 2], may_pass: &mut [bool]) {
-        // Such strings are not ordered as they are stored.
-        if !self.has_source_type {
-            let bounds = bounds.map(|columns| Rows { columns, len: may_pass.len() });
-            for (group, may_pass) in may_pass.iter_mut().enumerate() {
-                *may_pass &= may_be_true(&self.expr, &bounds, group);
-            }
-        }
-    }
 }
 
 /// Passes on the values of a column that are not null, with their rows.
@@ -78,34 +67,17 @@ pub(super) fn for_each_value<'a>(
     Ok(())
 }
 
-fn may_be_true(expr: &Expr, bounds: &[Rows<'_>; 2], group: usize) -> bool {
-    let compare = |path: &[usize], operator, literal: &Literal| {
-        let orders = bounds.each_ref().map(|rows| {
-            let column = rows
-                .column(path)
-                .ok()
-                .filter(|column| path.len() == 1 && !column.is_null(group))?;
-            literal.order_of(column.cells().ok()?(group))
-        });
-        match orders {
-            [Some(lower), Some(upper)] if lower <= upper => {
-                let mut orders = [Ordering::Less, Ordering::Equal, Ordering::Greater].into_iter();
-                orders.any(|order| (lower..=upper).contains(&order) && holds(operator, order))
-            }
-            _ => true,
-        }
-    };
-    match expr {
-        Expr::And(all) => all.iter().all(|expr| may_be_true(expr, bounds, group)),
-        Expr::Or(all) => all.iter().any(|expr| may_be_true(expr, bounds, group)),
-        Expr::Compare(path, operator, literal) => compare(path, *operator, literal),
-        Expr::In(path, literals) => {
-            literals.iter().any(|literal| compare(path, Comparison::Equal, literal))
-        }
-        Expr::Not(_) | Expr::Constant(_) | Expr::IsNull(_) | Expr::Columns(..) | Expr::Like(..) => {
-            true
-        }
-    }
+/// The value of a top-level column in one row, unless it is null.
+pub(super) fn cell_at<'a>(
+    columns: &'a [Option<ArrayRef>],
+    path: &[usize],
+    row: usize,
+) -> Option<Cell<'a>> {
+    let column = Rows { columns, len: 0 }
+        .column(path)
+        .ok()
+        .filter(|column| path.len() == 1 && !column.is_null(row))?;
+    Some(column.cells().ok()?(row))
 }
 
 struct Rows<'a> {
@@ -237,7 +209,7 @@ impl<'a> Column<'a> {
     }
 }
 
-fn holds(comparison: Comparison, order: Ordering) -> bool {
+pub(super) fn holds(comparison: Comparison, order: Ordering) -> bool {
     match comparison {
         Comparison::Equal => order.is_eq(),
         Comparison::NotEqual => order.is_ne(),

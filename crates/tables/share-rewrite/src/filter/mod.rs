@@ -5,6 +5,7 @@
 
 mod arguments;
 mod bind;
+mod bounds;
 mod eval;
 mod index;
 mod literal;
@@ -15,9 +16,9 @@ mod tests;
 pub(crate) use arguments::Arguments;
 pub use arguments::parameters;
 pub(crate) use index::FilterIndex;
-use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{Comparison, Predicate, parse_filter};
+use lakeport_table_read::{Error, Pruning};
 use literal::Literal;
 use source_type::SourceType;
 pub(crate) use source_type::mark as mark_source_types;
@@ -37,6 +38,10 @@ pub(crate) struct Condition {
     pub(crate) has_source_type: bool,
     /// The values of each of its parameters.
     pub(crate) arguments: Vec<Vec<String>>,
+    /// Of its text and those values. With its columns, that determines which rows pass.
+    pub(crate) hash: blake3::Hash,
+    /// Evaluates it on a file's statistics in the log, once a plan has set it.
+    pub(crate) pruning: Pruning,
 }
 
 /// A predicate whose columns are resolved and whose literals have their column's type.
@@ -75,7 +80,7 @@ pub(crate) fn parse(
         if values.skips(&predicate) {
             continue;
         }
-        let mut arguments = Vec::new();
+        let (written, mut arguments) = (format!("{predicate:?}"), Vec::new());
         values.substitute(&mut predicate, fields, &mut arguments)?;
         let (expr, mut columns) = (bind::bind(&predicate, fields).map_err(invalid)?, Vec::new());
         expr.collect_columns(&mut columns);
@@ -83,6 +88,10 @@ pub(crate) fn parse(
         let has_source_type = read.any(|field| SourceType::of(field).is_some());
         conditions.push(Condition {
             expr,
+            hash: blake3::hash(
+                serde_json::json!([written, arguments, has_source_type]).to_string().as_bytes(),
+            ),
+            pruning: Pruning::default(),
             // Pruning would compare their statistics as strings.
             predicate: if has_source_type { Predicate::Unknown } else { predicate },
             columns,

@@ -239,7 +239,9 @@ fn bounds_rule_out_only_what_cannot_pass() {
     ] {
         let mut may_pass = [true; 4];
         for condition in parse(filter, &fields()).unwrap() {
-            condition.apply_to_bounds([&lower, &upper], &mut may_pass);
+            for (group, may_pass) in may_pass.iter_mut().enumerate() {
+                *may_pass &= condition.may_be_within(true, [&lower, &upper], group);
+            }
         }
         assert_eq!((&may_pass[..3], may_pass[3]), (&expected[..], true), "{filter}");
     }

@@ -15,7 +15,7 @@ mod write_properties;
 pub use chain::SnapshotChain;
 
 use crate::downloads::{Granted, gone};
-use crate::files::SourceItem;
+use crate::files::{SourceFiles, SourceItem};
 use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Rewriter;
@@ -23,11 +23,11 @@ use crate::rules::ResolvedTable;
 use crate::table::SourceTable;
 use crate::view::TableView;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
 use lakeport_iceberg_format::ListedManifest;
 use lakeport_metadata::control::{ControlView, SharedTable};
-use lakeport_table_read::{At, Error, FileRow, IcebergFiles, ListingId, StoreError};
+use lakeport_table_read::{At, Error, FileBatch, FileRow, IcebergFiles, ListingId, StoreError};
 use lakeport_table_write::CopiedTable;
 use names::{Load, Names};
 use quick_cache::Weighter;
@@ -55,7 +55,9 @@ const QUICK_BYTES_MAX: u64 = 64 << 20;
 const WAITING_MAX: usize = 1_024;
 /// Then the entries are read again, which fails if their key was withdrawn.
 const KEPT: Duration = Duration::from_secs(600);
-/// How long a request waits. The work goes on for its next attempt.
+/// How long a request for a file waits, which is less than the 30 seconds of Java's S3 client. The work goes on for its next attempt.
+const FILE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for a load, which only proxies limit.
 const TIMEOUT: Duration = Duration::from_secs(50);
 /// What is left of a key's 1,024 bytes.
 const LOAD_BYTES_MAX: usize = 720;
@@ -101,6 +103,24 @@ impl Listing {
         self.copies.insert(name.to_owned(), path.to_owned());
         Ok((uri_of(name), row.size(), row.stats().unwrap_or_default().to_owned()))
     }
+}
+
+/// The copies of enough batches to keep all nodes busy, since a manifest may have only one file. `None` after the last.
+async fn next_copies(
+    view: &TableView,
+    sources: &mut Option<SourceFiles>,
+) -> Result<Option<Vec<(FileBatch, Vec<usize>)>>, Error> {
+    let (mut copies, mut n_files) = (Vec::new(), 0);
+    while let Some(files) = sources.as_mut().filter(|_| n_files < view.files_at_once(None)) {
+        let Some(SourceItem::Files(batch, _)) = files.next(view).await? else {
+            *sources = None;
+            break;
+        };
+        let all = Vec::from_iter(0..batch.n_files());
+        n_files += all.len();
+        copies.push(view.files(*batch, all));
+    }
+    Ok(Some(try_join_all(copies).await?).filter(|copies| !copies.is_empty()))
 }
 
 /// Engines parse this name.
@@ -220,7 +240,15 @@ impl IcebergCopies {
             let source = self.rewriter.reader.totals(view.source()).await?;
             let is_busy = self.rewriter.listings.copying.available_permits() < COPYING_AT_ONCE;
             if is_busy || source.n_files > QUICK_FILES_MAX || source.bytes > QUICK_BYTES_MAX {
-                self.listing(KEPT).await?;
+                let listing = async {
+                    loop {
+                        match self.listing(KEPT).await {
+                            Err(Error::Deadline) => {}
+                            listing => break listing,
+                        }
+                    }
+                };
+                timeout(TIMEOUT, Box::pin(listing)).await.map_err(|_| Error::Deadline)??;
             }
             Ok(())
         })
@@ -279,15 +307,14 @@ impl IcebergCopies {
 
     async fn list(self) -> Result<Listing, Error> {
         let view = self.source.view(None).await?;
-        let mut sources = self.source.files(self.recipient, false).await?;
+        let mut sources = Some(self.source.files(self.recipient, false).await?);
         let (mut files, mut listing, mut bytes) = (Vec::new(), Listing::new(), 0);
         let mut large = None;
-        while let Some(SourceItem::Files(batch, _)) = sources.next(&view).await? {
+        while let Some(copies) = next_copies(&view, &mut sources).await? {
             if bytes + listing.path_bytes > SMALL_BYTES_MAX {
                 self.rewriter.listings.admit_large(&mut large).await?;
             }
-            let all = (0..batch.n_files()).collect();
-            for row in view.files(*batch, all).await?.0.rows() {
+            for row in copies.iter().flat_map(|(batch, _)| batch.rows()) {
                 let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;
                 bytes += file.0.len() + file.2.len();
                 files.push(file);
@@ -334,7 +361,7 @@ impl Rewriter {
             };
             listings.cache.get_or_insert_async(&id, list).await
         });
-        timeout(TIMEOUT, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
+        timeout(FILE_TIMEOUT, task).await.map_err(|_| Error::Deadline)?.map_err(internal)?
     }
 
     /// Opens a version of a restricted table for Iceberg clients.

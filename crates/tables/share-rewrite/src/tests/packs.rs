@@ -110,7 +110,8 @@ async fn a_pass_that_is_short_of_memory_completes_its_first_copies() {
             n_partial += usize::from((1..jobs.len()).contains(&files.len()));
             for (job, file) in jobs.iter().zip(files) {
                 let written = (file.bytes.len() as u64, file.etag, file.stats);
-                assert_eq!(written, job.measure().await.unwrap(), "seed {seed}");
+                let alone = job.measure().await.unwrap();
+                assert_eq!(written, (alone.size, alone.etag, alone.stats), "seed {seed}");
             }
         }
     }

@@ -236,7 +236,7 @@ impl World {
         let mut table =
             self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap();
         // A store's first share turns this on, and this store has none.
-        table.rules.splices = true;
+        (table.rules.splices, table.rules.decides_files) = (true, true);
         table
     }
 

@@ -30,8 +30,10 @@ pub(crate) use partition::partition_folder;
 pub(crate) use properties::spark_size;
 pub(crate) use spec::ROW_GROUP_BYTES;
 pub use spec::WriteSpec;
-pub use splice::{ColumnSource, Part, Splice, SpliceCheck};
+pub(crate) use splice::OffsetIndexes;
+pub use splice::{ColumnSource, PATCH_START, Part, PatchWriter, Splice, SpliceCheck};
 pub use stats::FileStats;
+pub use transform::DerivedValue;
 pub(crate) use transform::Transform;
 pub use writer::{FileWriter, PartitionedWriter, WrittenFile};
 

@@ -356,6 +356,19 @@ impl WriteSpec {
         stats.to_iceberg(uri, size, &self.columns)
     }
 
+    /// The columns that have statistics, each with the characters of its bounds if it has those.
+    pub fn bound_lengths(&self) -> impl Iterator<Item = (&[String], Option<usize>)> {
+        self.columns.iter().filter_map(|column| {
+            let length = match column.mode {
+                metrics::Mode::None => return None,
+                metrics::Mode::Counts => None,
+                metrics::Mode::Truncate(length) => Some(length),
+                metrics::Mode::Full => Some(usize::MAX),
+            };
+            Some((&column.path[..], length))
+        })
+    }
+
     /// The `stats` of a file's `add` action, with the columns that the table asks for.
     pub fn delta_stats(&self, stats: &FileStats) -> String {
         stats.to_delta(&self.columns)

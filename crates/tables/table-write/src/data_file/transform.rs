@@ -65,6 +65,38 @@ impl Transform {
     }
 }
 
+/// A file's value of a partition field that is derived from a column.
+pub struct DerivedValue {
+    /// The column's field id.
+    pub column: i32,
+    pub(crate) transform: Transform,
+    /// As in a partition key.
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl DerivedValue {
+    /// Whether the file may have values below, at and above the first of `values`. A number is followed by its predecessor.
+    pub fn orders(&self, values: &ArrayRef) -> Option<[bool; 3]> {
+        let (derived, is_bucket) =
+            (self.transform.apply(values).ok()?, matches!(self.transform, Transform::Bucket(_)));
+        let (order, is_lowest) = match derived.as_primitive_opt::<Int64Type>() {
+            Some(numbers) => {
+                // Early writers rounded times before 1970 upward.
+                let own = Some(i64::from_le_bytes(self.bytes[..].try_into().ok()?))
+                    .filter(|own| *own > 0 || is_bucket)?;
+                (
+                    own.cmp(&numbers.value(0)),
+                    numbers.values().get(1).is_some_and(|before| *before < own),
+                )
+            }
+            None => {
+                (self.bytes[..].cmp(derived.as_string_opt::<i32>()?.value(0).as_bytes()), false)
+            }
+        };
+        Some([is_bucket || order.is_le() && !is_lowest, order.is_eq(), is_bucket || order.is_ge()])
+    }
+}
+
 /// Integers, days or microseconds.
 fn numbers(column: &ArrayRef) -> Result<Int64Array, ArrowError> {
     let numbers = cast(column, &DataType::Int64)?;

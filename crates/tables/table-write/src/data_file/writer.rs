@@ -27,7 +27,7 @@ const PARTITIONS_MAX: usize = 10_000;
 
 /// One Parquet file. The same batches and specification give the same bytes.
 pub struct FileWriter<W: Write + Send> {
-    inner: ArrowWriter<W>,
+    pub(super) inner: ArrowWriter<W>,
     row_group_bytes: usize,
 }
 

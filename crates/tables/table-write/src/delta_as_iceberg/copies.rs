@@ -19,6 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// How such copies are written: with the field ids of that table.
+#[derive(Clone)]
 pub struct CopyLayout {
     /// The schema of each file.
     pub descriptor: SchemaDescriptor,

@@ -10,7 +10,8 @@ use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
 use crate::data_file::{
-    Chunks, ColumnSource, FileStats, FileWriter, Splice, SpliceCheck, WriteSpec, surplus,
+    Chunks, ColumnSource, DerivedValue, FileStats, FileWriter, OffsetIndexes, Splice, SpliceCheck,
+    Transform, WriteSpec, surplus,
 };
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
@@ -22,7 +23,7 @@ use lakeport_table_read::low_level::{
 };
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
-use parquet::file::metadata::ParquetMetaData;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -47,6 +48,8 @@ pub struct ParquetReader<'a> {
     file: &'a StoredFile,
     metadata: ArrowReaderMetadata,
     footer_start: u64,
+    /// Has the end of the file in memory, which often includes its offset indexes.
+    tail: ParquetFile,
 }
 
 impl<'a> ParquetReader<'a> {
@@ -66,7 +69,21 @@ impl<'a> ParquetReader<'a> {
             files,
             file,
             footer_start,
+            tail: parquet,
         })
+    }
+
+    pub fn footer(&self) -> &ParquetMetaData {
+        self.metadata.metadata()
+    }
+
+    /// The chunks of a top-level column in all row groups.
+    pub fn chunks_of(&self, root: usize) -> impl Iterator<Item = &ColumnChunkMetaData> {
+        let (schema, groups) = (self.metadata.parquet_schema(), self.footer().row_groups());
+        let leaves =
+            (0..schema.num_columns()).filter(move |leaf| schema.get_column_root_idx(*leaf) == root);
+        leaves
+            .flat_map(move |leaf| groups.iter().filter_map(move |group| group.columns().get(leaf)))
     }
 
     pub fn columns(&self) -> &Fields {
@@ -162,9 +179,16 @@ impl<'a> ParquetReader<'a> {
     }
 
     /// Describes a file with the schema `target`, made of this one's chunks. It may be listed only after [`Self::can_serve`].
-    pub fn splice(&self, target: &SchemaDescriptor, columns: &[ColumnSource]) -> Option<Splice> {
-        let footer: &ParquetMetaData = self.metadata.metadata();
-        Splice::of((footer, self.footer_start), target, columns)
+    pub fn splice(
+        &self,
+        (target, columns): (&SchemaDescriptor, &[ColumnSource]),
+        with_index: bool,
+        patch: Option<&ParquetMetaData>,
+    ) -> Result<Option<Splice>, Error> {
+        let offsets =
+            with_index.then(|| OffsetIndexes::read(&self.tail, self.footer())).transpose();
+        let offsets = offsets.map_err(|error| self.tail.explain(&error))?.unwrap_or_default();
+        Ok(Splice::of((self.footer(), self.footer_start), target, columns, (&offsets, patch)))
     }
 
     /// Whether clients find the values of a copy in a spliced file, and no others. `None` if that takes decoding columns,
@@ -203,6 +227,7 @@ impl<'a> ParquetReader<'a> {
 }
 
 /// Reads some columns of an Iceberg table's files as one of its schemas has them.
+#[derive(Clone)]
 pub struct IcebergReader {
     table: Arc<TableMetadata>,
     schema_id: i32,
@@ -220,6 +245,29 @@ impl IcebergReader {
             columns: OnceLock::new(),
             ids,
         }
+    }
+
+    /// Makes it read other columns.
+    pub fn set_ids(&mut self, ids: HashSet<i32>) {
+        (self.ids, self.columns) = (ids, OnceLock::new());
+    }
+
+    /// A file's partition values that transforms derive from the columns, unless they are null.
+    pub fn derived_values(&self, origin: &IcebergOrigin) -> Option<Vec<DerivedValue>> {
+        let spec = self.table.partition_specs().iter().find(|spec| spec.id() == origin.spec_id)?;
+        let (mut fields, partition) = (Vec::from_iter(spec.fields()), origin.partition()?);
+        fields.sort_by_key(|field| field.id);
+        let values = partition.values().filter(|values| values.len() == fields.len())?;
+        let derived = fields.into_iter().zip(values).filter_map(|(field, value)| {
+            match (Transform::parse(&field.transform)?, &field.source_ids[..]) {
+                (Transform::Identity | Transform::Void, _) => None,
+                (transform, &[column]) => {
+                    Some(DerivedValue { column, transform, bytes: value?.to_vec() })
+                }
+                _ => None,
+            }
+        });
+        Some(derived.collect())
     }
 
     /// Changes with whatever gives values to columns that a file lacks, apart from its partition.

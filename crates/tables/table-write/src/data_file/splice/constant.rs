@@ -1,6 +1,7 @@
 //! The chunk of a column that the stored file lacks: a partition value, or null. It is a few runs, so no row is encoded.
 
-use super::{Part, without_bounds};
+use super::index::{ChunkIndex, write_varint};
+use super::{Chunk, Part, without_bounds};
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
@@ -8,6 +9,7 @@ use parquet::basic::{Encoding, Type as Physical};
 use parquet::column::page::{CompressedPage, Page, PageWriter};
 use parquet::data_type::{ByteArray, FixedLenByteArray};
 use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::page_index::offset_index::PageLocation;
 use parquet::file::statistics::{Statistics, ValueStatistics};
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
@@ -19,12 +21,9 @@ const ROWS_MAX: u32 = 1 << 26;
 
 /// A run of the RLE/bit-packing hybrid, for bit widths up to 8.
 fn run(n_values: u32, value: u8) -> Vec<u8> {
-    let (mut bytes, mut header) = (Vec::new(), n_values << 1);
-    while header >= 0x80 {
-        bytes.push(header.to_le_bytes()[0] | 0x80);
-        header >>= 7;
-    }
-    bytes.extend([header.to_le_bytes()[0], value]);
+    let mut bytes = Vec::new();
+    write_varint(&mut bytes, u64::from(n_values) << 1);
+    bytes.push(value);
     bytes
 }
 
@@ -101,7 +100,7 @@ pub(super) fn chunk(
     n_rows: i64,
     column: &ColumnDescPtr,
     offset: i64,
-) -> Option<(ColumnChunkMetaData, Part)> {
+) -> Option<Chunk> {
     let (n_rows, kind) =
         (u32::try_from(n_rows).ok().filter(|n| *n <= ROWS_MAX)?, column.physical_type());
     let stats = match (value.is_null(0), column.max_def_level()) {
@@ -123,8 +122,15 @@ pub(super) fn chunk(
         encodings.push(Encoding::RLE_DICTIONARY);
     }
     let dictionary_bytes = i64::try_from(sink.bytes_written()).ok()?;
+    let mut pages = Vec::new();
     for first in (0..n_rows).step_by(PAGE_ROWS as usize) {
+        let start = sink.bytes_written();
         write(&mut sink, data_page(column, stats.min_bytes_opt(), PAGE_ROWS.min(n_rows - first))?)?;
+        pages.push(PageLocation {
+            offset: offset + i64::try_from(start).ok()?,
+            compressed_page_size: (sink.bytes_written() - start).try_into().ok()?,
+            first_row_index: first.into(),
+        });
     }
     let size = i64::try_from(sink.bytes_written()).ok()?;
     let chunk = ColumnChunkMetaData::builder(column.clone())
@@ -135,5 +141,9 @@ pub(super) fn chunk(
         .set_dictionary_page_offset((dictionary_bytes > 0).then_some(offset))
         .set_data_page_offset(offset + dictionary_bytes)
         .set_statistics(stats);
-    Some((chunk.build().ok()?, Part::Generated(sink.into_inner().ok()?.into())))
+    Some((
+        chunk.build().ok()?,
+        Part::Generated(sink.into_inner().ok()?.into()),
+        Some(ChunkIndex { bounds: None, pages }),
+    ))
 }

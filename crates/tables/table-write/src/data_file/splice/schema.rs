@@ -12,18 +12,21 @@ pub enum ColumnSource {
     Stored(usize, Vec<ColumnSource>),
     /// The value of all rows, as an array of one. Only for a top-level column.
     Constant(ArrayRef),
+    /// The next top-level column of the patch. While there is none, it is null.
+    Patch,
 }
 
 pub(super) enum Leaf<'a> {
     Stored(usize),
     Constant(&'a ArrayRef),
+    Patch,
 }
 
 impl Leaf<'_> {
     pub(super) fn position(&self) -> Option<usize> {
         match self {
             Self::Stored(at) => Some(*at),
-            Self::Constant(_) => None,
+            Self::Constant(_) | Self::Patch => None,
         }
     }
 }
@@ -81,7 +84,11 @@ fn fields<'a>(
                 leaves.extend((0..n_leaves(wanted)?).map(|_| Leaf::Constant(value)));
                 Arc::clone(wanted)
             }
-            ColumnSource::Constant(_) => return None,
+            ColumnSource::Patch if target.is_schema() => {
+                leaves.extend((0..n_leaves(wanted)?).map(|_| Leaf::Patch));
+                Arc::clone(wanted)
+            }
+            ColumnSource::Constant(_) | ColumnSource::Patch => return None,
         });
     }
     Some(all)

@@ -6,9 +6,9 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Int64Type};
 use lakeport_table_read::arrays::repeat;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
-use parquet::file::metadata::{ColumnChunkMetaDataBuilder, KeyValue};
+use parquet::file::metadata::{ColumnChunkMetaDataBuilder, KeyValue, PageIndexPolicy};
 use parquet::file::properties::WriterProperties;
 use parquet::schema::parser::parse_message_type;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ fn numbers(n_rows: i64) -> ArrayRef {
 fn stored(rows: &RecordBatch, group_rows: usize) -> (Vec<u8>, ParquetMetaData) {
     let properties = WriterProperties::builder()
         .set_bloom_filter_enabled(true)
+        .set_data_page_row_count_limit(1_000)
         .set_max_row_group_row_count(Some(group_rows))
         .set_key_value_metadata(Some(vec![KeyValue::new("note".to_owned(), "secret".to_owned())]));
     let mut bytes = Vec::new();
@@ -45,7 +46,9 @@ fn check(
     expected: &RecordBatch,
 ) -> Bytes {
     let target = ArrowSchemaConverter::new().convert(&expected.schema()).unwrap();
-    let splice = Splice::of((footer, bytes.len() as u64), &target, columns).unwrap();
+    let offsets = OffsetIndexes::read(&Bytes::from(bytes.clone()), footer).unwrap();
+    let splice =
+        Splice::of((footer, bytes.len() as u64), &target, columns, (&offsets, None)).unwrap();
     let at = |offset: u64| usize::try_from(offset).unwrap();
     let parts = splice.parts.iter().map(|part| match part {
         Part::Generated(own) => &own[..],
@@ -53,7 +56,12 @@ fn check(
     });
     let file = Bytes::from(parts.collect::<Vec<_>>().concat());
     assert_eq!(file.len() as u64, splice.size);
-    let mut reader = ParquetRecordBatchReader::try_new(file.clone(), expected.num_rows()).unwrap();
+    // This reader finds the pages by the offset index.
+    let options = ArrowReaderOptions::new().with_page_index_policy(PageIndexPolicy::Required);
+    let reader =
+        ParquetRecordBatchReaderBuilder::try_new_with_options(file.clone(), options).unwrap();
+    assert!(reader.metadata().row_group(0).column(0).offset_index_offset().is_some());
+    let mut reader = reader.with_batch_size(expected.num_rows()).build().unwrap();
     assert_eq!(reader.next().unwrap().unwrap(), *expected);
     file
 }
