@@ -294,6 +294,7 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
                 listed("altered", update.alter_tables.iter().map(altered_table)),
                 listed("volumes", update.add_volumes.iter().map(new_volume)),
                 listed("sources", update.set_sources.iter().map(set_source)),
+                listed("pruneBeforeCopy", update.prunes_before_copy.iter().map(bool::to_string)),
                 listed("published", update.publish.iter().map(|_| "*".to_owned())),
             ])
         }

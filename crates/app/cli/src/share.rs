@@ -118,6 +118,9 @@ struct CreateArgs {
     /// Iceberg branch or tag
     #[arg(long, value_name = "MODE")]
     publish: Option<String>,
+    /// Copy only the files that a query's hints may match; its duration can then reveal the bounds of withheld rows (default: on)
+    #[arg(long, value_name = "on|off", value_parser = options::switch(), hide_possible_values = true)]
+    prune_before_copy: Option<bool>,
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -160,6 +163,9 @@ struct UpdateArgs {
     /// Iceberg branch or tag
     #[arg(long, value_name = "MODE")]
     publish: Option<String>,
+    /// Copy only the files that a query's hints may match; its duration can then reveal the bounds of withheld rows (default: on)
+    #[arg(long, value_name = "on|off", value_parser = options::switch(), hide_possible_values = true)]
+    prune_before_copy: Option<bool>,
     /// Become the share's owner, whose loss of access `share list` and `share info` report
     #[arg(long)]
     adopt: bool,
@@ -277,6 +283,7 @@ async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientErr
         description: args.description.unwrap_or_default(),
         schemas: vec![schema],
         rule,
+        prune_before_copy: args.prune_before_copy,
         publish: args.publish.filter(|mode| mode != "immediate"),
         ..ShareView::default()
     };
@@ -342,6 +349,7 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
 fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
     let mut change = ShareChange {
         description: args.description,
+        prune_before_copy: args.prune_before_copy,
         publish: args.publish,
         adopt: args.adopt,
         approve_views: parse_names("--approve-view", &args.approve_view)?,

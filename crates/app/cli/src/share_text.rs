@@ -12,6 +12,17 @@ pub(crate) fn info_text(share: &ShareView) -> String {
         lines.push(format!("Description: {}", share.description));
     }
     lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
+    lines.extend(
+        (share.prune_before_copy == Some(false)).then(|| "Prune before copy: off".to_owned()),
+    );
+    for one in &share.copying {
+        let protocol = if one.iceberg { "Iceberg" } else { "Delta Sharing" };
+        let total = one.files.map(|files| format!(" of at most {files}")).unwrap_or_default();
+        lines.push(format!(
+            "Copying: {} for {protocol} clients, {}{total} files done after {} s",
+            one.table, one.files_done, one.seconds
+        ));
+    }
     if let Some(rule) = &share.rule {
         lines.push("Rule: for all tables that are not exempt, including later ones".to_owned());
         let fields = option_fields(&rule.options());

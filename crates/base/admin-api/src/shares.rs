@@ -101,6 +101,13 @@ pub struct ShareView {
     /// The user who created or adopted it, if that is recorded; only in responses.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
+    /// Whether a query's hints skip files before they are copied, so that its duration can reveal the bounds of withheld rows.
+    /// It is the default, and responses have it only if it is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prune_before_copy: Option<bool>,
+    /// The copies that are being written for long queries or in advance; only in the details of a share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copying: Vec<CopyProgressView>,
     /// Schemas with their tables.
     #[serde(default)]
     pub schemas: Vec<SchemaView>,
@@ -129,6 +136,24 @@ pub struct ShareView {
     /// How the change widens access; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,
+}
+
+/// One query that waits for the copies of a table, or one node that prepares its part of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = CopyProgress)]
+pub struct CopyProgressView {
+    /// `SCHEMA.TABLE`.
+    pub table: String,
+    /// Whether they are for Iceberg clients.
+    pub iceberg: bool,
+    /// Source files that are done.
+    pub files_done: u64,
+    /// Those of the whole table, if that is known. A query may need fewer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<u64>,
+    /// Since it began.
+    pub seconds: u64,
 }
 
 /// Restrictions that every table of a share has besides its own, unless it is `exempt`. A table that they don't fit is
@@ -328,6 +353,9 @@ pub struct ShareChange {
     /// Make the caller the share's owner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// As in a share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prune_before_copy: Option<bool>,
     /// Let the response omit the tables that did not change, with their warnings and required properties. This is
     /// faster for a large share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

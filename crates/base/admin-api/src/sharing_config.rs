@@ -39,6 +39,9 @@ pub struct ShareConfig {
         skip_serializing_if = "Option::is_none"
     )]
     pub publish: Option<String>,
+    /// As in a share. If it is absent, an existing share keeps its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prune_before_copy: Option<bool>,
     /// The restrictions of all its tables, including those that are added later.
     #[serde(
         default,

@@ -45,6 +45,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
         name: share.name,
         description: share.description,
         publish: share.publish,
+        prune_before_copy: share.prune_before_copy,
         rule: share.rule,
         schemas: schemas.collect(),
     }
@@ -91,12 +92,19 @@ pub(super) async fn plan(
     let publishing =
         edit.set_publishing(wanted.publish.as_deref()).await.map_err(|error| error.at(path))?;
     let rule = edit.set_rule(wanted.rule.as_ref(), true).await.map_err(|error| error.at(path))?;
-    let new =
+    edit.set_pruning(wanted.prune_before_copy).await?;
+    let mut new =
         json!({ "description": wanted.description, "publish": publishing.text(), "rule": rule });
-    let old = existing.map(|old| {
+    let mut old = existing.map(|old| {
         let rule = old.rule.as_ref().map(rule::view_of);
         json!({ "description": old.description, "publish": old.publishing.text(), "rule": rule })
     });
+    if let Some(prunes) = wanted.prune_before_copy {
+        new["pruneBeforeCopy"] = prunes.into();
+        old.iter_mut().for_each(|old| {
+            old["pruneBeforeCopy"] = existing.map(|share| share.prunes_before_copy).into()
+        });
+    }
     match old {
         None => diff.create("share", &wanted.name, &new),
         Some(old) if old != new => diff.update("share", &wanted.name, &old, &new),
@@ -113,7 +121,7 @@ pub(super) async fn plan(
             name: format!("{}.{}", wanted.name, schema.name),
             wanted: schema,
         };
-        plan.all(&path).await?;
+        Box::pin(plan.all(&path)).await?;
     }
     let view = edit.view;
     for schema in view.schemas(edit.id, None, usize::MAX)? {

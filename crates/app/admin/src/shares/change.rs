@@ -31,6 +31,7 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     if change.rule.is_some() || change.remove_rule {
         edit.set_rule(change.rule.as_ref(), change.remove_rule).await?;
     }
+    edit.set_pruning(change.prune_before_copy).await?;
     if change.adopt {
         edit.adopt().await?;
     }

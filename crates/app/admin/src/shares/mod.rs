@@ -75,6 +75,7 @@ async fn create(
     let mut edit = Edit::create(&admin, &caller, &view, &requested.name)?;
     edit.describe(&requested.description)?;
     edit.set_publishing(requested.publish.as_deref()).await?;
+    edit.set_pruning(requested.prune_before_copy).await?;
     edit.set_rule(requested.rule.as_ref(), true).await?;
     let mut with_source = BTreeSet::new();
     for schema in &requested.schemas {
@@ -128,6 +129,7 @@ async fn get(
     admin.describe_published(&view, &share, &mut response).await?;
     iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
     mark_closed(&admin.rewriter, &view, &share, &mut response).await?;
+    response.copying = view::copying(&view, &share, admin.rewriter.copy_progress(&view).await)?;
     view::add_diagnostics(&mut response);
     Ok(Json(response))
 }

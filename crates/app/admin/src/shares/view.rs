@@ -6,10 +6,12 @@ use super::{rule, source};
 use crate::error::AdminError;
 use crate::json::print_time;
 use lakeport_admin_api::{
-    SchemaView, ShareView, SkippedTableView, TableRef, TableView, ViewDefinition, VolumeView,
+    CopyProgressView, SchemaView, ShareView, SkippedTableView, TableRef, TableView, ViewDefinition,
+    VolumeView,
 };
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
+use lakeport_share_rewrite::CopyProgress;
 use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::Error as TableError;
 use lakeport_types::{ErrorClass, HasClass};
@@ -37,8 +39,32 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
         rule: share.rule.as_ref().map(rule::view_of),
         required_properties: rule::required_properties(view, share.id)?,
         owner: share.owner.clone(),
+        prune_before_copy: (!share.prunes_before_copy).then_some(false),
+        copying: Vec::new(),
         ..ShareView::default()
     })
+}
+
+/// Those among the running listings that are of a share's tables.
+pub(super) fn copying(
+    view: &ControlView,
+    share: &Share,
+    all: Vec<CopyProgress>,
+) -> Result<Vec<CopyProgressView>, AdminError> {
+    let mut own = Vec::new();
+    for CopyProgress { table, is_for_iceberg, n_done, n_files, seconds } in all {
+        if let Some(table) = view.table_by_id(table)?.filter(|table| table.share == share.id) {
+            let table = format!("{}.{}", table.schema, table.name);
+            own.push(CopyProgressView {
+                table,
+                iceberg: is_for_iceberg,
+                files_done: n_done,
+                files: n_files,
+                seconds,
+            });
+        }
+    }
+    Ok(own)
 }
 
 fn schema_view(

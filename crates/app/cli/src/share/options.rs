@@ -73,7 +73,7 @@ pub(crate) struct OptionArgs {
     pub(crate) exclude: Vec<String>,
 }
 
-fn switch() -> impl TypedValueParser<Value = bool> {
+pub(super) fn switch() -> impl TypedValueParser<Value = bool> {
     PossibleValuesParser::new(["on", "off"]).map(|text| text == "on")
 }
 

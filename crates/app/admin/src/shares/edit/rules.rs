@@ -12,8 +12,8 @@ use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    ControlView, OwnOptions, Publishing, Restrictions, SHARE_HISTORY, ShareRule, basis_absent,
-    fold_name,
+    BOUNDED_RETENTION, ControlView, OwnOptions, Publishing, Restrictions, SHARE_HISTORY, ShareRule,
+    basis_absent, fold_name,
 };
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::{has_hash_mask, parameters};
@@ -175,6 +175,18 @@ impl Edit<'_> {
             let key = table.id.simple().to_string();
             self.command.visible.extend(version.ok().map(|version| (key, version)));
         }
+        Ok(())
+    }
+
+    /// Without a value, a new share prunes before it copies, and an existing one stays as it is.
+    pub(crate) async fn set_pruning(&mut self, prunes: Option<bool>) -> Result<(), AdminError> {
+        let old = self.existing.as_ref().map(|share| share.prunes_before_copy);
+        let new = prunes.or(old).unwrap_or(self.view.has_level(BOUNDED_RETENTION)?);
+        if new && old == Some(false) {
+            self.may_read_all().await?;
+            self.cautions.push("the duration of a query can now reveal the lowest and highest values of withheld rows in shared columns".to_owned());
+        }
+        self.command.prunes_before_copy = (Some(new) != old).then_some(new);
         Ok(())
     }
 
