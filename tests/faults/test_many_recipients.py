@@ -64,6 +64,7 @@ def test_all_nodes_prepare_copies_and_decode_each_file_once(make_cluster):
     readers = {tenant: owner.recipient(tenant, f"tenant={tenant}") for tenant in tenants}
     owner.recipient("without-property")
     setting = "admin", "config", "set", "it", "delta_sharing.prepare_copies"
+    owner.store.cli(*setting[:-1], "delta_sharing.prepare_iceberg_copies", "off")
     assert "without an alias" in nodes[0].cli(*setting, owner.path, check=False).stderr
 
     def counts(name):

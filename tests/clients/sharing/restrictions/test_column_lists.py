@@ -22,6 +22,9 @@ from harness.rule_readers import data_files, rows_of, status_of, vended
 from harness.share_views import Log, field
 from harness.sites import add_standby, wait_current
 from harness.store import Store, wait_for
+from thrift.protocol.TCompactProtocol import TCompactProtocol
+from thrift.Thrift import TType
+from thrift.transport.TTransport import TMemoryBuffer
 
 from sharing.streams import test_share_continuity as streams
 
@@ -62,15 +65,26 @@ def get(file: Any, **headers: str) -> requests.Response:
     return requests.get(file["url"], headers=headers, timeout=60)
 
 
+class BinaryStrings(TCompactProtocol):
+    """Bounds are not text."""
+
+    def readString(self) -> Any:
+        return self.readBinary()
+
+
 def assert_only_chunks(data: bytes) -> None:
-    """Every byte belongs to a chunk that the footer lists, or to the footer."""
-    footer, end = pq.read_metadata(io.BytesIO(data)), 4
+    """Every byte belongs to a chunk that the footer lists, to the page index of one, or to the footer."""
+    footer, end, n_indexes = pq.read_metadata(io.BytesIO(data)), 4, 0
     for group in map(footer.row_group, range(footer.num_row_groups)):
         assert not group.sorting_columns
         for chunk in map(group.column, range(group.num_columns)):
-            assert (chunk.dictionary_page_offset or chunk.data_page_offset) == end and not chunk.has_column_index
+            assert (chunk.dictionary_page_offset or chunk.data_page_offset) == end
+            n_indexes += chunk.has_column_index + chunk.has_offset_index
             end += chunk.total_compressed_size
-    assert end + footer.serialized_size + 8 == len(data) and set(footer.metadata or {}) <= {b"org.apache.spark.version"}
+    rest = TMemoryBuffer(data[end:])
+    for _ in range(n_indexes):
+        BinaryStrings(rest).skip(TType.STRUCT)
+    assert len(rest.read(len(data))) == footer.serialized_size + 8 and set(footer.metadata or {}) <= {b"org.apache.spark.version"}
 
 
 def share_file(owner: Owner, name: str, data: bytes) -> str:

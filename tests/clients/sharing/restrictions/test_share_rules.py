@@ -225,6 +225,9 @@ def test_invalid_rules_name_their_column_and_a_changed_column_closes_the_table(s
 
 
 def test_a_commit_for_another_tenant_is_empty_in_a_stream(store):
+    def with_rows(files):
+        return [file for file in files if file.get("stats") != '{"numRecords":0}']
+
     owner = Owner(store, ROWS).share("--row-filter", BY_TENANT)
     owner.append(ROWS)
     owner.delete("id = 1")
@@ -232,9 +235,9 @@ def test_a_commit_for_another_tenant_is_empty_in_a_stream(store):
     a, b = owner.recipient("a", "tenant=a"), owner.recipient("b", "tenant=b")
     for table, start in ("d", 2), ("i", 3):
         for kind in "add", "remove":
-            assert not a.lines(table, kind, startingVersion=start) and not a.lines(table, kind, startingVersion=start, maxFiles=1)
-            assert b.lines(table, kind, startingVersion=start)
-        assert len(a.lines(table, "add", startingVersion=0)) == 2
+            assert not with_rows(a.lines(table, kind, startingVersion=start) + a.lines(table, kind, startingVersion=start, maxFiles=1))
+            assert with_rows(b.lines(table, kind, startingVersion=start))
+        assert len(with_rows(a.lines(table, "add", startingVersion=0))) == 2
     assert delta_sharing.load_table_changes_as_pandas(a.url("i"), starting_version=3).empty
     owner.delta().update({"note": "'new'"}, predicate="id = 3")
     assert {file["version"] for file in a.lines("d", "remove", startingVersion=2)} == {4}

@@ -84,6 +84,7 @@ def test_prepared_copies_of_an_encrypted_file_are_one_object(store: Store) -> No
     rows = table_of(6_000, 2)
     owner = Owner(store, rows, "part").share("--row-filter", "name = current_recipient('n')", "--columns", "id,note")
     readers = [owner.recipient(f"r{n}", f"n={n}") for n in range(N_TENANTS)]
+    store.cli("admin", "config", "set", "it", "delta_sharing.prepare_iceberg_copies", "off")
     before, prepared = count(store, "rewrite_rows_total"), count(store, "prepared_versions_total")
     store.cli("admin", "config", "set", "it", PREPARE, owner.name)
     wait_for(lambda: count(store, "prepared_versions_total") == prepared + len(TABLES), "the copies are written")
@@ -115,12 +116,12 @@ def test_a_sorted_file_gives_the_same_copies_with_and_without_skipping(store: St
 
 def test_downloads_that_evict_each_other_all_succeed(store: Store) -> None:
     rows = table_of(18_000, 12)
-    reader = Owner(store, rows, "part").share("--row-filter", "id > 0", "--columns", "id,note").recipient()
+    reader = Owner(store, rows, "part").share("--row-filter", "id > 11", "--columns", "id,note").recipient()
     evict_all(store)
     files = reader.lines("d")
     with ThreadPoolExecutor(len(files)) as pool:
         assert [len(data) for data in pool.map(download, files * 8)] == [file["size"] for file in files] * 8
-    assert reader.pandas("i") == reader.rows("d") == oracle(rows, "SELECT id, note FROM source WHERE id > 0")
+    assert reader.pandas("i") == reader.rows("d") == oracle(rows, "SELECT id, note FROM source WHERE id > 11")
 
 
 def test_small_copies_take_their_nominal_space(own_store: Any) -> None:
