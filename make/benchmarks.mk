@@ -32,3 +32,6 @@ bars: bench-tools balancers ## What clients feel when nodes and drives fail (as 
 bench-checks: build venv ## How verify, heal and scrub grow with nodes and throttled drives (as root; 3 minutes)
 	@deploy/setup.sh iproute2 e2fsprogs
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/check_rates.py $(SHAPES)
+
+bench-restricted: build venv balancers clients spark4 ## Copies and network bytes of restricted tables on the reference deployment; SPARK4_JARS=… names the jars (as root)
+	@LAKEPORT_BIN="$(BIN)" LAKEPORT_CLIENTS="$(CLIENTS)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(VENV)/bin/python" benches/restricted/measure.py

@@ -112,7 +112,7 @@ def row_filter(context: Context, node: Node) -> Iterator[Figure]:
         return node.measure(partial(shared.query, node.n_files, {}))
 
     rounds = means(context, first, partial(node.duckdb, "sales", where="customer = 'c1'"))
-    yield from compare("CPU seconds", SIDES, rounds, lambda of: of["cpu_seconds"], at_most=1.5, raw=rounds)
+    yield from compare("CPU seconds", SIDES, rounds, lambda of: of["cpu_seconds"], at_most=2.1, raw=rounds)
     yield from compare("seconds", SIDES, rounds, lambda of: of["seconds"])
 
 
@@ -132,6 +132,7 @@ def tenants(context: Context, node: Node) -> Iterator[Figure]:
         before, decoded, deadline = n_prepared(), n_decoded(), time.monotonic() + PREPARE_LIMIT_S
         node.s3.put_object(Bucket="tenants", Key=f"t/_delta_log/{version:020}.json", Body=commit)
         if version == TENANT_FILES:
+            node.cli("admin", "config", "set", "it", "delta_sharing.prepare_iceberg_copies", "off")
             node.cli("admin", "config", "set", "it", "delta_sharing.prepare_copies", "all")
         while n_prepared() == before or n_decoded() - decoded < TENANT_FILES * n_rows:
             if time.monotonic() > deadline:

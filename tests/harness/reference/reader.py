@@ -65,7 +65,11 @@ def spark_session(settings: dict[str, str]) -> Any:
 
 def spark_at_defaults(file: Path, settings: dict[str, str] | None = None) -> Read:
     session = spark_session(DELTA | (settings or {}))
-    return lambda table, key, text: session.read.format("deltaSharing").load(f"{file}#{table}").selectExpr(*digest(key, text)).first()
+
+    def read(table: str, key: str, text: str, where: str = "true") -> Any:
+        return session.read.format("deltaSharing").load(f"{file}#{table}").where(where).selectExpr(*digest(key, text)).first()
+
+    return read
 
 
 def spark(file: Path) -> Read:
