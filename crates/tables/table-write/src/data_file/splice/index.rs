@@ -5,7 +5,7 @@ use bytes::Bytes;
 use parquet::errors::Result;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, RowGroupMetaData};
 use parquet::file::page_index::index_reader::decode_offset_index;
-use parquet::file::page_index::offset_index::PageLocation;
+use parquet::file::page_index::offset_index::{OffsetIndexMetaData, PageLocation};
 use parquet::file::reader::ChunkReader;
 use std::ops::Range;
 
@@ -36,6 +36,14 @@ fn range_of_offsets(chunk: &ColumnChunkMetaData) -> Option<Range<u64>> {
     byte_range(chunk.offset_index_offset()?, chunk.offset_index_length()?.into())
 }
 
+/// The `parquet` crate allocates for as many pages as an index claims, so over two million count as damage.
+pub(crate) fn read_offset_index(index: &[u8]) -> Option<OffsetIndexMetaData> {
+    if matches!(index, [NEXT_LIST, 0xf0..=0xff, 0x80..=0xff, 0x80..=0xff, 0x80..=0xff, ..]) {
+        return None;
+    }
+    decode_offset_index(index).ok()
+}
+
 impl OffsetIndexes {
     pub(crate) fn read(file: &impl ChunkReader, footer: &ParquetMetaData) -> Result<Self> {
         let ranges = footer
@@ -60,8 +68,11 @@ impl OffsetIndexes {
     pub(super) fn pages(&self, chunk: &ColumnChunkMetaData) -> Option<Vec<PageLocation>> {
         let (range, at) =
             (range_of_offsets(chunk)?, |offset: u64| usize::try_from(offset - self.start).ok());
-        let index = decode_offset_index(self.bytes.get(at(range.start)?..at(range.end)?)?).ok()?;
-        Some(index.page_locations().clone())
+        Some(
+            read_offset_index(self.bytes.get(at(range.start)?..at(range.end)?)?)?
+                .page_locations()
+                .clone(),
+        )
     }
 }
 
@@ -137,5 +148,23 @@ impl Splice {
             *chunk = builder.build().ok()?;
         }
         self.push(Part::Generated(offsets.into_boxed_slice().into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_index_is_read_as_it_was_written_unless_it_is_damaged() {
+        for n_pages in [1, 14, 15, 300] {
+            let page =
+                |n| PageLocation { offset: n << 30, compressed_page_size: 200, first_row_index: n };
+            let (pages, mut index) = (Vec::from_iter((0..n_pages).map(page)), Vec::new());
+            write_offset_index(&mut index, &pages);
+            assert_eq!(read_offset_index(&index).unwrap().page_locations(), &pages);
+            assert_eq!(moved_pages(pages, &(0..199), 4), None);
+        }
+        assert_eq!(read_offset_index(&[NEXT_LIST, 0xfc, 0xff, 0xff, 0xff, 0xff, 0x07]), None);
     }
 }

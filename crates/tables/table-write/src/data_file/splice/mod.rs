@@ -12,7 +12,7 @@ mod schema;
 mod tests;
 
 pub use check::SpliceCheck;
-pub(crate) use index::OffsetIndexes;
+pub(crate) use index::{OffsetIndexes, read_offset_index};
 pub use patch::{PATCH_START, PatchWriter};
 pub use schema::ColumnSource;
 

@@ -1,6 +1,7 @@
 //! Rules out row groups by the footer's statistics, and pages by the page index. Doubtful statistics rule out nothing.
 
 use super::{Batches, RowFilter, Scan};
+use crate::data_file::read_offset_index;
 use arrow::array::{ArrayRef, RecordBatch, Scalar, new_null_array};
 use arrow::compute::kernels::cmp;
 use arrow::datatypes::{DataType, Schema};
@@ -8,7 +9,7 @@ use lakeport_table_read::low_level::{Calendar, ParquetFile};
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::basic::{ColumnOrder, Type};
 use parquet::file::metadata::page_index::PageIndexBuilder;
-use parquet::file::page_index::index_reader::{decode_column_index, decode_offset_index};
+use parquet::file::page_index::index_reader::decode_column_index;
 use parquet::file::reader::ChunkReader;
 use std::ops::Range;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl Scan {
         };
         let values =
             decode_column_index(&read(chunk.column_index_range()?)?, chunk.column_type()).ok()?;
-        let offsets = decode_offset_index(&read(chunk.offset_index_range()?)?).ok()?;
+        let offsets = read_offset_index(&read(chunk.offset_index_range()?)?)?;
         let (mut pages, mut end) = (Vec::new(), rows.end);
         for page in offsets.page_locations().iter().rev() {
             let start = rows
