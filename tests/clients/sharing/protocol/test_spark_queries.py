@@ -94,8 +94,8 @@ def test_one_large_read_takes_few_requests_with_the_setting_of_the_guide(spark, 
     assert session.read.format("deltaSharing").load(profile.table("t")).selectExpr("max(text)").first()[0] == max(texts)
 
     def activity():
-        return json.loads(cli("share", "activity", f"it/{profile.share}", "--json").stdout.splitlines()[0])
+        return json.loads(cli("share", "activity", f"it/{profile.share}", "--json").partition("\n")[0] or "{}")
 
-    wait_for(lambda: activity()["bytes"] > 10_000_000, "the read is recorded")
+    wait_for(lambda: activity().get("bytes", 0) > 10_000_000, "the read is recorded")
     print(row := activity())
     assert row["reads"] <= 20 and row["bytes"] < 25_000_000 and "advice" not in row
