@@ -148,8 +148,8 @@ mod tests {
         let schemas = document["components"]["schemas"].as_object().unwrap();
         assert_eq!(
             schemas.keys().map(String::as_str).collect::<Vec<_>>().join(" "),
-            "Alteration ClientCheck Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareRule ShareSchema SkippedTable \
-             SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
+            "Alteration ClientCheck CopyProgress Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareRule ShareSchema \
+             SkippedTable SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
         );
         let required = json!(["name", "sourceType", "schema"]);
         assert_eq!(schemas["TableChange"]["required"], required);

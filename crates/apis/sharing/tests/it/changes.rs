@@ -153,7 +153,8 @@ async fn the_change_data_feed() {
     let answer = changes(&world, all, &[DELTA]).await;
     assert_eq!(answer.header(CAPABILITIES), "responseformat=delta");
     assert_eq!(answer.lines()[1]["metaData"]["version"], 0);
-    assert_eq!(versions(&of(&answer, "metaData")), [3]);
+    // An unknown client may be a stream, which needs the metadata wherever it resumes.
+    assert_eq!(versions(&of(&answer, "metaData")), [1, 2, 3]);
     let files = answer.files();
     let action = |at: usize| files[at]["deltaSingleAction"].as_object().unwrap().keys().next();
     assert_eq!(versions(&files), [0, 1, 2]);
