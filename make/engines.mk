@@ -30,8 +30,15 @@ spark4: spark-venv
 	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
 
 # The sharing suites on Spark 4.1.
-spark4-sharing spark4-end-to-end spark4-streams spark4-views: spark4-%: spark4
-	@SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) spark-$* PYTHONPATH="$(SPARK4):$$PYTHONPATH" SPARK_JARS="$(SPARK4_JARS)" SPARK_VIEWS_JARS="$(SPARK4_JARS)"
+ON_SPARK4 = SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) $(@:spark4-%=spark-%) PYTHONPATH="$(SPARK4):$$PYTHONPATH" SPARK_JARS="$(SPARK4_JARS)" SPARK_VIEWS_JARS="$(SPARK4_JARS)"
+spark4-sharing: spark4 ## `spark-sharing` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
+spark4-end-to-end: spark4 ## `spark-end-to-end` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
+spark4-streams: spark4 ## `spark-streams` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
+spark4-views: spark4 ## `spark-views` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
 
 spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars
 	@$(SPARK4_PYTEST) $(SUITES)/maintenance/test_delta_features_spark.py
