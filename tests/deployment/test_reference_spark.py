@@ -35,6 +35,7 @@ def test_the_owner_learns_of_a_slow_spark(site):
     rows = map(json.loads, site.ops.run("lakeport share activity here/sales --recipient acme --table orders --json").splitlines())
     print(row := next(rows), "nodes sent", sum(sent_bytes(site)) - before)
     assert "vectored.io.enabled=false" in row["advice"]
+    assert row["bytes"] < 100_000 * row["reads"]
 
 
 def back_up(site):

@@ -110,10 +110,11 @@ def test_a_client_that_abandons_its_downloads_is_named_and_still_gets_whole_rang
     sent, before = "lakeport_sharing_bytes_sent_total", counted(store, "lakeport_sharing_bytes_sent_total")
     [file] = owner.recipient().lines("d")
     content = requests.get(file["url"]).content
+    # Spark's buffer of 8 KiB also takes the headers.
     for n in range(1, 201):
-        with requests.get(file["url"], headers={"Range": f"bytes={n * 8_192}-{len(content) - 1}"}, stream=True) as response:
-            assert response.headers["Content-Range"] == f"bytes {n * 8_192}-{len(content) - 1}/{len(content)}"
-            assert response.raw.read(8_192) == content[n * 8_192:][:8_192]
+        with requests.get(file["url"], headers={"Range": f"bytes={n * 7_768}-{len(content) - 1}"}, stream=True) as response:
+            assert response.headers["Content-Range"] == f"bytes {n * 7_768}-{len(content) - 1}/{len(content)}"
+            assert response.raw.read(8_192) == content[n * 7_768:][:8_192]
     assert requests.get(file["url"], headers={"Range": "bytes=7-"}).content == content[7:]
     wait_for(lambda: store.cli_json("share", "activity", owner.path)[0]["reads"] == 202, "all downloads are recorded")
     assert counted(store, sent) - before == store.cli_json("share", "activity", owner.path)[0]["bytes"]

@@ -1,12 +1,13 @@
 //! Saves work for a client that requests the rest of a file again and again, and disconnects after a few kilobytes.
 //!
 //! Spark 4.1's sharing connector does that for every 8 KiB. Socket buffers take far more before its disconnect arrives, so such a client
-//! gets a short range first, and the rest only if it is still there after a pause.
+//! gets a short range first, and the rest only if it is still there after a pause. Single bytes are sent during the pause, because Java
+//! does not finish closing a TLS socket until another byte arrives.
 
 use super::data_files::range_of;
-use axum::body::Body;
+use axum::body::{Body, Bytes, to_bytes};
 use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, RANGE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
@@ -16,19 +17,21 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Such a client repeats its range without so many bytes at its start. Behind a proxy, that is all that shows of a disconnect.
+/// Such a client repeats its range without what one buffer took. Behind a proxy, that is all that shows of a disconnect.
 const STEP_BYTES: u64 = 8 << 10;
+/// That buffer also takes the headers of the response.
+const STEP_BYTES_MIN: u64 = 7 << 10;
 /// Such steps for one URL before the first pause. They are counted anew once a client has waited through one.
 const STEPS_MIN: u32 = 4;
 const FIRST_BYTES: u64 = 2 * STEP_BYTES;
-/// Longer than a round trip between continents.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Each waits a millisecond longer than the one before. Their 276 ms are longer than a round trip between continents.
+const SINGLE_BYTES: usize = 24;
 const REMEMBERED: usize = 16_384;
 
 /// Finds such clients. URLs are known by their hashes.
 pub(super) struct ShortReads {
-    /// Recent requests: the URL, and the first and last byte.
-    ranges: Cache<[u64; 3], ()>,
+    /// The first bytes of recent requests: by their URL, that byte's number in steps, and their last byte.
+    ranges: Cache<[u64; 3], u64>,
     steps: Cache<u64, u32>,
     hasher: RandomState,
 }
@@ -63,10 +66,15 @@ impl ShortReads {
             crate::audit::detail(&crate::audit::SHORT_READ);
             return Some(ShortRead { all: Arc::clone(self), url, first, range });
         }
-        if self.ranges.remove(&[url, first.wrapping_sub(STEP_BYTES), last]).is_some() {
+        let key = |first: u64| [url, first / STEP_BYTES, last];
+        let [lowest, highest] = [STEP_BYTES, STEP_BYTES_MIN].map(|step| first.wrapping_sub(step));
+        let mut earlier =
+            [lowest, highest].into_iter().filter_map(|near| self.ranges.get(&key(near)));
+        if earlier.any(|earlier| (lowest..=highest).contains(&earlier)) {
+            crate::audit::detail(&crate::audit::SHORT_READ);
             self.steps.insert(url, n_steps + 1);
         }
-        self.ranges.insert([url, first, last], ());
+        self.ranges.insert(key(first), first);
         None
     }
 }
@@ -88,6 +96,15 @@ fn file_size(response: &Response<Body>) -> Option<u64> {
     response.headers().get(CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1.parse().ok()
 }
 
+fn with_pause(mut bytes: Bytes) -> impl Stream<Item = Result<Bytes, axum::Error>> {
+    let end = bytes.split_off(bytes.len().saturating_sub(SINGLE_BYTES));
+    let single_bytes = stream::iter(end.into_iter().zip(0..)).then(|(byte, wait_ms)| async move {
+        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+        Bytes::from(vec![byte])
+    });
+    stream::iter([bytes]).chain(single_bytes).map(Ok)
+}
+
 impl ShortRead {
     /// Responds with the requested range, which `read` gives in two parts.
     pub(super) async fn in_two_parts(
@@ -107,7 +124,6 @@ impl ShortRead {
         replace(headers, CONTENT_RANGE, &format!("bytes {first}-{last}/{size}"));
         let (etag, parts) = (headers.get(ETAG).cloned(), with_range(parts, next, last));
         let rest = async move {
-            tokio::time::sleep(PAUSE).await;
             self.all.steps.remove(&self.url);
             let rest = read(parts).await;
             match (rest.status(), rest.headers().get(ETAG), file_size(&rest))
@@ -118,7 +134,8 @@ impl ShortRead {
             }
         };
         response.map(|body| {
-            Body::from_stream(body.into_data_stream().chain(stream::once(rest).try_flatten()))
+            let first = stream::once(to_bytes(body, usize::MAX)).map_ok(with_pause).try_flatten();
+            Body::from_stream(first.chain(stream::once(rest).try_flatten()))
         })
     }
 }
