@@ -53,7 +53,13 @@ pub(crate) async fn version(
     query: Option<&str>,
 ) -> Result<Response, Error> {
     let version = match parameter(query, "startingTimestamp") {
-        None => api.latest_version(&found.table).await?,
+        None => {
+            api.tables
+                .check_poll(found.for_history())
+                .await
+                .map_err(|error| found.explain(error))?;
+            api.latest_version(&found.table).await?
+        }
         Some(text) => {
             found.need_history("'startingTimestamp'")?;
             let timestamp = parse_timestamp(&text)?;
@@ -112,6 +118,7 @@ pub(crate) async fn metadata(
         Ok(Err(error)) => tracing::warn!(%error, "metadata is sent without the table's size"),
         Err(_) => tracing::warn!("the scan timed out; metadata is sent without the table's size"),
     }
+    api.tables.record_successor(found.for_history()).await?;
     let facts = TableFacts::of(&snapshot, at, format, &capabilities);
     let lines = head_lines(&snapshot, facts, &capabilities, format, &found.table)?;
     Ok(ndjson(snapshot.version, &capabilities, format, false).map(|()| Body::from(lines)))

@@ -73,7 +73,7 @@ impl Rewriter {
     /// Refuses changes from a version or time that the recipient may have reached before a replacement or a redefinition.
     pub fn check_start<'a>(
         &'a self,
-        (_, table, reader): Reading<'a>,
+        (view, table, reader): Reading<'a>,
         start: At,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
@@ -108,7 +108,43 @@ impl Rewriter {
             {
                 return Ok(());
             }
+            if !table.client_checks_id() {
+                self.record_successor((view, table, reader)).await?;
+            }
             Err(refusal(first, format!("{cause}: {RELOAD}")))
+        })
+    }
+
+    /// Refuses the poll of a stream that was running when its table was replaced. It would wait until the successor has
+    /// reached its position, and then can't be told from a new stream, which has loaded the metadata first.
+    pub fn check_poll<'a>(&'a self, reading: Reading<'a>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (_, table, reader) = reading;
+            if !follows_predecessor(reading)?
+                || !follows_predecessor((&self.history_view().await?, table, reader))?
+            {
+                return Ok(());
+            }
+            // An unknown client may need the version in order to reload, so it is refused only once.
+            if !table.client_checks_id() {
+                self.record_successor(reading).await?;
+            }
+            Err(refusal(table.start_version, format!("{REPLACED}: {RELOAD}")))
+        })
+    }
+
+    /// Records that a possible stream has been told of a replacement, by the table's id or by an error.
+    pub fn record_successor<'a>(
+        &'a self,
+        reading: Reading<'a>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (_, table, reader) = reading;
+            if follows_predecessor(reading)? {
+                let epoch = table.timeline.epoch;
+                self.update_reader(table, reader, |row| row.followed_epoch = Some(epoch)).await?;
+            }
+            Ok(())
         })
     }
 
@@ -152,12 +188,15 @@ impl Rewriter {
     ) -> Result<(), Error> {
         let fork = has_missed_fork(view, table, reader)?
             .then(|| view.share_history().unwrap_or_default().fork_revision);
-        let reloaded =
-            if view.has_level(BOUNDED_RETENTION)? { table.last_break().zip(named) } else { None };
+        let named = if view.has_level(BOUNDED_RETENTION)? { named } else { None };
+        let reloaded = table.last_break().zip(named);
         let edit = |row: &mut ReaderRow| {
             row.fork_revision = fork.unwrap_or(row.fork_revision);
             if !table.client_checks_id() && !row.followed_id.is_empty() {
                 source_id.clone_into(&mut row.followed_id);
+            }
+            if named.is_some() && table.stream.is_some() {
+                row.followed_epoch = Some(table.timeline.epoch);
             }
             if let Some((epoch, (first_version, last_version))) = reloaded {
                 row.reload.take_if(|reload| reload.epoch != epoch);
@@ -176,6 +215,16 @@ impl Rewriter {
         }
         Ok(())
     }
+}
+
+/// Whether this client may be a stream of the table that this one has replaced.
+fn follows_predecessor((view, table, reader): Reading<'_>) -> Result<bool, Error> {
+    Ok(table.stream.is_some()
+        && table.is_successor()
+        && reader
+            .row(view, table)?
+            .followed_epoch
+            .is_some_and(|epoch| epoch != table.timeline.epoch))
 }
 
 /// Whether a recipient may have read a table before the last restore or promotion, and has not since.

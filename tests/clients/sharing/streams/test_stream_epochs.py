@@ -57,6 +57,21 @@ def test_a_new_stream_follows_a_successor_without_the_owner(store, agent):
     assert ids(files(ask(other, "i", "changes", BATCH, startingTimestamp=since))) == [3, 4, 5]
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize(("agent", "statuses"), [(STREAM, [400, 400]), (UNITY, [400, 200])])
+def test_a_running_stream_fails_at_its_first_poll_of_a_successor(store, agent, statuses):
+    owner, reader = successors.by_name(store, True, "--history", "on")
+    assert files(ask(reader, "i", agent=agent, version=1))
+    successors.swap(owner, 2)
+    assert ask(reader, "i", "version", BATCH).ok
+    assert ids(files(ask(reader, "i", agent=BATCH, version=1))) == [2], "another job reloads first"
+    polls = [ask(reader, "i", "version", agent) for _ in statuses]
+    assert [poll.status_code for poll in polls] == statuses
+    assert "replaced by another" in polls[0].text
+    table_id(reader, "i", agent)
+    assert ask(reader, "i", "version", agent).ok
+
+
 @pytest.mark.parametrize("agent", [STREAM, pytest.param(UNITY, marks=pytest.mark.ci)])
 def test_a_view_that_swaps_two_names_ends_its_streams(store, agent):
     owner = ViewOwner(store, "SELECT id, mail, salary, region FROM i")

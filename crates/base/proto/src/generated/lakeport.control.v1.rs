@@ -3366,6 +3366,9 @@ pub struct ReaderRow {
     /// feature level 20
     #[prost(message, optional, tag = "24")]
     pub slot_migration: ::core::option::Option<SlotMigration>,
+    /// feature level 20: of the timeline that its streams know
+    #[prost(uint64, optional, tag = "25")]
+    pub followed_epoch: ::core::option::Option<u64>,
 }
 /// The versions that a recipient has requested by number or time since its table was replaced or redefined.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -228,7 +228,7 @@ fn has_bounded_retention(command: &Kind) -> bool {
     match command {
         Kind::History(history) => {
             matches!(&history.kind, Some(History::Read(read)) if !read.reader.is_empty() || read.erased_below > 0)
-                || matches!(&history.kind, Some(History::Reader(put)) if put.row.iter().any(|row| !row.append_sizes.is_empty() || row.reload.is_some() || row.slot_migration.is_some()))
+                || matches!(&history.kind, Some(History::Reader(put)) if put.row.iter().any(|row| !row.append_sizes.is_empty() || row.reload.is_some() || row.slot_migration.is_some() || row.followed_epoch.is_some()))
         }
         Kind::CreateShare(create) => create.prunes_before_copy,
         Kind::UpdateShare(update) => update.prunes_before_copy.is_some(),
