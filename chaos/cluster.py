@@ -53,7 +53,7 @@ class Node(Store):
         # Without a network of its own the run has no mounts either: drives are folders.
         if space:
             self.drives = [Path(network.RUN, space, drive.name) for drive in self.drives]
-            self.disks = [Disk(drive, home / f"{drive.name}.img", disk_bytes, cluster.volatile) for drive in self.drives]
+            self.disks = [Disk(drive, home / f"{drive.name}.img", disk_bytes, cluster.volatile, cluster.hard_disks) for drive in self.drives]
             metadata = Path(network.RUN, space, "metadata")
             self.metadata = [Disk(metadata, home / "metadata.img", volatile=cluster.volatile)] if cluster.metadata_apart else []
 
@@ -173,8 +173,8 @@ class Cluster:
     `volatile`: a power cut takes all that was not flushed."""
 
     def __init__(self, home, topology=TOPOLOGIES["4x2"], loopback=False, jumps=False, metadata_apart=False, volatile=False, disk_bytes=DISK_BYTES,
-                 log_entries=50_000):
-        self.log_entries = log_entries
+                 log_entries=50_000, hard_disks=False):
+        self.log_entries, self.hard_disks = log_entries, hard_disks
         self.secret, self.jumps, self.metadata_apart, self.volatile = secrets.token_hex(32), jumps, metadata_apart, volatile
         self.topology, n_nodes, n_drives = topology, topology.nodes + topology.witness, topology.drives
         # The store at the second site, if the scenario has one.

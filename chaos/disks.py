@@ -19,6 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import network
+from harness import hard_disk
 
 CACHE = Path(__file__).with_name("faults") / "volatile.py"
 # A process of a loaded machine has to start.
@@ -35,10 +36,11 @@ FILLER = "filler"
 class Disk:
     """One of them. `path` is what the server is given."""
 
-    def __init__(self, path: Path, image: Path, size=DISK_BYTES, volatile=False):
+    def __init__(self, path: Path, image: Path, size=DISK_BYTES, volatile=False, modelled=False):
         self.path, self.image, self.size, self.device, self.renewed = path, image, size, None, 0
         # What the device lies on; of a volatile one the process that keeps what was not flushed.
         self.is_volatile, self.below, self.cache = volatile, image, None
+        self.is_modelled = modelled
         # Two faults may hit the same one.
         self.turn = threading.RLock()
         path.mkdir(parents=True)
@@ -58,7 +60,8 @@ class Disk:
                 return
             if not self.is_attached():
                 self.power_on()
-                self.device = Path(network.run("losetup", "--find", "--show", str(self.below)).strip())
+                options = hard_disk.LOOP_OPTIONS if self.is_modelled else ()
+                self.device = Path(network.run("losetup", "--find", "--show", *options, str(self.below)).strip())
             network.run("mount", "-o", f"commit={COMMIT_S}", str(self.device), str(self.path))
             # It goes with its last user.
             network.run("losetup", "--detach", str(self.device))
@@ -71,12 +74,13 @@ class Disk:
 
     def power_on(self):
         """A volatile disk gets its cache, which is empty."""
-        if not self.is_volatile or self.cache and self.cache.poll() is None:
+        if not (self.is_volatile or self.is_modelled) or self.cache and self.cache.poll() is None:
             return
         # Whoever has something of the last one open keeps it alive, so each has a place of its own.
         place = self.path.with_name(f".{self.path.name}-{time.monotonic_ns()}")
         place.mkdir()
-        self.cache = subprocess.Popen([sys.executable, CACHE, "--disk", self.image, "--at", place, "--seed", place.name])
+        cache = [sys.executable, CACHE, "--disk", self.image, "--at", place, "--seed", place.name]
+        self.cache = hard_disk.start(self.image, place) if self.is_modelled else subprocess.Popen(cache)
         self.below, until = place / "disk", time.monotonic() + THERE_WITHIN_S
         while not self.below.exists():
             assert self.cache.poll() is None and time.monotonic() < until, f"{self.path} has no cache"

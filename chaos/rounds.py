@@ -62,7 +62,8 @@ class Run:
         upgrades, encrypts = scenario.upgrade and not args.no_upgrade, scenario.encrypt or getattr(args, "encrypt", False)
         self.schedule = schedule.Schedule(scenario, args.seed, args.loopback, shape, upgrades)
         self.cluster = Cluster(home, shape, loopback=args.loopback, jumps="clock" in self.schedule.weights,
-                               metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES)
+                               metadata_apart=scenario.metadata_apart, volatile=scenario.volatile, log_entries=LOG_ENTRIES,
+                               hard_disks=scenario.hard_disks)
         for node in self.cluster.nodes:
             # Clients don't retry, so closing an idle connection just as one reuses it would count as a failure.
             node.env["LAKEPORT_HEADER_TIMEOUT"] = "1d"

@@ -24,7 +24,7 @@ FAULTS = {fault.__name__: fault for fault in (
     sites.link_cut, sites.standby_killed, sites.upgrade_half, sites.upgrade,
     starts.start_failed, starts.start_stuck, starts.snapshot,
     rebuilds.abandoned,
-    saturation.flood, saturation.throttled_links,
+    saturation.flood, saturation.throttled_links, saturation.busy_disks,
     clocks.clock, throttles.slow_drive, throttles.slow_node,
 )}
 # They destroy what a drive held, and the store bears that of one drive at a time, or of one node.
@@ -57,6 +57,8 @@ class Scenario:
     metadata_apart: bool = False
     # Whether drives forget what nobody flushed, direct writes too. That costs some processor time.
     volatile: bool = False
+    # Whether data drives charge seeks and flushes instead.
+    hard_disks: bool = False
     # How long the operator has a drive give away what it has. Moves begin after seconds and end after a minute: some end, some are called off.
     drains_s: tuple = (20, 120)
     # How long clients of objects rest between two operations, where the machine is to be there for others.

@@ -11,6 +11,7 @@ import pytest
 import schedule
 from cluster import wait_for
 from faults import volatile
+from harness import fuse_disk
 from load.clients import Load
 from run import record
 from topology import TOPOLOGIES, choose
@@ -121,12 +122,12 @@ def test_a_volatile_disk_has_what_was_flushed(tmp_path):
     def transfer(start, size, data=b""):
         return memoryview(volatile.TRANSFER.pack(0, start, size, 0, 0, 0, 0) + data)
     across = volatile.PAGE - 10
-    disk.write(volatile.DISK, transfer(across, 30, b"x" * 30))
-    assert disk.read(volatile.DISK, transfer(across - 1, 32)) == b"\0" + b"x" * 30 + b"\0"
+    disk.write(fuse_disk.DISK, transfer(across, 30, b"x" * 30))
+    assert disk.read(fuse_disk.DISK, transfer(across - 1, 32)) == b"\0" + b"x" * 30 + b"\0"
     assert file.read_bytes() == four
     disk.flush()
     assert file.read_bytes()[across:across + 30] == b"x" * 30
     disk.is_worn = True
     with pytest.raises(OSError):
         for _ in range(1000):
-            disk.read(volatile.DISK, transfer(0, 1))
+            disk.read(fuse_disk.DISK, transfer(0, 1))

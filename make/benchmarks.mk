@@ -6,7 +6,7 @@
 BENCH ?=
 BENCH_NGINX := $(HOME)/.cache/lakeport-bench/nginx
 BENCH_PEERS := $(HOME)/.cache/lakeport-bench/peers
-BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster saturation ranges replication transport catalog full-node targets patterns older
+BENCH_PARTS := erasure s3 minio encryption tpch one-drive metadata million sharing selective filtered wan paging fairness audit cluster saturation ranges replication transport catalog full-node targets patterns older disks
 bench: bench-tools ## All benchmarks, with results in benches/results (about 100 minutes; docs/reference/performance.md)
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
@@ -19,7 +19,7 @@ bench-tools: build venv
 	@cargo build --release --locked --manifest-path benches/Cargo.toml
 	@cargo build --release --locked $(BINARIES) -p lakeport-cluster --example commits -p lakeport-kv-rocksdb --example writes -p lakeport-rpc --example streams -p lakeport-drive --example sparse_segments
 	@benches/get-nginx.sh "$(BENCH_NGINX)" || echo "no nginx here: GET is measured without one beside"
-	@deploy/setup.sh curl iproute2
+	@deploy/setup.sh curl iproute2 xfsprogs
 	@benches/get-peers.sh "$(BENCH_PEERS)" || echo "MinIO, SeaweedFS and Garage could not be installed: comparisons with missing ones are skipped"
 
 bars bench-checks: PYTHONPATH := $(PYTHONPATH):$(CURDIR)/benches

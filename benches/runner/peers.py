@@ -24,6 +24,7 @@ from runner.context import Context, Fault, free_port
 HOST = "10.99.0.1"
 ROOT = "minioadmin"
 DRIVES = 4
+MINIO = Path("minio")
 CLONE_NEWNET = 0x40000000
 START_LIMIT_S = 120
 
@@ -40,6 +41,12 @@ class Store:
     hosts: list[str] = field(default_factory=list)
     wrappers: list[list[str]] = field(default_factory=list)
     extra_env: dict[str, str] = field(default_factory=dict)
+    # Whether each node has two directories for its metadata beside its drives.
+    has_flash: bool = False
+
+    @property
+    def folders(self) -> list[Path]:
+        return [self.home / f"n{n}" / f"d{d}" for n in range(len(self.ports)) for d in range(DRIVES)]
 
     def host(self, node: int) -> str:
         return self.hosts[node] if self.hosts else HOST
@@ -60,10 +67,9 @@ class Store:
         return f"{'https' if self.ca else 'http'}://{self.host(node)}:{self.ports[node]}"
 
     def start(self, binary: Path, certs: Path) -> None:
-        folders = [self.home / f"n{n}" / f"d{d}" for n in range(len(self.ports)) for d in range(DRIVES)]
-        for folder in folders:
-            folder.mkdir(parents=True)
-        drives = [f"{self.url(at // DRIVES)}{folder}" if len(self.ports) > 1 else str(folder) for at, folder in enumerate(folders)]
+        for folder in self.folders:
+            folder.mkdir(parents=True, exist_ok=True)
+        drives = [f"{self.url(at // DRIVES)}{folder}" if len(self.ports) > 1 else str(folder) for at, folder in enumerate(self.folders)]
         env = {"PATH": os.environ["PATH"], "HOME": str(self.home), "MINIO_ROOT_USER": ROOT, "MINIO_ROOT_PASSWORD": ROOT}
         if self.name == "minio":
             env |= {"MINIO_CI_CD": "1", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
@@ -72,9 +78,16 @@ class Store:
         for n, port in enumerate(self.ports):
             host, wrapper = self.host(n), self.wrappers[n] if self.wrappers else []
             own = {"LAKEPORT_CLUSTER_ADDRESS": f"{host}:{free_port()}", "LAKEPORT_STATE_DIR": str(self.home / f"state{n}")}
+            if self.has_flash:
+                own["LAKEPORT_META_DIR"] = f"{self.home}/n{n}/flash1,{self.home}/n{n}/flash2"
             command = [str(binary), "server", "--address", f"{host}:{port}", *(["--certs-dir", str(certs)] if self.ca else []), *drives]
             with open(self.home / "server.log", "ab") as log:
                 self.processes.append(subprocess.Popen(wrapper + command, env=env | own | self.extra_env, stdout=log, stderr=log))
+
+    def kill(self) -> None:
+        for process in self.processes:
+            process.kill()
+            process.wait()
 
     def wait_ready(self) -> None:
         deadline = time.monotonic() + START_LIMIT_S
@@ -177,7 +190,7 @@ def both_stores(context: Context, n_nodes: int, tls: bool, env: dict[str, str] |
     ours.extra_env = theirs.extra_env = env or {}
     try:
         ours.start(context.options.binary.resolve(), home / "certs")
-        theirs.start(Path("minio"), home / "certs")
+        theirs.start(MINIO, home / "certs")
         for store in ours, theirs:
             store.wait_ready()
         ours.match_minio(context)
@@ -185,8 +198,7 @@ def both_stores(context: Context, n_nodes: int, tls: bool, env: dict[str, str] |
             store.load(context, "bucket")
         yield ours, theirs
     finally:
-        for process in ours.processes + theirs.processes:
-            process.kill()
-            process.wait()
+        ours.kill()
+        theirs.kill()
         context.keep_log(ours.home / "server.log")
         shutil.rmtree(home)

@@ -1,5 +1,6 @@
 """Reads of a shared table from the drives of four nodes, beside the same files in MinIO."""
 
+import itertools
 import json
 import random
 import shutil
@@ -34,6 +35,13 @@ def source(context: Context) -> Path:
     return path
 
 
+def request_of_recipient(context: Context, store: peers.Store, share: str, route: str) -> urllib.request.Request:
+    """A request for the share's table, by a new recipient."""
+    token = json.loads(store.cli(context, "share", "token", "create", f"it/{share}", "--json"))["profile"]["bearerToken"]
+    url = f"{store.url()}/_delta-sharing/v1/shares/{share}/schemas/s/tables/t/{route}"
+    return urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
+
+
 def upload(context: Context, store: peers.Store, name: str, n_files: int) -> list[File]:
     """A new table. Lakeport shares it and names each file's node; MinIO's presigned URLs go to its nodes in turn."""
     s3, path, names = store.s3(), source(context), [f"{n}.parquet" for n in range(n_files)]
@@ -49,14 +57,11 @@ def upload(context: Context, store: peers.Store, name: str, n_files: int) -> lis
         return [File(url, (peers.HOST, store.ports[n % len(store.ports)]), tls) for n, url in enumerate(presigned("get_object"))]
     s3.put_object(Bucket="bench", Key=f"{name}/_delta_log/{0:020}.json", Body=sales.commit(dict.fromkeys(names, path.stat().st_size), []))
     store.cli(context, "share", "create", f"it/{name}", "s", f"t:delta:bench:{name}")
-    token = json.loads(store.cli(context, "share", "token", "create", f"it/{name}", "--json"))["profile"]["bearerToken"]
-    query = urllib.request.Request(f"{store.url()}/_delta-sharing/v1/shares/{name}/schemas/s/tables/t/query", b"{}",
-                                   {"Authorization": f"Bearer {token}"})
-    with urllib.request.urlopen(query, timeout=LIMIT_S, context=tls) as response:
+    with urllib.request.urlopen(request_of_recipient(context, store, name, "query"), b"{}", LIMIT_S, context=tls) as response:
         urls = [line["file"]["url"] for line in map(json.loads, response) if "file" in line]
     if len(urls) != n_files:
         raise Fault(f"the share lists {len(urls)} of {n_files} files")
-    return [File(url, (peers.HOST, store.ports[int(parse_qs(urlsplit(url).query)["lp_holder"][0]) - 1]), tls) for url in urls]
+    return [File(url, (peers.HOST, store.ports[int(parse_qs(urlsplit(url).query).get("lp_holder", "1")[0]) - 1]), tls) for url in urls]
 
 
 def cold_pass(store: peers.Store, files: list[File], read: Callable[[File], Report] = File.discard) -> Report:
@@ -76,20 +81,27 @@ def between_nodes(report: Report) -> float:
 
 
 def read(context: Context, stores: Stores) -> Iterator[Figure]:
-    files = {store.name: upload(context, store, "read", 2 if context.quick else FILES) for store in stores}
-    ours, base = stores[0], idle_cores(context, stores)
+    files: dict[str, list[File]] = {}
+    ours, base, tables = stores[0], idle_cores(context, stores), itertools.count()
 
     def passes(store: peers.Store, seconds: float) -> Report:
         return usage.repeat(seconds, partial(cold_pass, store, files[store.name])) | {"idle_cores": base[store.name]}
 
-    theirs, first, after = passes(stores[1], 0), passes(ours, 0), usage.settle(ours.pids)
-    yield from compare("first read, GB/s", SIDES, [[first, theirs]], gb_per_second, raw=[first, theirs])
-    yield Figure("seconds until the nodes are quiet after it", [after["seconds"]], raw=after)
-    first = first | {name: first[name] + value for name, value in after.items()}
-    yield from compare("first read and the work after it, CPU s/GB net of idle", SIDES, [[first, theirs]], net_cpu_per_gb)
-    second = passes(ours, 0)
-    yield Figure("second read, bytes between nodes ÷ bytes served", [between_nodes(second)], at_most=0.05, raw=second)
-    usage.settle(ours.pids)
+    def first_pass(store: peers.Store) -> Report:
+        files[store.name] = upload(context, store, f"read{next(tables)}", 2 if context.quick else FILES)
+        usage.settle(store.pids)
+        return passes(store, 0)
+
+    def later_pass() -> Report:
+        usage.settle(ours.pids)
+        return passes(ours, 0)
+
+    first = alternate(context, *(partial(first_pass, store) for store in stores))
+    yield from compare("first read, GB/s", SIDES, first, gb_per_second, at_least=1.2 if ours.ca else None, raw=first)
+    yield from compare("first read, CPU s/GB net of idle", SIDES, first, net_cpu_per_gb)
+    yield Figure("second read, which fills the copies, GB/s", [gb_per_second(later_pass())])
+    later = [between_nodes(of) for (of,) in alternate(context, later_pass)]
+    yield Figure("from the third read on, bytes between nodes ÷ bytes served", later, at_most=0.01)
     rounds = alternate(context, *(partial(passes, store, round_seconds(context)) for store in stores))
     for store in stores:
         for file in files[store.name][::READERS]:
@@ -110,6 +122,7 @@ def large(context: Context, stores: Stores) -> Iterator[Figure]:
     base, once = idle_cores(context, stores)[ours.name], partial(one_pass, ours, files)
     first = once()
     yield Figure("first read, GB/s", [gb_per_second(first)], raw=first)
+    once()
     usage.settle(ours.pids)
     for pid in ours.pids:
         # Resets the peak of its resident memory.
@@ -155,4 +168,5 @@ def seek(context: Context, stores: Stores) -> Iterator[Figure]:
         # The bound is two cells.
         yield Figure(f"MiB from drives for 64 KiB, {state}", mib_per_seek(0), at_most=2)
         yield Figure(f"the same if the client disconnects {SEEK_PAUSE_S} s later, {state}", mib_per_seek(SEEK_PAUSE_S))
-        cold_pass(ours, files)
+        for _ in range(2):
+            cold_pass(ours, files)

@@ -2,6 +2,7 @@
 
 import random
 import threading
+import time
 import urllib.parse
 from collections import Counter
 from collections.abc import Generator
@@ -11,6 +12,7 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 from cluster import Cluster, Node
+from harness import hard_disk
 from load.objects import BUCKETS
 
 Fault = Generator[str, None, dict[str, Any]]
@@ -23,6 +25,14 @@ PROBE_EVERY_S, RETRY_AFTER_S = 0.5, 1
 def flood(cluster: Cluster, chance: random.Random) -> Fault:
     """Hundreds of clients write and read small objects."""
     return (yield from overload(cluster, chance, n_clients=300, size=50_000, write_share=0.5))
+
+
+def busy_disks(cluster: Cluster, chance: random.Random) -> Fault:
+    """Enough clients read and write to keep modelled hard disks seeking."""
+    images = [disk.image for node in cluster.nodes for disk in node.disks]
+    began, before = time.monotonic(), hard_disk.charged(images)["disk_seconds"]
+    seen = yield from overload(cluster, chance, n_clients=96, size=200_000, write_share=0.2)
+    return seen | {"busy_share": (hard_disk.charged(images)["disk_seconds"] - before) / (time.monotonic() - began) / len(images)}
 
 
 def throttled_links(cluster: Cluster, chance: random.Random) -> Fault:
