@@ -8,11 +8,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// When space is tight, any dead extent is worth a punch, and any segment that is not mostly full a
 /// copy.
 const TIGHT_PUNCH_PERCENT: u64 = 0;
 const TIGHT_COMPACT_PERCENT: u64 = 75;
+/// How often the map is flushed when few bytes were appended. That costs a hard disk about ten seeks, and only shortens a start.
+const ROUNDS_PER_MARK: u32 = 15;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MaintenanceRound {
@@ -28,6 +31,13 @@ impl Drive {
     /// space. It stops at the first error. What was done stays done, and the next call goes on from
     /// there.
     pub fn maintenance_once(self: &Arc<Self>) -> BoxFuture<'_, Result<MaintenanceRound, Error>> {
+        self.maintenance_round(true)
+    }
+
+    fn maintenance_round(
+        self: &Arc<Self>,
+        is_mark_due: bool,
+    ) -> BoxFuture<'_, Result<MaintenanceRound, Error>> {
         Box::pin(async move {
             self.health.check_writable()?;
             let mut state = self.reclaim.lock().await;
@@ -40,7 +50,7 @@ impl Drive {
                     self.seal(&segment).await?;
                 }
             }
-            if self.is_checkpoint_due(true) {
+            if self.is_checkpoint_due(is_mark_due) {
                 self.checkpoint().await?;
             }
             self.close_idle_files();
@@ -123,6 +133,7 @@ impl Drive {
 /// Returns when the drive is dropped, closed or has failed.
 async fn maintain((drive, due, every): (Weak<Drive>, Arc<Notify>, Duration), job: Job) {
     let (mut wait, mut is_over) = (every, false);
+    let mut marked_at = Instant::now();
     while !is_over {
         tokio::select! {
             () = job.pause(wait) => {}
@@ -130,9 +141,13 @@ async fn maintain((drive, due, every): (Weak<Drive>, Arc<Notify>, Duration), job
         }
         let Some(drive) = drive.upgrade() else { return };
         wait = every;
+        let is_mark_due = marked_at.elapsed() >= every * ROUNDS_PER_MARK;
+        if is_mark_due {
+            marked_at = Instant::now();
+        }
         job.round(async {
             // The segment table may be half changed, and reclaiming by it could free live data.
-            let round = catch_panic(drive.maintenance_once()).await;
+            let round = catch_panic(drive.maintenance_round(is_mark_due)).await;
             match round.inspect_err(|panic| drive.health.fail(format!("maintenance {panic}")))? {
                 Ok(round) if round.is_unfinished => {
                     let rate = drive.settings.maintenance_bytes_per_s.max(1);

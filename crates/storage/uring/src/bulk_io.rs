@@ -2,10 +2,9 @@ use crate::sync_guard::SyncGuard;
 use crate::transfer::Transfer;
 use std::io;
 
-/// Most reads and writes under way on one drive. Far above the 16 or so that keep a drive busy with
-/// cells of 1 MiB, enough for small reads on a fast one, and at most 128 MiB of cells waiting, a
-/// tenth of a second's work for a drive of 1 GB/s.
-pub(crate) const MAX_TRANSFERS: usize = 128;
+/// Most reads and writes under way on one drive: a third each for writes, large reads and small reads. That is far above the 16
+/// or so that keep a drive busy with cells of 1 MiB, and enough for small reads on a fast one.
+pub(crate) const MAX_TRANSFERS: usize = 192;
 
 /// The way a drive moves bulk data: a ring, or a pool of threads.
 pub(crate) trait BulkIo: Send + Sync + 'static {

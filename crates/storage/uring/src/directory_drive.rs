@@ -26,6 +26,9 @@ use tokio::sync::oneshot;
 /// milliseconds, and the drive layer needs a handful.
 const MAX_DIRECTORY_OPERATIONS: usize = 64;
 
+/// Shorter reads, such as those of footers and table logs, have a queue of their own, so that they don't wait for scans.
+const LARGE_READ_BYTES: usize = 256 << 10;
+
 /// Threads that open and close files: one may be busy for seconds with a listing.
 const OPENERS: usize = 2;
 
@@ -80,7 +83,9 @@ pub(crate) struct DirectoryDrive {
     files: Arc<FileTable>,
     common: Arc<Common>,
     bulk: Arc<dyn BulkIo>,
-    transfers: Gate,
+    writes: Gate,
+    large_reads: Gate,
+    small_reads: Gate,
     directory_operations: Gate,
     opens: Gate,
     pub(crate) budget: FileBudget,
@@ -94,7 +99,9 @@ impl DirectoryDrive {
             files: Arc::default(),
             common: prepared.common,
             bulk,
-            transfers: Gate::new(MAX_TRANSFERS),
+            writes: Gate::new(MAX_TRANSFERS / 3),
+            large_reads: Gate::adaptive(MAX_TRANSFERS / 3),
+            small_reads: Gate::adaptive(MAX_TRANSFERS / 3),
             directory_operations: Gate::new(MAX_DIRECTORY_OPERATIONS),
             opens: Gate::new(MAX_DIRECTORY_OPERATIONS),
             budget: FileBudget::join(),
@@ -207,7 +214,12 @@ impl DirectoryDrive {
         }
         let capacity = buf.capacity();
         let bulk = Arc::clone(&self.bulk);
-        self.transfers.start(
+        let gate = match direction {
+            Direction::Write => &self.writes,
+            Direction::Read if capacity < LARGE_READ_BYTES => &self.small_reads,
+            Direction::Read => &self.large_reads,
+        };
+        gate.start(
             move |permit, answer| {
                 let transfer = Transfer::new(file, direction, offset, buf, permit, answer);
                 if let Err(request) = bulk.submit(Request::Transfer(transfer)) {

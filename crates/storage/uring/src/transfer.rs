@@ -33,7 +33,7 @@ pub(crate) struct Transfer {
     progress: Progress,
     answer: oneshot::Sender<Transferred>,
     started: Instant,
-    _permit: Permit,
+    _permit: Box<Permit>,
 }
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Transfer {
             progress,
             answer,
             started: Instant::now(),
-            _permit: permit,
+            _permit: Box::new(permit),
         }
     }
 

@@ -158,17 +158,18 @@ async fn a_hanging_drive_can_be_dropped_but_stays_locked() {
 }
 
 /// With every place taken by operations that hang, a further one waits and starts as soon as there
-/// is room; syncs don't need a place.
+/// is room; writes and syncs don't wait for reads.
 #[tokio::test]
 async fn a_full_drive_holds_its_callers_back() {
     let (_dir, drive) = uring();
     let (hanging, mut writer) = drive.adopt_pipe(1);
     let hung: Vec<_> = (0..MAX_TRANSFERS).map(|_| drive.read(hanging, 1)).collect();
     let file = drive.create("a", 4096).await.unwrap();
-    let mut write = drive.write(file, 1);
+    drive.write(file, 1).await.0.unwrap();
+    let mut last = drive.read(file, 1);
     drive.sync(file).await.unwrap();
     poll_fn(|cx| {
-        assert!(write.as_mut().poll(cx).is_pending());
+        assert!(last.as_mut().poll(cx).is_pending());
         Poll::Ready(())
     })
     .await;
@@ -177,7 +178,7 @@ async fn a_full_drive_holds_its_callers_back() {
             writer.write_all(&[1; ALIGN]).unwrap();
         }
     });
-    let (result, buf) = write.await;
+    let (result, buf) = last.await;
     result.unwrap();
     assert_eq!(buf.capacity(), round_up(1));
     for read in hung {

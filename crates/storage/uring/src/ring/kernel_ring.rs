@@ -18,7 +18,7 @@ use std::time::Duration;
 /// operations.
 const N_ENTRIES: u32 = 256;
 
-/// Operations that the kernel may have at a time: all transfers, and as many syncs again. What
+/// Operations that the kernel may have at a time: all transfers, and a third as many syncs. What
 /// doesn't fit waits with the driver.
 const N_SLOTS: usize = N_ENTRIES as usize - 1;
 

@@ -20,7 +20,8 @@ fn hanging_read() -> (Transfer, oneshot::Receiver<Transferred>, PipeWriter) {
     };
     let (reader, writer) = io::pipe().unwrap();
     let file = OpenFile::new(reader.into(), ALIGN as u64, Arc::new(common));
-    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+    let permit =
+        crate::gate::Permit::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap(), None);
     let (answer, answered) = oneshot::channel();
     let buf = AlignedBuf::zeroed(ALIGN);
     let transfer = Transfer::new(Arc::new(file), Direction::Read, 0, buf, permit, answer);
