@@ -37,7 +37,7 @@ pub struct Settings {
     /// How long a drive may hold up an upload before the upload goes on without it, when enough
     /// others are left.
     pub append_stall: Duration,
-    /// How long a finished upload waits for shards beyond the quorum.
+    /// How long at least a finished upload waits for shards beyond the quorum.
     pub straggler_wait: Duration,
     /// Least wait for a drive before a read is hedged.
     pub hedge_floor: Duration,

@@ -7,6 +7,7 @@ use lakeport_shard::{
     Error as ShardError, Purpose, ShardPlacement, ShardStore, Stopwatch, Trailer,
 };
 use lakeport_types::{DriveId, ShardId};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -43,7 +44,11 @@ impl Feed {
         place: ShardPlacement,
     ) -> Self {
         let (queue, work) = mpsc::channel(FEED_DEPTH);
-        let busy = Arc::new(Busy { watch: Stopwatch::start(), is_waiting: AtomicBool::new(false) });
+        let busy = Arc::new(Busy {
+            watch: Stopwatch::start(),
+            is_waiting: AtomicBool::new(false),
+            last: Mutex::default(),
+        });
         let task =
             Task::spawn(busy.watch.scope(run(store, drive, shard, place, work, Arc::clone(&busy))));
         Self { drive, queue, task, busy }
@@ -57,6 +62,11 @@ impl Feed {
     /// How long the drive has been at the present piece of work; zero when it has none.
     pub(super) fn busy_for(&self) -> Duration {
         self.busy.elapsed()
+    }
+
+    /// The longer of that and of the time that its last piece took.
+    pub(super) fn pace(&self) -> Duration {
+        self.busy_for().max(*self.busy.last.lock())
     }
 
     /// Times the present piece of work, without its wait for a saturated link.
@@ -106,6 +116,7 @@ fn gone(drive: DriveId) -> ShardError {
 struct Busy {
     watch: Stopwatch,
     is_waiting: AtomicBool,
+    last: Mutex<Duration>,
 }
 
 impl Busy {
@@ -113,6 +124,7 @@ impl Busy {
         self.watch.restart();
         self.is_waiting.store(true, Ordering::Release);
         let done = work.await;
+        *self.last.lock() = self.watch.elapsed();
         self.is_waiting.store(false, Ordering::Release);
         done
     }

@@ -12,6 +12,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The longest pause before the stopwatches are read again. One jumps ahead when its peer is found to be frozen.
 const RECHECK_MAX: Duration = Duration::from_millis(50);
+/// A drive is late only after this multiple of what the others took, so that a busy cluster stores full stripes.
+const PATIENCE: u32 = 4;
+/// That leaves time for the commit within the time-outs of clients.
+const PATIENCE_MAX: Duration = Duration::from_secs(8);
+
+/// How long to wait for a drive when others have taken `usual`.
+pub(super) fn patience(least: Duration, usual: Duration) -> Duration {
+    usual.saturating_mul(PATIENCE).min(PATIENCE_MAX).max(least)
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
@@ -57,7 +66,7 @@ pub(super) async fn collect(
             None => {}
         }
     }
-    let mut straggler_deadline = None;
+    let (mut straggler_deadline, mut wait) = (None, straggler_wait);
     loop {
         let flushed = count(bits);
         if flushed + waiting.len() < usize::from(floor) {
@@ -68,7 +77,7 @@ pub(super) async fn collect(
             if late & !slow == 0 {
                 break;
             }
-            straggler_deadline.get_or_insert_with(|| Instant::now() + straggler_wait);
+            straggler_deadline.get_or_insert_with(|| Instant::now() + wait);
         }
         let next = match straggler_deadline {
             None => waiting.next().await,
@@ -78,7 +87,7 @@ pub(super) async fn collect(
                     // A shard that waits for a saturated link is no straggler.
                     let awaited = watches.iter().filter(|(bit, _)| late & !slow & bit != 0);
                     let least = awaited.map(|(_, watch)| watch.elapsed()).min();
-                    let left = straggler_wait.saturating_sub(least.unwrap_or(straggler_wait));
+                    let left = wait.saturating_sub(least.unwrap_or(wait));
                     if left.is_zero() {
                         break;
                     }
@@ -97,6 +106,10 @@ pub(super) async fn collect(
             Ok(()) => {
                 bits |= 1 << index;
                 timely |= 1 << index;
+                if straggler_deadline.is_none() {
+                    let own = watches.iter().filter(|(bit, _)| *bit == 1 << index);
+                    wait = patience(wait, own.map(|(_, watch)| watch.elapsed()).sum());
+                }
             }
             Err(error) => {
                 tracing::warn!(shard = index, %error, "a shard was not flushed");

@@ -357,7 +357,7 @@ impl StripeWriter {
     }
 
     /// Something has held the upload up for `stall`: the drive that has been at it longest is left
-    /// out, unless that would leave fewer than the quorum. Then waiting goes on; the store's own
+    /// out, unless most drives are as slow, or that would leave fewer than the quorum. Then waiting goes on; the store's own
     /// deadlines end it.
     fn relieve(&mut self) -> Result<(), Error> {
         let slowest = self
@@ -366,7 +366,12 @@ impl StripeWriter {
             .zip(0u8..)
             .filter_map(|(shard, index)| Some((shard.feed.as_ref()?.busy_for(), index)))
             .max();
-        let Some((busy, index)) = slowest.filter(|(busy, _)| *busy >= self.stall) else {
+        let mut paces: Vec<_> =
+            self.shards.iter().filter_map(|shard| shard.feed.as_ref().map(Feed::pace)).collect();
+        paces.sort_unstable();
+        let usual = paces.get(paces.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+        let limit = flush::patience(self.stall, usual);
+        let Some((busy, index)) = slowest.filter(|(busy, _)| *busy >= limit) else {
             return Ok(());
         };
         if !self.may_spare_one() {

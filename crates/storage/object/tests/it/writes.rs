@@ -308,6 +308,18 @@ async fn a_slow_finish_is_waited_for_shortly() {
     assert_eq!(backlog(&world).await.count_ones(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn drives_that_are_all_busy_store_full_stripes() {
+    for fault in [WriteFault::SlowFinish, WriteFault::SlowAppend] {
+        let world = Shape::new(4, 2).build().await;
+        for (drive, ms) in world.drives.iter().zip([800, 900, 1_000, 1_100, 1_200, 2_500]) {
+            world.shards.write_fault(*drive, Some(fault(Duration::from_millis(ms))));
+        }
+        world.put("o", &pattern(1, 24 * MIB)).await.unwrap();
+        assert_eq!(backlog(&world).await, 0);
+    }
+}
+
 #[tokio::test]
 async fn an_unknown_outcome_is_told_and_deletes_nothing() {
     for (fault, is_there) in [(Fault::UnknownApplied, true), (Fault::UnknownLost, false)] {
