@@ -302,7 +302,9 @@ impl Setup<'_> {
         let drives = self.drive_set(identity.cluster, &all);
         // Before this node takes part: with drives of another store it would do so there.
         tokio::try_join!(drives.open_all(present), self.look_at_others())?;
-        let guard_dirs = self.meta_store(present).guard_dirs(self.n_guards(all.len())?);
+        let drive_guards = self.meta_store(present).guard_dirs(self.n_guards(all.len())?);
+        let guard_dirs =
+            [self.meta_store(present).named_guard_dirs(), drive_guards.clone()].concat();
         if let Some((_, links)) = self.cluster {
             let check = RollbackCheck {
                 node: identity.node,
@@ -313,7 +315,10 @@ impl Setup<'_> {
             let map = stored.map().ok().flatten();
             check.before_start(map.as_deref(), &guard_dirs).await?;
         }
-        let settings = self.cluster_settings(guard_dirs, endpoint);
+        let mut settings = self.cluster_settings(guard_dirs, endpoint);
+        if !self.args.meta_dir.is_empty() {
+            settings.trailing_guard_dirs = drive_guards;
+        }
         let node = ClusterNode::start(settings, self.cluster_deps(&kv)).await?;
         // What a bootstrap that was killed while it ended left; one that ended on one drive ended.
         let opened: Vec<Layout> =

@@ -11,6 +11,8 @@ pub struct Settings {
     /// Directories for the vote guard: on other drives than the metadata store where there are
     /// others, several for as many drive losses. Without any the log is not guarded.
     pub guard_dirs: Vec<PathBuf>,
+    /// Those of them that are written once a second, and that no commit waits for.
+    pub trailing_guard_dirs: Vec<PathBuf>,
     /// Takes part although the log has lost acknowledged entries. For one start, by an operator who
     /// has no better copy. Only where no other node votes: a damaged log never votes with others.
     pub accept_log_loss: bool,
@@ -104,6 +106,7 @@ impl Settings {
     pub fn new(on_fatal: impl Fn(&FatalReport) + Send + Sync + 'static) -> Self {
         Self {
             guard_dirs: Vec::new(),
+            trailing_guard_dirs: Vec::new(),
             accept_log_loss: false,
             cluster_address: String::new(),
             api_address: String::new(),

@@ -28,6 +28,9 @@ struct Superseded {
     sets: BTreeSet<String>,
 }
 
+/// The folder of the vote guard in a `--meta-dir`.
+const GUARD: &str = "guard";
+
 /// Where the metadata store of a node may be.
 pub(crate) struct MetaStore<'a> {
     pub(crate) opener: &'a Opener,
@@ -78,13 +81,24 @@ impl MetaStore<'_> {
         };
         for dir in &copies {
             make_dir(dir)?;
-            RocksKv::clear_copy(dir)?;
+            clear_copy(dir)?;
         }
         let created = self.opener.metadata(copies, witness_dirs(&drives), true);
         Ok(created.context("can't create the metadata store")?.0)
     }
 
-    /// Directories for the vote guard: those that have one, then others from the end of the list, where the drives
+    /// Directories for the vote guard in each `--meta-dir` that exists.
+    pub(crate) fn named_guard_dirs(&self) -> Vec<PathBuf> {
+        let calls = self.named.iter().cloned().map(|dir| {
+            DriveCall::start(dir.clone(), move || {
+                let guard = dir.join(GUARD);
+                (dir.is_dir() && make_dir(&guard).is_ok()).then_some(guard)
+            })
+        });
+        wait_for_drives(calls).into_iter().flatten().flatten().collect()
+    }
+
+    /// Directories for the vote guard on the drives: those that have one, then others from the end of the list, where the drives
     /// without a copy are.
     pub(crate) fn guard_dirs(&self, wanted: usize) -> Vec<PathBuf> {
         let has_guard = |layout: &Layout| Ok(layout.guard().try_exists()?);
@@ -136,7 +150,7 @@ impl MetaStore<'_> {
             let superseded = superseded.clone();
             DriveCall::start(dir.clone(), move || {
                 if mirror_set_in(&dir).is_some_and(|set| superseded.contains(&set))
-                    && let Err(error) = RocksKv::clear_copy(&dir)
+                    && let Err(error) = clear_copy(&dir)
                 {
                     tracing::warn!(%error, "could not delete superseded metadata");
                 }
@@ -162,6 +176,14 @@ fn mirror_set_in(dir: &Path) -> Option<String> {
 pub(super) fn sets_on(layout: &Layout) -> impl Iterator<Item = String> + use<> {
     let dirs = [layout.meta(), layout.witness()];
     dirs.into_iter().filter_map(|dir| mirror_set_in(&dir))
+}
+
+/// Deletes a metadata copy, and before it the vote guard that a `--meta-dir` has.
+fn clear_copy(dir: &Path) -> Result<()> {
+    if dir.join(GUARD).exists() {
+        fs::remove_dir_all(dir.join(GUARD))?;
+    }
+    Ok(RocksKv::clear_copy(dir)?)
 }
 
 /// Deletes a drive's vote guard, metadata copy and witness. The witness files go last, because they say whose the rest is.

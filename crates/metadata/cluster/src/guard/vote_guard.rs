@@ -17,10 +17,19 @@ use std::time::{Duration, Instant};
 const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// What a guard gets at least when its time has passed while something else was waited for.
 const LAST_CHANCE: Duration = Duration::from_millis(500);
+/// The pause after each write of a trailing guard.
+const TRAILING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A record on its way; compare [`VoteGuard::wait`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ticket(u64, Instant);
+
+impl Ticket {
+    /// Starts its time limit anew.
+    pub(crate) fn renewed(self) -> Self {
+        Self(self.0, Instant::now())
+    }
+}
 
 /// The guards of a node: one file in each directory given, each with a thread of its own, so that
 /// several are written at the same time. Without directories every call succeeds at once.
@@ -44,6 +53,7 @@ struct State {
     done: u64,
     failed: bool,
     stop: bool,
+    is_trailing: bool,
 }
 
 impl VoteGuard {
@@ -105,13 +115,23 @@ impl VoteGuard {
         (guard, found)
     }
 
+    /// Makes the guards in these directories, and no others, trailing ones: they are written once a second, and nobody waits
+    /// for them while another guard works.
+    pub(crate) fn set_trailing(&self, trailing: &[PathBuf]) {
+        for dir in &self.dirs {
+            dir.state.lock().is_trailing = trailing.iter().any(|one| dir.path.starts_with(one));
+            dir.changed.notify_all();
+        }
+    }
+
     /// Sends a record on its way. Records must come in the order of their sequence.
     pub(crate) fn submit(&self, record: &GuardRecord) -> Ticket {
         if !self.dirs.is_empty() {
             let bytes: Arc<[u8]> = record.encode().into();
             for dir in &self.dirs {
-                dir.state.lock().wanted = Some((record.sequence, bytes.clone()));
-                dir.changed.notify_all();
+                if dir.state.lock().wanted.replace((record.sequence, bytes.clone())).is_none() {
+                    dir.changed.notify_all();
+                }
             }
         }
         if let Some(drives) = &self.simulated {
@@ -129,8 +149,11 @@ impl VoteGuard {
     pub(crate) fn wait(&self, ticket: Ticket) {
         // All of them are written at the same time.
         let last_chance = Instant::now() + LAST_CHANCE;
-        for dir in &self.dirs {
-            dir.wait(ticket, last_chance.max(ticket.1 + dir.limit));
+        let wait = |dir: &&Arc<GuardDir>| dir.wait(ticket, last_chance.max(ticket.1 + dir.limit));
+        let n_flushed = self.dirs.iter().filter(wait).count();
+        if n_flushed == 0 && self.dirs.iter().any(|dir| dir.state.lock().is_trailing) {
+            self.set_trailing(&[]);
+            self.wait(ticket.renewed());
         }
         if let Some(drives) = &self.simulated {
             drives.flush_guard();
@@ -184,21 +207,26 @@ impl GuardDir {
                 Ok(()) => state.done = sequence,
                 Err(e) => self.fail(&mut state, &e),
             }
-            drop(state);
             self.changed.notify_all();
+            self.changed.wait_while_for(
+                &mut state,
+                |now| now.is_trailing && !now.stop,
+                TRAILING_PAUSE,
+            );
         }
     }
 
-    /// Waits for a record, and gives the guard up when it isn't flushed by then.
-    fn wait(&self, ticket: Ticket, until: Instant) {
+    /// Waits for a record, and gives the guard up when it isn't flushed by then. Returns whether it is flushed.
+    fn wait(&self, ticket: Ticket, until: Instant) -> bool {
         let mut state = self.state.lock();
-        while state.done < ticket.0 && !state.failed {
+        while state.done < ticket.0 && !state.failed && !state.is_trailing {
             let timed_out = self.changed.wait_until(&mut state, until).timed_out();
             if timed_out && state.done < ticket.0 {
                 let limit = self.limit.as_millis();
                 self.fail(&mut state, &format_args!("no response within {limit} ms"));
             }
         }
+        state.done >= ticket.0
     }
 
     /// A failed flush is final: what the drive says later proves nothing.
@@ -277,6 +305,26 @@ mod tests {
             assert_eq!(records.recv().unwrap(), sample(sequence).encode());
         }
         drop(guard);
+    }
+
+    #[test]
+    fn a_trailing_guard_is_waited_for_only_once_the_others_have_failed() {
+        let ((release, blocked), (written, records)) = (channel::<()>(), channel());
+        let disk = GuardDir::spawn("disk/guard".into(), STALL_LIMIT, move |record| {
+            let _ = blocked.recv();
+            written.send(record.to_vec()).map_err(io::Error::other)
+        });
+        let flash = GuardDir::spawn("flash/guard".into(), STALL_LIMIT, |record| {
+            if record == sample(10).encode() { Err(io::Error::other("worn")) } else { Ok(()) }
+        });
+        let guard = VoteGuard { dirs: vec![disk, flash], simulated: None };
+        guard.set_trailing(&["disk".into()]);
+        (1..10).for_each(|sequence| guard.wait(guard.submit(&sample(sequence))));
+        assert_eq!((guard.health(), records.try_iter().count()), ((2, 2), 0));
+        drop(release);
+        assert!(records.iter().take(2).any(|record| record == sample(9).encode()));
+        guard.wait(guard.submit(&sample(10)));
+        assert_eq!(records.try_recv(), Ok(sample(10).encode()));
     }
 
     #[test]

@@ -281,6 +281,7 @@ struct Worker {
     record: GuardRecord,
     /// The guard's record of the batch before: to be waited for with the next one.
     behind: Option<Ticket>,
+    last_sent: Option<Ticket>,
     flushed_since_record: bool,
     fatal: Arc<FatalHook>,
     failed: Option<String>,
@@ -297,6 +298,7 @@ impl Worker {
             guard,
             record,
             behind: None,
+            last_sent: None,
             flushed_since_record: false,
             fatal,
             failed: None,
@@ -350,8 +352,10 @@ impl Worker {
         self.process(round);
     }
 
+    /// Trailing guards catch up, so that after a clean stop they are as good as the others.
     fn finish(self) {
-        if let Some(ticket) = self.behind {
+        self.guard.set_trailing(&[]);
+        if let Some(ticket) = self.last_sent.map(Ticket::renewed) {
             self.guard.wait(ticket);
         }
     }
@@ -452,6 +456,7 @@ impl Worker {
         self.record.sequence += 1;
         self.flushed_since_record = false;
         self.behind = Some(self.guard.submit(&self.record));
+        self.last_sent = self.behind;
     }
 
     /// Lowers the guard first: a crash in between leaves a log that is longer than the guard says,

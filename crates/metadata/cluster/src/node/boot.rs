@@ -70,6 +70,7 @@ pub(crate) fn open(
     }
     // This also updates a guard file that was empty or had been skipped.
     guard.wait(guard.submit(&record));
+    guard.set_trailing(&settings.trailing_guard_dirs);
     let (working, all) = guard.health();
     metrics::gauge!("lakeport_raft_vote_guards", "state" => "working").set(working as f64);
     metrics::gauge!("lakeport_raft_vote_guards", "state" => "failed").set((all - working) as f64);
