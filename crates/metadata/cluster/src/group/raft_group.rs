@@ -196,6 +196,15 @@ impl RaftGroup {
         }
     }
 
+    /// Whether this node leads and no other has a replica. Whatever was acknowledged or read is then applied here, so a query
+    /// needs no confirmation.
+    pub(crate) fn is_only_replica(&self) -> bool {
+        self.leads()
+            && self.is_alone()
+            && self.raft.learner_ids().next().is_none()
+            && self.check_alive().is_ok()
+    }
+
     /// The nodes that vote, by the last membership known here.
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         self.raft.voter_ids().map(NodeId).collect()

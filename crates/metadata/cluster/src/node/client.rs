@@ -17,6 +17,10 @@ use tokio::time::timeout;
 /// How long the local replica may take before a query is also sent to other nodes. This is several
 /// round trips in a busy cluster, but less than a replica on a slow drive takes.
 const HEDGED_AFTER: Duration = Duration::from_millis(50);
+/// Hedged queries in flight. When a node is short of CPU all its queries are slow, and must not all be sent to another one.
+pub(super) const HEDGES_MAX: usize = 32;
+/// Lookups in flight that a node sends to leaders, which answer soonest. Further ones are spread over the voters.
+pub(super) const LEADER_LOOKUPS_MAX: usize = 64;
 
 #[async_trait]
 impl MetadataClient for Groups {
@@ -101,8 +105,12 @@ impl Groups {
         query: &Bytes,
         scans: bool,
     ) -> Result<Bytes, MetadataError> {
+        let local = self.local(plane);
+        if let Some(group) = local.as_ref().filter(|group| !scans && group.is_only_replica()) {
+            return group.query_now(query);
+        }
         let mut here = pin!(self.query_here(plane, query, scans));
-        let is_alone = self.local(plane).is_some_and(|group| group.is_alone());
+        let is_alone = local.is_some_and(|group| group.is_alone());
         let hedge_after = if is_alone { Duration::MAX } else { HEDGED_AFTER };
         if let Ok(answer) = timeout(hedge_after, &mut here).await {
             return match answer? {
@@ -111,9 +119,12 @@ impl Groups {
                 None => self.query_elsewhere(plane, query.clone()).await,
             };
         }
-        metrics::counter!("lakeport_raft_hedged_queries_total").increment(1);
         let hedge = if scans { probe_query() } else { query.clone() };
-        let elsewhere = pin!(self.query_elsewhere(plane, hedge));
+        let elsewhere = pin!(async {
+            let _hedge = self.hedges.acquire().await;
+            metrics::counter!("lakeport_raft_hedged_queries_total").increment(1);
+            self.query_elsewhere(plane, hedge).await
+        });
         match select(here, elsewhere).await {
             Either::Left((Ok(Some(answer)), _)) => Ok(answer),
             Either::Left((Ok(None), probe)) if scans => {

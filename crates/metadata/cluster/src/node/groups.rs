@@ -29,6 +29,9 @@ pub(crate) struct Groups {
     pub(super) capacities: Capacities,
     /// The nodes to contact before control state is available.
     pub(crate) first_contacts: Vec<NodeId>,
+    pub(crate) hedges: tokio::sync::Semaphore,
+    pub(crate) leader_lookups: tokio::sync::Semaphore,
+    pub(crate) n_spread_lookups: std::sync::atomic::AtomicUsize,
     /// Kept for groups that start later.
     pub(super) deps: GroupDeps,
     pub(super) kv: Arc<dyn Kv>,

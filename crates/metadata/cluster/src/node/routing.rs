@@ -10,6 +10,7 @@ use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -124,8 +125,16 @@ impl Groups {
     ) -> Result<Bytes, MetadataError> {
         let deadline = Instant::now() + self.read_timeout;
         let (mut reason, mut retries) = ("no_copy", rounds(self.read_timeout));
+        let at_leader = self.leader_lookups.try_acquire();
         loop {
-            for node in self.candidates(plane, None).await? {
+            let mut nodes = self.candidates(plane, None).await?;
+            let n_near =
+                nodes.iter().take_while(|node| !self.deps.witnesses.contains(**node)).count();
+            if at_leader.is_err() && n_near > 0 {
+                nodes[..n_near]
+                    .rotate_left(self.n_spread_lookups.fetch_add(1, Ordering::Relaxed) % n_near);
+            }
+            for node in nodes {
                 let left = deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
                     break;
