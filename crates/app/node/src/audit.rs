@@ -14,11 +14,16 @@ pub(crate) fn audit(
     links: Option<&Links>,
 ) -> Audit {
     let drives = Arc::clone(&store.drives);
+    // While the metadata moves to flash, one of its directories is on a drive, and is about to be deleted.
+    let mut meta_dirs = setup.args.meta_dir.clone();
+    meta_dirs.retain(|dir| drives.layouts().iter().all(|drive| !dir.starts_with(drive.home())));
     let audit = Audit::new(Deps {
         gateway: Arc::clone(gateway),
         node: store.node.node(),
         has_run_before: !store.is_new,
         homes: Arc::new(move || drives.homes()),
+        meta_dirs,
+        memory_bytes: setup.budgets.memory_bytes,
         peers: links.map(|links| Arc::clone(&links.peers)),
         ca_file: setup.args.ca_file.clone(),
     });

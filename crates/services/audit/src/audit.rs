@@ -41,6 +41,10 @@ pub struct Deps {
     pub has_run_before: bool,
     /// Where records are stored.
     pub homes: Homes,
+    /// The directories of `--meta-dir`, which are preferred to those.
+    pub meta_dirs: Vec<PathBuf>,
+    /// Of the node.
+    pub memory_bytes: usize,
     /// The other nodes; `None` on a single node.
     pub peers: Option<Arc<Peers>>,
     /// Further certificate authorities for the webhook, a PEM file.
@@ -106,9 +110,9 @@ impl Audit {
             has_run_before: deps.has_run_before,
             peers: deps.peers,
             ca_file: deps.ca_file,
-            journal: Journal::new(deps.homes),
+            journal: Journal::new(deps.homes, &deps.meta_dirs),
             archive: Archive::default(),
-            recorder: Recorder::default(),
+            recorder: Recorder::new(deps.memory_bytes),
             names: Names::new(),
             is_enabled: AtomicBool::new(true),
             config: watch::Sender::new(None),
@@ -139,6 +143,11 @@ impl Audit {
             jobs.every("audit-config", TICK, self, Self::follow_config);
             jobs.spawn("audit-retention", self, Self::maintain);
             jobs.spawn("audit-archive", self, Self::keep_archive);
+            if self.0.journal.is_on_flash() {
+                jobs.every("audit-mirror", 2 * TICK, self, |audit| async move {
+                    Ok(audit.0.journal.mirror().await?)
+                });
+            }
             sinks::start(&mut jobs, self, tables);
             Running { audit: self.clone(), writer, jobs }
         })

@@ -22,10 +22,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Memory for events that are not serialised yet: about 30,000, which is a second of the fastest node.
-const QUEUE_BYTES_MAX: usize = 24 << 20;
+/// Memory for events that are not serialised yet: about 30,000 at least, and otherwise a part of the node's.
+const QUEUE_BYTES_MIN: usize = 24 << 20;
+const QUEUE_MEMORY_PART: usize = 64;
 /// Anonymous clients may fill only this much of it, so that a flood of them can't displace the records of known ones.
-const ANONYMOUS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 4;
+const ANONYMOUS_BYTES_MAX: usize = QUEUE_BYTES_MIN / 4;
 /// Admin changes have their own room, so that a flood of reads can't displace them.
 const CHANGES_MAX: usize = 1_024;
 /// Memory of each stream for records that no drive takes.
@@ -60,6 +61,7 @@ type Intent = JoinHandle<Option<PathBuf>>;
 #[derive(Default)]
 pub(crate) struct Recorder {
     queue: Mutex<Queue>,
+    queue_bytes_max: usize,
     /// The queue is no longer empty.
     filled: Notify,
     /// Somebody waits for it to be written.
@@ -86,11 +88,10 @@ struct Queue {
 
 impl Queue {
     /// Adds an event, or counts it as dropped. Returns whether it is the first.
-    fn push(&mut self, kind: Kind, event: Event) -> bool {
+    fn push(&mut self, kind: Kind, event: Event, bytes_max: usize) -> bool {
         let is_anonymous =
             event.principal.is_none() && event.token_id.is_none() && event.grant.is_none();
-        if self.bytes >= QUEUE_BYTES_MAX
-            || (is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX)
+        if self.bytes >= bytes_max || (is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX)
         {
             self.dropped.add(Extent::one(event.time_ms));
             return false;
@@ -112,6 +113,13 @@ impl Queue {
 }
 
 impl Recorder {
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        Self {
+            queue_bytes_max: QUEUE_BYTES_MIN.max(memory_bytes / QUEUE_MEMORY_PART),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn n_pending(&self) -> u64 {
         let queue = self.queue.lock();
         (queue.changes.len() + queue.events.len()) as u64 + self.n_unwritten.load(Relaxed)
@@ -139,7 +147,7 @@ impl AuditLog for Audit {
             return;
         }
         let recorder = &self.0.recorder;
-        if recorder.queue.lock().push(kind, event) {
+        if recorder.queue.lock().push(kind, event, recorder.queue_bytes_max) {
             recorder.filled.notify_one();
         }
     }
@@ -422,16 +430,28 @@ async fn remove_intents(audit: Audit, intents: Vec<Intent>) {
 mod tests {
     use super::*;
 
+    /// The journal gives up on a drive after five seconds.
+    #[test]
+    fn a_node_of_16_gib_queues_five_seconds_of_30_000_reads() {
+        let (recorder, mut queue) = (Recorder::new(16 << 30), Queue::default());
+        let read =
+            Event { token_id: Some(uuid::Uuid::max()), path: "p".repeat(300), ..Event::default() };
+        for _ in 0..150_000 {
+            queue.push(Kind::Read, read.clone(), recorder.queue_bytes_max);
+        }
+        assert_eq!(queue.dropped.n_records, 0);
+    }
+
     #[test]
     fn an_anonymous_flood_leaves_room_for_recipients() {
         let mut queue = Queue::default();
-        for _ in 0..QUEUE_BYTES_MAX / size_of::<Event>() {
-            queue.push(Kind::Access, Event::default());
+        for _ in 0..QUEUE_BYTES_MIN / size_of::<Event>() {
+            queue.push(Kind::Access, Event::default(), QUEUE_BYTES_MIN);
         }
         let n_anonymous = queue.events.len();
         let read = Event { token_id: Some(uuid::Uuid::max()), ..Event::default() };
         for _ in 0..2 * n_anonymous {
-            queue.push(Kind::Read, read.clone());
+            queue.push(Kind::Read, read.clone(), QUEUE_BYTES_MIN);
         }
         assert_eq!(queue.events.len(), 3 * n_anonymous);
     }

@@ -198,6 +198,8 @@ impl World {
             node: NodeId(1),
             has_run_before: false,
             homes: Arc::new(Vec::new),
+            meta_dirs: Vec::new(),
+            memory_bytes: 0,
             peers: None,
             ca_file: None,
         });

@@ -86,7 +86,8 @@ impl OpenNode {
 
     /// The changes of access in the node's audit journal.
     pub(super) async fn journal(&self) -> Result<Journal, Error> {
-        let homes: Vec<PathBuf> = self.layouts().map(Layout::home).collect();
+        let homes: Vec<PathBuf> =
+            self.layouts().map(Layout::home).chain(self.meta_dirs.clone()).collect();
         // All of it: revisions tell which changes a backup lacks, also if a clock was wrong.
         let read = tokio::task::spawn_blocking(move || lakeport_audit::read_changes(&homes, 0));
         let found = read.await.map_err(Error::failed)?;

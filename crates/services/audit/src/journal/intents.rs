@@ -33,7 +33,7 @@ impl Journal {
                 (written, false) => written,
             }
         };
-        Ok(path_of(&self.on_any_drive(write).await?, id))
+        Ok(path_of(&self.in_any(self.dirs(), write).await?, id))
     }
 
     /// If this fails, the next start finds the change's record and deletes the file.

@@ -1,4 +1,4 @@
-//! A node's records on its drives, in `DRIVE/lakeport/audit/`.
+//! A node's records in `audit/` of a `--meta-dir`, or else in `DRIVE/lakeport/audit/`.
 //!
 //! Each [`Stream`] appends to one segment, on the first drive that works. When that drive fails, fills up or hangs, a new
 //! segment begins on the next. Complete segments are compressed, and deleted when they are too old or take too much space.
@@ -8,6 +8,7 @@
 
 mod drives;
 mod intents;
+mod mirror;
 mod offline;
 mod recovery;
 mod segment;
@@ -29,6 +30,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
+const FOLDER: &str = "audit";
 /// A segment is complete at a quarter of its stream's budget, and at most this size. Readers hold one in memory.
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
 /// Or at an eighth of the retention, and at most this age, so that its records expire about on time.
@@ -54,6 +56,9 @@ pub(crate) struct Batch {
 
 pub(crate) struct Journal {
     homes: Homes,
+    /// The folders in the node's `--meta-dir`s.
+    flash: Vec<PathBuf>,
+    mirrored: tokio::sync::Mutex<mirror::Mirrored>,
     drives: Drives,
     inner: Mutex<Inner>,
     /// The state as it was last saved. Held while saving.
@@ -73,29 +78,38 @@ struct Inner {
 }
 
 impl Journal {
-    pub(crate) fn new(homes: Homes) -> Self {
+    pub(crate) fn new(homes: Homes, meta_dirs: &[PathBuf]) -> Self {
         Self {
             homes,
+            flash: meta_dirs.iter().map(|dir| dir.join(FOLDER)).collect(),
+            mirrored: tokio::sync::Mutex::default(),
             drives: Drives::default(),
             inner: Mutex::default(),
             saved: tokio::sync::Mutex::default(),
         }
     }
 
-    /// The folders on the node's open drives, slow ones last.
+    fn on_data_drives(&self, folder: &str) -> Vec<PathBuf> {
+        (self.homes)().iter().map(|home| home.join(folder)).collect()
+    }
+
+    /// The folders on flash and on the node's open drives, slow ones last.
     fn dirs(&self) -> Vec<PathBuf> {
-        let mut dirs: Vec<PathBuf> = (self.homes)().iter().map(|home| home.join("audit")).collect();
-        dirs.sort_by_cached_key(|dir| (self.drives.is_slow(dir, SLOW), dir.clone()));
+        let mut dirs = [self.flash.clone(), self.on_data_drives(FOLDER)].concat();
+        dirs.sort_by_cached_key(|dir| {
+            (self.drives.is_slow(dir, SLOW), !self.flash.contains(dir), dir.clone())
+        });
         dirs
     }
 
-    /// Runs an operation on the first drive where it succeeds.
-    async fn on_any_drive(
+    /// Runs an operation in the first folder where it succeeds.
+    async fn in_any(
         &self,
+        dirs: Vec<PathBuf>,
         operation: impl Fn(&std::path::Path) -> io::Result<()> + Clone + Send + 'static,
     ) -> io::Result<PathBuf> {
         let mut failure = no_drive();
-        for dir in self.dirs() {
+        for dir in dirs {
             let (operation, at) = (operation.clone(), dir.clone());
             let done =
                 self.drives.run(&dir, move || drives::make_dir(&at).and_then(|()| operation(&at)));
@@ -224,7 +238,7 @@ impl Journal {
             state.clone()
         };
         let bytes = Bytes::from(serde_json::to_vec(&state).unwrap_or_default());
-        match self.on_any_drive(move |dir| drives::replace(dir, state::FILE, &bytes)).await {
+        match self.in_any(self.dirs(), move |dir| drives::replace(dir, state::FILE, &bytes)).await {
             Ok(_) => *saved = state,
             Err(error) => tracing::debug!(%error, "the state of the audit log could not be saved"),
         }
@@ -237,6 +251,11 @@ impl Journal {
         }
         self.inner.lock().state.started_ms = 0;
         self.save().await;
+        if self.is_on_flash()
+            && let Err(error) = self.mirror().await
+        {
+            tracing::warn!(%error, "the last audit records could not be mirrored to a data drive");
+        }
     }
 
     /// The segments for which `is_wanted` holds, oldest first within each stream.

@@ -28,10 +28,12 @@ struct Reader {
     problems: Vec<(String, u64)>,
 }
 
-/// Reads the changes from `since_ms` on in the `lakeport` folders of drives. It blocks.
+/// Reads the changes from `since_ms` on in the `lakeport` folders of drives, and in `--meta-dir`s. It blocks.
 pub fn read_changes(homes: &[PathBuf], since_ms: u64) -> JournalChanges {
     let mut reader = Reader { since_ms, ..Reader::default() };
-    for dir in homes.iter().map(|home| home.join("audit")) {
+    for dir in
+        homes.iter().flat_map(|home| [home.join(super::FOLDER), home.join(super::mirror::FOLDER)])
+    {
         match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
             Ok(entries) => {
                 for entry in entries {
@@ -67,9 +69,7 @@ impl Reader {
         } else if let Some(segment) = Segment::open(dir, name)?
             && segment.extent.max_ms >= self.since_ms
         {
-            // Changes of retention are among the requests.
-            let is_admin = memchr::memmem::Finder::new(br#""event":"admin""#);
-            for line in lines(&segment.read()?).filter(|line| is_admin.find(line).is_some()) {
+            for line in super::segment::admin_lines(&segment.read()?) {
                 if let Some(record) = self.parse(line) {
                     self.records.insert(record.id.clone(), record);
                 }

@@ -106,6 +106,12 @@ pub(crate) fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// The records of admin requests. Changes of retention are such records too, in the stream of requests.
+pub(super) fn admin_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_admin = memchr::memmem::Finder::new(br#""event":"admin""#);
+    lines(bytes).filter(move |line| is_admin.find(line).is_some())
+}
+
 /// The node that wrote a segment with these lines.
 pub(crate) fn node_of(content: &[u8]) -> Option<u64> {
     let record: serde_json::Value = serde_json::from_slice(lines(content).next()?).ok()?;
@@ -129,7 +135,11 @@ pub(crate) fn decompress(packed: &[u8]) -> io::Result<Vec<u8>> {
 
 impl Segment {
     pub(super) fn plain_path(&self) -> PathBuf {
-        self.dir.join(format!("{}-{}{PLAIN}", self.stream.name(), self.id))
+        self.dir.join(self.plain_name())
+    }
+
+    pub(super) fn plain_name(&self) -> String {
+        format!("{}-{}{PLAIN}", self.stream.name(), self.id)
     }
 
     fn sealed_name(&self) -> String {

@@ -20,7 +20,7 @@ impl Node {
     /// Dropping the journal is a crash.
     async fn start(&self) -> (Journal, Vec<recovery::Unfinished>) {
         let homes: Vec<PathBuf> = self.homes.iter().map(|home| home.path().to_owned()).collect();
-        let journal = Journal::new(Arc::new(move || homes.clone()));
+        let journal = Journal::new(Arc::new(move || homes.clone()), &[]);
         let unfinished = journal.open(1, false, NOW).await;
         (journal, unfinished)
     }
