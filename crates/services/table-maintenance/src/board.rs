@@ -6,11 +6,13 @@ use crate::observe;
 use crate::progress::{Progress, ProgressReport};
 use crate::runs::StartedRun;
 use lakeport_catalog::Neighbours;
+use lakeport_metadata::control::ControlView;
 use lakeport_rpc::{Frame, Method, Peers, Refusal, Router, Services};
 use lakeport_settings::maintenance::Job;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -72,6 +74,12 @@ impl Board {
     /// This node's id as run records store it: 0 on a single node.
     pub(crate) fn node(&self) -> u64 {
         self.node.0
+    }
+
+    /// Whether this node maintains a table on schedule. Tables are dealt to the nodes as the downloads of files are.
+    pub(crate) fn maintains(&self, view: &ControlView, table: &dyn Display) -> bool {
+        let holder = || view.map().ok()??.holders().of("", &table.to_string());
+        self.peers.is_none() || holder() == Some(self.node)
     }
 
     /// Registers a run under the unique id `name`.

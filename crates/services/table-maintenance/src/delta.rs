@@ -1,6 +1,7 @@
 //! Scheduled compaction and checkpoints of the Delta tables that are shared with a maintenance
 //! interval.
 
+use crate::board::Board;
 use crate::observe;
 use lakeport_catalog::extension::CatalogApi;
 use lakeport_env::Clock;
@@ -24,6 +25,8 @@ const JOB: &str = "deltaMaintenance";
 const RETRY_MS: u64 = 3_600_000;
 /// The retry delay for a table whose record can't be read or written.
 const UNAVAILABLE_RETRY_MS: u64 = 60_000;
+/// How often a node checks whether a table of another node has become its own.
+const OTHER_NODE_MS: u64 = 10_000;
 
 /// The cluster time. A run may take hours, so it asks again before each step that depends on it.
 struct ClusterClock {
@@ -71,13 +74,18 @@ impl DeltaSchedule {
     pub(crate) async fn round(
         &mut self,
         api: &CatalogApi,
-        is_on_duty: &(dyn Fn() -> bool + Send + Sync),
+        board: &Board,
     ) -> Result<Round, Failure> {
         let (began_ms, mut round) = (api.now().0, Round::Pending);
         // The schedule is read again for each table, because a run may take long.
-        while is_on_duty()
-            && let Some(clock) = self.refresh(api).await?
-        {
+        while let Some((clock, view)) = self.refresh(api).await? {
+            for (table, entry) in &mut self.tables {
+                if entry.next_ms <= began_ms && !board.maintains(&view, table) {
+                    (entry.next_ms, entry.has_failed) = (began_ms + OTHER_NODE_MS, false);
+                }
+            }
+            // A view pins old rows, and a run may take long.
+            drop(view);
             let due = self.tables.iter_mut().filter(|(_, entry)| entry.next_ms <= began_ms);
             let Some((table, entry)) = due.min_by_key(|(_, entry)| entry.next_ms) else {
                 let has_failed = self.tables.values().any(|entry| entry.has_failed);
@@ -96,14 +104,17 @@ impl DeltaSchedule {
     }
 
     /// Updates the schedule, and returns the clock of a run if one may begin.
-    async fn refresh(&mut self, api: &CatalogApi) -> Result<Option<ClusterClock>, Failure> {
+    async fn refresh(
+        &mut self,
+        api: &CatalogApi,
+    ) -> Result<Option<(ClusterClock, ControlView)>, Failure> {
         let view = api.gateway().metadata().control(Freshness::Confirmed).await?;
         self.read(&view)?;
         // The time must be trusted, because commits timestamp the files that they remove and
         // checkpoints drop old tombstones.
         let may_run = !view.is_maintenance_suspended() && view.cluster_time().is_ok();
         let node = Arc::clone(api.gateway().clock());
-        Ok(may_run.then(|| ClusterClock { guard: view.clock(), node }))
+        Ok(may_run.then(|| (ClusterClock { guard: view.clock(), node }, view)))
     }
 
     fn read(&mut self, view: &ControlView) -> Result<(), ReadError> {

@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The number of warehouses that are read at a time.
 const PAGE: usize = 1_000;
 
-/// The scheduler. It repeatedly visits every table of every warehouse and runs the jobs that are
+/// The scheduler. It repeatedly visits this node's share of the tables and runs the jobs that are
 /// due, one table at a time to limit the effect on clients.
 pub struct Maintenance {
     api: Arc<CatalogApi>,
@@ -73,11 +73,11 @@ impl Maintenance {
                 job.round_after(ROUND_EVERY, maintenance.round()).await;
             }
         });
-        jobs.spawn("delta-maintenance", &state, |(api, _, is_on_duty), job| async move {
+        jobs.spawn("delta-maintenance", &state, |(api, board, _), job| async move {
             job.allow_long_rounds();
             let mut schedule = DeltaSchedule::default();
             loop {
-                job.round_after(TICK, schedule.round(&api, &*is_on_duty)).await;
+                job.round_after(TICK, schedule.round(&api, &board)).await;
             }
         });
     }
@@ -91,7 +91,7 @@ impl Maintenance {
             // backup. Without a trusted time, nothing is known to be due.
             let must_wait =
                 |view: ControlView| view.is_maintenance_suspended() || view.cluster_time().is_err();
-            if !(self.is_on_duty)() || must_wait(self.api.view().await?) {
+            if must_wait(self.api.view().await?) {
                 self.next.clear();
                 self.board.near_limit.retain(|_| false);
                 return Ok(());
@@ -105,7 +105,10 @@ impl Maintenance {
                 };
                 after = Some(last.name().to_owned());
                 for warehouse in &warehouses {
-                    let purged = finish_purges(&self.api, warehouse).await.map_err(Failure::from);
+                    let purged = match (self.is_on_duty)() {
+                        true => finish_purges(&self.api, warehouse).await.map_err(Failure::from),
+                        false => Ok(()),
+                    };
                     let maintained = self.maintain_warehouse(warehouse, &mut next).await;
                     if let Err(Failure(error)) = purged.and(maintained) {
                         result = Err(format!("warehouse {}: {error}", warehouse.name()).into());
@@ -115,7 +118,9 @@ impl Maintenance {
             self.board.near_limit.retain(|table| next.contains_key(table));
             self.next = next;
             observe::tables_left(0);
-            self.converted.round(&self.api).await;
+            if (self.is_on_duty)() {
+                self.converted.round(&self.api).await;
+            }
             result
         })
     }
@@ -133,12 +138,12 @@ impl Maintenance {
         let mut result = Ok(());
         let tables = tables_of(&self.api.view().await?, warehouse.id)?;
         for (n_done, table) in tables.iter().enumerate() {
-            if !(self.is_on_duty)() {
-                break;
-            }
             observe::tables_left(tables.len() - n_done);
             let metadata = self.api.gateway().metadata();
             let view = metadata.control(Freshness::Confirmed).await?;
+            if !self.board.maintains(&view, table) {
+                continue;
+            }
             let Some(row) = view.entry_by_uuid(warehouse.id, *table)? else {
                 continue;
             };

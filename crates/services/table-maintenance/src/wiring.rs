@@ -45,7 +45,7 @@ impl MaintainedCatalog {
         self.board.serve_peers(services);
     }
 
-    /// The scheduler. `is_on_duty` returns whether this node should run scheduled jobs now: one
+    /// The scheduler. `is_on_duty` returns whether this node should also do the work that is not for one table: one
     /// node of a cluster is enough, and two do no harm.
     pub fn scheduler(&self, is_on_duty: impl Fn() -> bool + Send + Sync + 'static) -> Maintenance {
         crate::delta::remove_leftovers();
