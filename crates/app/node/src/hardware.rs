@@ -2,9 +2,10 @@
 //! not block it.
 
 use lakeport_drive::Hardware;
+use lakeport_metadata::control::ClusterMap;
 use lakeport_shard::DriveStatus;
 use rustix::fs::{major, minor};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::sync::LazyLock;
@@ -50,6 +51,25 @@ pub(crate) fn sharing_warning(drives: &[DriveStatus]) -> Option<String> {
     })
 }
 
+/// A notice if new stripes span flash and hard disks.
+pub(crate) fn mixed_media_notice(drives: &[DriveStatus], map: &ClusterMap) -> Option<String> {
+    let medium =
+        |status: &DriveStatus| Some((status.drive, status.hardware.as_ref()?.is_rotational?));
+    let media: BTreeMap<_, _> = drives.iter().filter_map(medium).collect();
+    map.placement_groups.values().filter(|group| group.open).find_map(|group| {
+        let [flash, disk] = [false, true].map(|is_rotational| {
+            let found = group.positions.iter().find(|at| media.get(&at.drive) == Some(&is_rotational));
+            let drive = map.drives.get(&found?.drive)?;
+            Some(format!("{} of node {}", drive.label, drive.node))
+        });
+        Some(format!(
+            "flash ({}) and hard disks ({}) share stripes, so the disks are bypassed as slow and objects lack shards until \
+             they are healed: drain the flash drives, and use them for --meta-dir and --local-copies-dir",
+            flash?, disk?
+        ))
+    })
+}
+
 fn numbers(device: u64) -> String {
     format!("{}:{}", major(device), minor(device))
 }
@@ -64,7 +84,11 @@ fn resolve(host: &str, sys: &Path, mounts: &str, device: &str) -> Hardware {
     if disks.is_empty() {
         disks.insert(name.clone());
     }
+    // A partition has the queue of its disk.
+    let rotational = ["queue/rotational", "../queue/rotational"]
+        .map(|file| std::fs::read(sys.join(&name).join(file)));
     Hardware {
+        is_rotational: rotational.into_iter().flatten().next().map(|flag| flag.starts_with(b"1")),
         file_system: format!("{host}/{name}"),
         disks: disks.iter().map(|disk| format!("{host}/{disk}")).collect(),
         metadata_disks: Vec::new(),

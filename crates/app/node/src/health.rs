@@ -157,7 +157,16 @@ impl NodeHealth {
 
     async fn update_suggestions(&self) -> Result<(), Failure> {
         let view = self.node.client().control(Freshness::Confirmed).await?;
-        let suggestions = crate::suggestions::suggestions(&view)?;
+        let mut suggestions = crate::suggestions::suggestions(&view)?;
+        let mixed = view
+            .map()?
+            .and_then(|map| crate::hardware::mixed_media_notice(&self.shards.drives(), &map));
+        if let Some(notice) =
+            mixed.as_ref().filter(|notice| !self.suggestions.read().contains(notice))
+        {
+            tracing::warn!("{notice}");
+        }
+        suggestions.extend(mixed);
         *self.suggestions.write() = suggestions;
         Ok(())
     }

@@ -10,6 +10,8 @@ pub struct Hardware {
     pub disks: Vec<String>,
     /// The disks with the live `--meta-dir` copies of the drive's node; empty without that option.
     pub metadata_disks: Vec<String>,
+    /// Whether the kernel takes it for a hard disk, if that is known.
+    pub is_rotational: Option<bool>,
 }
 
 impl Drive {

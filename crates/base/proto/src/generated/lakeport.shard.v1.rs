@@ -213,6 +213,8 @@ pub struct Hardware {
     pub disks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
     pub metadata_disks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "4")]
+    pub is_rotational: ::core::option::Option<bool>,
 }
 /// The answers of a drive that are no bytes. One that a node does not know is "unknown", never "absent".
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -120,6 +120,7 @@ pub(super) fn put_status(status: &DriveStatus) -> wire::Drive {
             file_system: hardware.file_system.clone(),
             disks: hardware.disks.clone(),
             metadata_disks: hardware.metadata_disks.clone(),
+            is_rotational: hardware.is_rotational,
         }),
         ..wire::Drive::default()
     };
@@ -164,6 +165,7 @@ pub(super) fn take_status(drive: wire::Drive) -> Result<DriveStatus, Malformed> 
                 file_system: hardware.file_system,
                 disks: hardware.disks,
                 metadata_disks: hardware.metadata_disks,
+                is_rotational: hardware.is_rotational,
             })
         }),
     })
@@ -226,6 +228,7 @@ mod tests {
                     file_system: "h/sda1".into(),
                     disks: vec!["h/sda".into()],
                     metadata_disks: vec!["h/sdb".into()],
+                    is_rotational: Some(true),
                 })),
             };
             assert_eq!(take_status(put_status(&status)), Ok(status));
