@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 pub(crate) const PAGES: usize = 256;
 /// Cells are multiples of a block of 64 KiB.
 const BLOCK_PAGES: usize = 16;
-/// The pool's size while no buffer is in use, and at most.
+/// The pool's size while no buffer is in use, and at most, unless that is less than a quarter of those in use.
 const IDLE_PAGES: usize = 16 * PAGES;
 const MAX_PAGES: usize = 64 * PAGES;
 
@@ -43,7 +43,8 @@ impl Pool {
         self.pooled_pages += pages.capacity();
         self.buffers.push_back(pages);
         let mut evicted = Vec::new();
-        while self.pooled_pages > (IDLE_PAGES + self.used_pages).min(MAX_PAGES)
+        while self.pooled_pages
+            > (IDLE_PAGES + self.used_pages).min(MAX_PAGES.max(self.used_pages / 4))
             && let Some(oldest) = self.buffers.pop_front()
         {
             self.pooled_pages -= oldest.capacity();

@@ -42,6 +42,8 @@ use tracing::Instrument;
 const BUFFER_BYTES: u32 = 128 * 1024;
 const LARGE_BUFFER_BYTES: u32 = 512 * 1024;
 const LARGE_BUFFER_CONNECTIONS: usize = 128;
+/// The HTTP/2 upload window of those on the main listener: 100 MB/s at a round trip of 40 ms. Others keep hyper's 1 MiB.
+const LARGE_WINDOW_BYTES: u32 = 4 << 20;
 /// What those connections read at once with TLS. Without a buffer, rustls makes a system call for each record of 16 KiB.
 const TLS_READ_BYTES: usize = 128 * 1024;
 /// Connections that the kernel establishes before they are accepted.
@@ -364,8 +366,13 @@ impl Connection {
             .timer(HeaderTimer)
             .header_read_timeout(self.settings.timeouts.header)
             .max_buf_size(self.settings.header_bytes_max.max(self.buffer_bytes as usize));
+        let takes_uploads = self.settings.kind != ListenerKind::Public;
+        let window = (takes_uploads && self.buffer_bytes == LARGE_BUFFER_BYTES)
+            .then_some(LARGE_WINDOW_BYTES);
         builder
             .http2()
+            .initial_connection_window_size(window)
+            .initial_stream_window_size(window)
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(u32::try_from(self.settings.header_bytes_max).unwrap_or(u32::MAX))

@@ -68,7 +68,10 @@ impl Links {
         tls.allow_joining(&secret, clock.wall())?;
         let services = Services::default();
         let map: Arc<ArcSwapOption<ClusterMap>> = Arc::default();
-        let framed_max = crate::budgets::framed_connections(crate::machine::Machine::detect());
+        let framed_max = crate::budgets::framed_connections(
+            crate::machine::Machine::detect(),
+            nodes.nodes.len(),
+        );
         let settings = ServerSettings {
             framed_max,
             bulk: Some(Handle::current()),
