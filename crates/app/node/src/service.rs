@@ -354,7 +354,12 @@ impl Service {
         self.rewriter.start_prefilling(&mut jobs, self.store.node.node());
         crate::local_copies::start(&mut jobs, &self.kms.1, &self.store);
         let Budgets { cpus, memory_bytes, .. } = self.budgets;
-        self.gateway.start_admission(&mut jobs, self.kms.1.clone(), cpus, memory_bytes);
+        self.gateway.start_admission(
+            &mut jobs,
+            self.kms.1.clone(),
+            (cpus, self.store.drives.layouts().len()),
+            memory_bytes,
+        );
         lakeport_gateway::fold_metrics(&mut jobs);
         let console_url =
             console_port.as_ref().map(|port| address::endpoint(port.address, tls.is_some()));

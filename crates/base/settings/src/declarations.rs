@@ -189,7 +189,7 @@ settings! {
     SHARING_FAIR_SCHEDULING: bool {
         name: "delta_sharing.fair_scheduling",
         default: "on",
-        help: "Whether a recipient with many concurrent requests is slowed down while others are active: on or off",
+        help: "Whether admission control lets the queries of recipients take turns, ahead of large responses: on or off",
         parse: parse::switch,
     }
 
@@ -204,7 +204,7 @@ settings! {
     ADMISSION_CONCURRENCY: u64 {
         name: "admission.concurrency",
         default: "0",
-        help: "Requests of each class that a node runs at once however slow they are; 0 is 16 per CPU",
+        help: "Requests of each class that a node runs at once however slow they are; 0 derives it from the CPUs and drives",
         parse: |text| parse::count(text).map_err(|_| "expected a whole number, or 0 for automatic".to_owned()),
     }
 

@@ -164,8 +164,8 @@ def test_a_flood_waits_for_turns_and_is_not_refused(store):
         connection.sendall(f"GET {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\n\r\n".encode())
 
     def is_held_back():
-        with ThreadPoolExecutor(2) as pool:
-            assert {response.status_code for response in pool.map(Token.shares, [quiet, flood])} == {200}
+        with ThreadPoolExecutor(len(held)) as pool:
+            assert {response.status_code for response in pool.map(Token.shares, [quiet] + [flood] * 50)} == {200}
         return 'lakeport_sharing_delays_total{limit="fairness"}' in store.get("/_lakeport/metrics")[1]
 
     try:

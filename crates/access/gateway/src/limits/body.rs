@@ -1,6 +1,5 @@
-//! A response body that is paced, takes permits, and counts as a request in progress until its end.
+//! A response body that is paced, and counts as a request in progress until its end.
 
-use super::fair_queue::in_turn;
 use super::{Admitted, count_delay};
 use crate::files::grant::Grant;
 use axum::body::{Body, BodyDataStream};
@@ -47,15 +46,11 @@ struct Sender {
 impl Sender {
     async fn next(&mut self) -> Result<Option<Bytes>, axum::Error> {
         while self.rest.is_empty() {
-            let permit = self.admitted.permit().await.unwrap_or(None);
-            let is_held_back = permit.is_some();
-            let frame = in_turn(permit, self.admitted.lease, self.inner.next()).await;
-            let Some(frame) = frame.transpose()? else {
+            let admission = &self.admitted.gateway.limiter.admission;
+            admission.give_way(self.admitted.policy.recipient_id).await;
+            let Some(frame) = self.inner.next().await.transpose()? else {
                 return Ok(None);
             };
-            if is_held_back && let Some(fair_queue) = self.admitted.fair_queue() {
-                fair_queue.sent(frame.len());
-            }
             self.rest = frame;
         }
         self.refresh().await?;

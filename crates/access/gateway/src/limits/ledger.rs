@@ -1,9 +1,8 @@
-//! Counts what tokens and recipients use, and decides who is admitted, delayed or held back. It does no waiting itself.
+//! Counts what tokens and recipients use, and decides who is admitted or delayed. It does no waiting itself.
 //!
 //! A global limit is shared fairly: a recipient within its equal share goes first, and the others get what is left.
 
 use super::bucket::Bucket;
-use super::fair_queue::FairQueue;
 use super::policy::Policy;
 use super::refusal::{Refusal, Scope};
 use std::collections::HashMap;
@@ -12,14 +11,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long after its last request a recipient is protected from floods, and is remembered.
+/// How long after its last request a recipient is remembered.
 const PRESENT_FOR: Duration = Duration::from_secs(10);
 /// How long after its last request it has a share of the global limits. A refused client retries within this time.
 const ACTIVE_FOR: Duration = Duration::from_secs(2);
 /// How often idle entries are removed and active recipients counted.
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
-/// A recipient floods when it has more than this many times the concurrent requests of another one.
-const FLOOD_FACTOR: u64 = 2;
 /// One in so many slots of the global concurrency is reserved for recipients that are within their share.
 const RESERVED_PART: u64 = 4;
 
@@ -42,17 +39,6 @@ struct Recipient {
     seen: Instant,
     /// Its equal share of the global rates.
     share: Meter,
-    /// Its most concurrent requests of late, and when it had them.
-    peak: (u64, Instant),
-    fair_queue: Arc<FairQueue>,
-}
-
-/// The present recipient with the fewest concurrent requests.
-#[derive(Clone, Copy)]
-struct Lightest {
-    id: Uuid,
-    peak: u64,
-    until: Instant,
 }
 
 pub(super) struct Ledger {
@@ -60,10 +46,7 @@ pub(super) struct Ledger {
     tokens: HashMap<Uuid, Token>,
     recipients: HashMap<Uuid, Recipient>,
     n_active: u64,
-    lightest: Option<Lightest>,
     swept: Instant,
-    /// Requests that a flooding recipient may have in progress.
-    n_permits: usize,
 }
 
 impl Token {
@@ -79,15 +62,13 @@ impl Recipient {
 }
 
 impl Ledger {
-    pub(super) fn new(n_permits: usize, now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             global: Meter::default(),
             tokens: HashMap::new(),
             recipients: HashMap::new(),
             n_active: 0,
-            lightest: None,
             swept: now,
-            n_permits,
         }
     }
 
@@ -130,17 +111,6 @@ impl Ledger {
             meter.requests.take(1.0);
             meter.in_flight += 1;
         }
-        let in_flight = recipient.meter.in_flight;
-        if in_flight >= recipient.peak.0 || now >= recipient.peak.1 + ACTIVE_FOR {
-            recipient.peak = (in_flight, now);
-        }
-        let (id, peak) = (policy.recipient_id, recipient.peak.0);
-        let is_replaced =
-            |other: Lightest| other.id == id || peak <= other.peak || now >= other.until;
-        if self.lightest.is_none_or(is_replaced) {
-            let until = now + PRESENT_FOR;
-            self.lightest = Some(Lightest { id, peak, until });
-        }
         Ok(())
     }
 
@@ -178,16 +148,6 @@ impl Ledger {
         own.max(of_all.min(of_share))
     }
 
-    /// The permits of the policy's recipient, if it floods while a lighter recipient is present.
-    pub(super) fn fair_queue(&self, policy: &Policy, now: Instant) -> Option<Arc<FairQueue>> {
-        let other = self.lightest.filter(|_| policy.is_fair)?;
-        let recipient = self.recipients.get(&policy.recipient_id)?;
-        let floods = other.id != policy.recipient_id
-            && now < other.until
-            && recipient.peak.0 > (other.peak * FLOOD_FACTOR).max(self.n_permits as u64);
-        floods.then(|| Arc::clone(&recipient.fair_queue))
-    }
-
     /// The queue of a token's file reads.
     pub(super) fn queue(&mut self, token: Uuid, now: Instant) -> Arc<tokio::sync::Mutex<()>> {
         let token = self.tokens.entry(token).or_insert_with(|| Token::new(now));
@@ -205,14 +165,11 @@ impl Ledger {
         }
         let known = self.recipients.get(&policy.recipient_id);
         self.n_active += u64::from(!known.is_some_and(|known| known.is_active(now)));
-        let n_permits = self.n_permits;
         let recipient = self.recipients.entry(policy.recipient_id);
         let recipient = recipient.or_insert_with(|| Recipient {
             meter: Meter::default(),
             seen: now,
             share: Meter::default(),
-            peak: (0, now),
-            fair_queue: FairQueue::new(n_permits),
         });
         let token = self.tokens.entry(policy.token_id);
         let token = token.or_insert_with(|| Token::new(now));
@@ -243,7 +200,6 @@ mod tests {
         Policy {
             token_id: Uuid::from_u128(token),
             recipient_id: Uuid::from_u128(recipient),
-            is_fair: true,
             ..Policy::default()
         }
     }
@@ -263,7 +219,7 @@ mod tests {
     #[test]
     fn tokens_of_a_recipient_share_its_rate() {
         let now = Instant::now();
-        let mut ledger = Ledger::new(1, now);
+        let mut ledger = Ledger::new(now);
         let (mut first, mut second) = (policy(1, 9), policy(2, 9));
         first.token.requests = 3;
         (first.recipient.requests, second.recipient.requests) = (5, 5);
@@ -277,7 +233,7 @@ mod tests {
     #[test]
     fn a_flood_gets_only_what_others_leave_of_the_global_rate() {
         let start = Instant::now();
-        let mut ledger = Ledger::new(1, start);
+        let mut ledger = Ledger::new(start);
         let global = Limits { requests: 100, ..Limits::default() };
         let (flood, quiet) = (with_global(1, global), with_global(2, global));
         let mut n_flood = 0;
@@ -292,7 +248,7 @@ mod tests {
     #[test]
     fn global_slots_are_kept_for_other_recipients() {
         let now = Instant::now();
-        let mut ledger = Ledger::new(1, now);
+        let mut ledger = Ledger::new(now);
         let global = Limits { concurrency: 8, ..Limits::default() };
         let (flood, quiet) = (with_global(1, global), with_global(2, global));
         assert!(once(&mut ledger, &quiet, now));
@@ -303,7 +259,7 @@ mod tests {
     #[test]
     fn global_bytes_are_shared_by_recipient_and_not_by_stream() {
         let start = Instant::now();
-        let mut ledger = Ledger::new(1, start);
+        let mut ledger = Ledger::new(start);
         let global = Limits { bytes: 1_000, ..Limits::default() };
         let policies = [with_global(1, global), with_global(2, global)];
         // Whose stream it is, and when it sends next.
@@ -317,20 +273,5 @@ mod tests {
             }
         }
         assert!(sent.iter().all(|n| (48_000..53_000).contains(n)), "{sent:?}");
-    }
-
-    #[test]
-    fn a_flood_is_held_back_only_while_a_lighter_recipient_is_present() {
-        let now = Instant::now();
-        let mut ledger = Ledger::new(1, now);
-        let (flood, quiet) = (policy(1, 1), policy(2, 2));
-        (0..20).for_each(|_| ledger.admit(&flood, now).unwrap());
-        assert!(ledger.fair_queue(&flood, now).is_none());
-        assert!(once(&mut ledger, &quiet, now));
-        assert!(ledger.fair_queue(&flood, now).is_some());
-        assert!(ledger.fair_queue(&quiet, now).is_none());
-        assert!(ledger.fair_queue(&flood, now + PRESENT_FOR).is_none());
-        let unfair = Policy { is_fair: false, ..flood };
-        assert!(ledger.fair_queue(&unfair, now).is_none());
     }
 }

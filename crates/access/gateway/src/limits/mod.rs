@@ -12,7 +12,6 @@
 mod admission;
 mod body;
 mod bucket;
-mod fair_queue;
 mod guesses;
 mod ledger;
 mod policy;
@@ -27,7 +26,6 @@ use crate::http::panics::ErrorFormat;
 use crate::http::request::Ingress;
 use admission::Admission;
 use axum::body::Body;
-use fair_queue::{FairQueue, Permit, in_turn};
 use futures::future::BoxFuture;
 use guesses::Guesses;
 use http::Response;
@@ -48,10 +46,6 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 const WAITERS_MAX: usize = 1_024;
 /// How often the first waiting file read of a token tries again.
 const RETRY_EVERY: Duration = Duration::from_millis(5);
-/// How long a request keeps its permit while it makes no progress. A file read that takes longer waits for a drive, and a
-/// query for a table to load; neither may block the recipient's other requests.
-const FILE_LEASE: Duration = Duration::from_millis(20);
-const API_LEASE: Duration = Duration::from_millis(250);
 
 pub(crate) struct Limiter {
     ledger: Mutex<Ledger>,
@@ -63,9 +57,8 @@ pub(crate) struct Limiter {
 
 impl Limiter {
     pub(crate) fn new(public_downloads_max: Option<usize>) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
-            ledger: Mutex::new(Ledger::new((cores / 2).max(1), Instant::now())),
+            ledger: Mutex::new(Ledger::new(Instant::now())),
             policies: Policies::default(),
             guesses: Guesses::default(),
             admission: Admission::default(),
@@ -80,7 +73,6 @@ impl Limiter {
 struct Admitted {
     gateway: Arc<Gateway>,
     policy: Policy,
-    lease: Duration,
     /// One of the downloads that the public listener may have open.
     public_slot: Option<OwnedSemaphorePermit>,
 }
@@ -88,24 +80,6 @@ struct Admitted {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.gateway.limiter.ledger.lock().release(&self.policy);
-    }
-}
-
-impl Admitted {
-    /// The queue of this request's recipient, while fair scheduling holds that back.
-    fn fair_queue(&self) -> Option<Arc<FairQueue>> {
-        let ledger = self.gateway.limiter.ledger.lock();
-        ledger.fair_queue(&self.policy, Instant::now())
-    }
-
-    /// Waits for a permit if one is needed.
-    async fn permit(&self) -> Result<Option<Permit>, Refusal> {
-        let Some(fair_queue) = self.fair_queue() else {
-            return Ok(None);
-        };
-        count_delay("fairness");
-        let permit = timeout(WAIT_MAX, fair_queue.take()).await;
-        permit.map_err(|_| Refusal::Busy)
     }
 }
 
@@ -118,14 +92,11 @@ impl Gateway {
         handler: BoxFuture<'_, Response<Body>>,
     ) -> Response<Body> {
         let policy = self.limit_policy(token).await;
-        let admitted = match self.try_admit(policy, API_LEASE) {
+        let admitted = match self.try_admit(policy) {
             Ok(admitted) => admitted,
             Err(refusal) => return refusal.response(format),
         };
-        let response = match admitted.permit().await {
-            Ok(permit) => in_turn(permit, API_LEASE, handler).await,
-            Err(refusal) => return refusal.response(format),
-        };
+        let response = handler.await;
         // Such a body is in memory, so the request is over.
         if response.body().size_hint().exact().is_some() && policy.piece_bytes().is_none() {
             return response;
@@ -163,23 +134,18 @@ impl Gateway {
                     (admitted.public_slot, has_waited) = (slot.ok(), true);
                 }
             }
-            let permit = admitted.permit().await;
-            let has_waited = has_waited || !matches!(permit, Ok(None));
             let admission = &self.limiter.admission;
             let tenant = admission.tenant(admitted.policy.recipient_id);
-            let handler = async move {
-                let Some(ticket) = admission.enter(class, tenant, arrival).await else {
-                    return refusal::overloaded(format);
-                };
-                // The grant was verified before the wait.
-                if (has_waited || ticket.has_waited())
-                    && let Err(error) = self.check_grant(&grant).await
-                {
-                    return refusal::revoked(&error, format);
-                }
-                ticket.respond(handler.await)
+            let Some(ticket) = admission.enter(class, tenant, arrival).await else {
+                return refusal::overloaded(format);
             };
-            let response = in_turn(permit.unwrap_or(None), FILE_LEASE, handler).await;
+            // The grant was verified before the wait.
+            if (has_waited || ticket.has_waited())
+                && let Err(error) = self.check_grant(&grant).await
+            {
+                return refusal::revoked(&error, format);
+            }
+            let response = ticket.respond(handler.await);
             if response.body().is_end_stream() {
                 return response;
             }
@@ -195,9 +161,9 @@ impl Gateway {
         guesses.refused(address, attempt, Instant::now())
     }
 
-    fn try_admit(self: &Arc<Self>, policy: Policy, lease: Duration) -> Result<Admitted, Refusal> {
+    fn try_admit(self: &Arc<Self>, policy: Policy) -> Result<Admitted, Refusal> {
         self.limiter.ledger.lock().admit(&policy, Instant::now())?;
-        Ok(Admitted { gateway: Arc::clone(self), policy, lease, public_slot: None })
+        Ok(Admitted { gateway: Arc::clone(self), policy, public_slot: None })
     }
 
     /// Admits a file read as soon as the limits allow, in the order of arrival. Also returns whether it had to wait.
@@ -206,7 +172,7 @@ impl Gateway {
         let queue = self.limiter.ledger.lock().queue(token, Instant::now());
         let mut refusal = Refusal::Busy;
         if let Ok(_first) = queue.try_lock() {
-            match self.try_admit(policy, FILE_LEASE) {
+            match self.try_admit(policy) {
                 Ok(admitted) => return Ok((admitted, false)),
                 Err(refused) => refusal = refused,
             }
@@ -218,7 +184,7 @@ impl Gateway {
             let _first = queue.lock().await;
             let mut is_counted = false;
             loop {
-                match self.try_admit(self.limit_policy(token).await, FILE_LEASE) {
+                match self.try_admit(self.limit_policy(token).await) {
                     Ok(admitted) => return admitted,
                     Err(refused) => refusal = refused,
                 }

@@ -28,7 +28,6 @@ pub(super) struct Policy {
     pub(super) token: Limits,
     pub(super) recipient: Limits,
     pub(super) global: Limits,
-    pub(super) is_fair: bool,
 }
 
 /// Policies by token, with the revisions of shares and of settings that they were read at.
@@ -75,7 +74,6 @@ impl Policy {
                 concurrency: settings::GLOBAL_CONCURRENCY.get(view),
                 bytes: settings::GLOBAL_BYTES.get(view),
             },
-            is_fair: settings::SHARING_FAIR_SCHEDULING.get(view),
         })
     }
 

@@ -93,7 +93,7 @@ impl RequestBody {
     /// Describes the request to admission control, once it is authenticated.
     pub fn arrival(&self) -> Arrival {
         let buffered_bytes = self.0.as_ref().map_or(0, |upload| upload.lock().buffered_bytes);
-        Arrival { buffered_bytes, is_file_url: false }
+        Arrival { buffered_bytes, ..Arrival::default() }
     }
 
     pub(super) fn report_to(&self, ticket: &Ticket) {
@@ -163,13 +163,18 @@ impl http_body::Body for RequestBody {
     }
 }
 
-pub(super) fn download(body: Body, ticket: Ticket) -> Body {
-    Body::new(Download { body, meter: Meter::new(&ticket), _ticket: ticket })
+/// The lines of a query keep its turn, but no slot.
+pub(super) fn response(body: Body, ticket: Ticket) -> Body {
+    if ticket.is_query {
+        ticket.gate.lock().progress(ticket.id, 0, false, Instant::now());
+    }
+    let meter = (!ticket.is_query).then(|| Meter::new(&ticket));
+    Body::new(Download { body, meter, _ticket: ticket })
 }
 
 struct Download {
     body: Body,
-    meter: Meter,
+    meter: Option<Meter>,
     _ticket: Ticket,
 }
 
@@ -179,7 +184,9 @@ impl http_body::Body for Download {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
-        self.meter.record(&polled, polled.is_pending());
+        if let Some(meter) = &mut self.meter {
+            meter.record(&polled, polled.is_pending());
+        }
         polled
     }
 

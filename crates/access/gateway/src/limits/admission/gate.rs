@@ -36,9 +36,13 @@ const OVERTAKEN_BY: Duration = Duration::from_secs(1);
 const QUEUE_MAX: usize = 4_096;
 /// The links count as congested when this many consecutive ticks have found them so.
 const LINK_SAMPLES: usize = 4;
+/// A recipient's query that takes longer is waiting or large, and no longer keeps its recipient's next one from starting.
+pub(super) const TURN: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Config {
+    /// The queries of one recipient that may be in their [`TURN`]. More than there are CPUs would only delay those of others.
+    pub(super) turns: Option<usize>,
     /// The lowest concurrency limit.
     pub(super) concurrency: usize,
     /// The expected queue delay above which requests are refused.
@@ -121,6 +125,8 @@ pub(super) struct Gate {
     requests: HashMap<TicketId, (TenantId, State)>,
     /// Those with pending requests.
     tenants: HashMap<TenantId, Tenant>,
+    /// For each recipient with queries, those in their turn, and when that ends.
+    turns: HashMap<TenantId, Vec<(TicketId, Instant)>>,
     pending: usize,
     /// Running requests whose lease has not ended, by their last progress.
     slots: BTreeSet<(Instant, TicketId)>,
@@ -145,6 +151,7 @@ impl Gate {
             last_id: 0,
             requests: HashMap::new(),
             tenants: HashMap::new(),
+            turns: HashMap::new(),
             pending: 0,
             slots: BTreeSet::new(),
             queue: BTreeMap::new(),
@@ -167,11 +174,14 @@ impl Gate {
         now: Instant,
     ) -> Result<(TicketId, Option<oneshot::Receiver<()>>), Overload> {
         let must_wait = self.decide(tenant, arrival, now)?;
+        if arrival.is_query {
+            self.turns.entry(tenant).or_default();
+        }
         self.last_id += 1;
         let id = self.last_id;
         self.requests.insert(id, (tenant, State::WaitingForClient));
         if !must_wait {
-            self.start(id, now);
+            self.start(tenant, id, now);
             return Ok((id, None));
         }
         let (sender, receiver) = oneshot::channel();
@@ -181,6 +191,19 @@ impl Gate {
         self.queue.insert((tenant, id), sender);
         self.set(id, State::Queued(arrival.buffered_bytes));
         Ok((id, Some(receiver)))
+    }
+
+    /// Whether a tenant may start another request, as far as its turns are concerned.
+    fn has_turn(&self, tenant: TenantId, now: Instant) -> bool {
+        let running = self.turns.get(&tenant).into_iter().flatten().filter(|(_, end)| now < *end);
+        self.config.and_then(|config| config.turns).is_none_or(|most| running.count() < most)
+    }
+
+    /// Whether recipients take turns, and this one has a single query.
+    pub(super) fn has_one_query(&self, tenant: TenantId) -> bool {
+        self.config.is_some_and(|config| config.turns.is_some())
+            && self.turns.get(&tenant).is_some_and(|turns| turns.len() == 1)
+            && self.tenants.get(&tenant).is_some_and(|own| own.pending == 1)
     }
 
     /// Whether a new request must wait.
@@ -202,7 +225,8 @@ impl Gate {
         let (limit, running) = (self.limit(now), self.slots.len());
         // Slots can't be taken back, so a tenant below its share borrows one.
         let may_borrow = own.queued == 0 && !has_share_of(limit) && running < 2 * limit;
-        if !fills_links && (running < limit && self.queue.is_empty() || may_borrow) {
+        let is_next = running < limit && self.next_queued(now).is_none();
+        if !fills_links && (is_next || may_borrow) && self.has_turn(tenant, now) {
             return Ok(false);
         }
 
@@ -249,7 +273,9 @@ impl Gate {
     /// Forgets a request. `began` is the time of its admission if it got a response, and `None` if it was cancelled.
     pub(super) fn leave(&mut self, id: TicketId, began: Option<Instant>, now: Instant) {
         self.set(id, State::WaitingForClient);
-        self.requests.remove(&id);
+        if let Some(turns) = self.requests.remove(&id).and_then(|(of, _)| self.turns.get_mut(&of)) {
+            turns.retain(|(running, _)| *running != id);
+        }
         if let Some(began) = began {
             self.count_steps(1, now);
             self.expire(began, OVERTAKEN_BY.max(now - began));
@@ -260,6 +286,7 @@ impl Gate {
     /// Takes the current settings and the queue delay of the links to other nodes. Must be called periodically.
     pub(super) fn tick(&mut self, config: Option<Config>, link_delay: Duration, now: Instant) {
         self.config = config;
+        self.turns.retain(|tenant, turns| !turns.is_empty() || self.tenants.contains_key(tenant));
         self.link_delays.rotate_right(1);
         self.link_delays[0] = link_delay;
         self.expire(now, if self.class == RequestClass::Upload { UPLOAD_LEASE } else { LEASE });
@@ -313,27 +340,43 @@ impl Gate {
         self.config.is_some_and(|c| self.link_delay() > c.max_delay && started > c.light_load())
     }
 
-    fn dispatch(&mut self, now: Instant) {
+    pub(super) fn dispatch(&mut self, now: Instant) {
         while !self.queue.is_empty() && self.slots.len() < self.limit(now) && !self.are_links_full()
         {
-            self.dequeue(now);
+            if !self.dequeue(now) {
+                break;
+            }
         }
         if self.queue.is_empty() {
             self.backlogged_for = Duration::ZERO;
         }
     }
 
-    /// Starts the oldest request of the next tenant, round robin.
-    fn dequeue(&mut self, now: Instant) {
-        let later = self.queue.range((Excluded((self.last_served, TicketId::MAX)), Unbounded));
-        let next = later.chain(&self.queue).map(|(key, _)| *key).next();
-        if let Some((tenant, id)) = next {
-            (self.last_served, self.has_dequeued_since_tick) = (tenant, true);
-            self.start(id, now);
-        }
+    /// The oldest request of the next tenant that may start one, round robin.
+    fn next_queued(&self, now: Instant) -> Option<(TenantId, TicketId)> {
+        let after = |&(tenant, _): &(TenantId, TicketId)| {
+            let later = self.queue.range((Excluded((tenant, TicketId::MAX)), Unbounded));
+            later.chain(&self.queue).map(|(key, _)| *key).next()
+        };
+        let oldest = std::iter::successors(after(&(self.last_served, 0)), after);
+        oldest.take(self.tenants.len()).find(|(tenant, _)| self.has_turn(*tenant, now))
     }
 
-    fn start(&mut self, id: TicketId, now: Instant) {
+    /// Starts that request, and returns whether there is one.
+    fn dequeue(&mut self, now: Instant) -> bool {
+        let next = self.next_queued(now);
+        if let Some((tenant, id)) = next {
+            (self.last_served, self.has_dequeued_since_tick) = (tenant, true);
+            self.start(tenant, id, now);
+        }
+        next.is_some()
+    }
+
+    fn start(&mut self, tenant: TenantId, id: TicketId, now: Instant) {
+        if let Some(turns) = self.turns.get_mut(&tenant) {
+            turns.retain(|(_, end)| now < *end);
+            turns.push((id, now + TURN));
+        }
         self.admissions.add(1, now);
         self.set(id, State::Running(now));
     }

@@ -5,27 +5,29 @@
 
 mod bodies;
 mod gate;
+mod precedence;
 #[cfg(test)]
 mod tests;
 
 pub use bodies::RequestBody;
 
-use super::{WAIT_MAX, refusal};
+use super::{WAIT_MAX, count_delay, refusal};
 use crate::authn::principal::Principal;
 use crate::gateway::Gateway;
 use crate::http::panics::ErrorFormat;
 use axum::body::Body;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gate::{Config, Gate, Overload, TenantId, TicketId};
+use gate::{Config, Gate, Overload, TURN, TenantId, TicketId};
 use http::{Method, Response};
 use http_body::Body as _;
 use lakeport_jobs::JobSet;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::Engine;
-use lakeport_settings::{ADMISSION_CONCURRENCY, ADMISSION_MAX_DELAY};
+use lakeport_settings::{ADMISSION_CONCURRENCY, ADMISSION_MAX_DELAY, SHARING_FAIR_SCHEDULING};
 use parking_lot::Mutex;
+use precedence::{Precedence, Preceding};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +38,10 @@ const TICK: Duration = Duration::from_millis(200);
 /// The default of `admission.concurrency`, for each CPU. It keeps them busy while most requests wait
 /// for drives or other nodes.
 const CONCURRENCY_PER_CPU: usize = 16;
+/// Uploads get no more than this for each drive. A hard disk needs about four seconds for its part of so many small ones.
+const UPLOADS_PER_DRIVE: usize = 16;
+/// Downloads get at least this for each drive, so that few CPUs keep many disks busy.
+const DOWNLOADS_PER_DRIVE: usize = 4;
 /// The bodies in the queue of a class may hold this part of the node's memory.
 const QUEUE_MEMORY_PART: usize = 64;
 /// Room for several of the largest XML documents.
@@ -49,11 +55,14 @@ pub struct Arrival {
     /// What was read of its body, which stays in memory while it waits.
     buffered_bytes: usize,
     is_file_url: bool,
+    /// Whether it is a recipient's request to a table API.
+    is_query: bool,
 }
 
 impl Arrival {
     /// It is queued whatever the expected delay, because the Python client and Delta Kernel don't retry a file read.
-    pub(crate) const FILE_URL: Self = Self { buffered_bytes: 0, is_file_url: true };
+    pub(crate) const FILE_URL: Self =
+        Self { buffered_bytes: 0, is_file_url: true, is_query: false };
 
     pub(super) fn wait_max(self) -> Duration {
         if self.is_file_url { FILE_URL_WAIT_MAX } else { WAIT_MAX }
@@ -83,6 +92,15 @@ impl RequestClass {
         }
     }
 
+    fn default_concurrency(self, cpus: usize, n_drives: usize) -> usize {
+        let of_cpus = CONCURRENCY_PER_CPU * cpus.max(1);
+        match self {
+            Self::Download => of_cpus.max(DOWNLOADS_PER_DRIVE * n_drives),
+            Self::Upload => of_cpus.min(UPLOADS_PER_DRIVE * n_drives.max(2)),
+            Self::Metadata | Self::Table => of_cpus,
+        }
+    }
+
     fn refusals(self, why: Overload) -> metrics::Counter {
         metrics::counter!("lakeport_admission_refused_total", "class" => self.label(), "reason" => why.label())
     }
@@ -91,6 +109,7 @@ impl RequestClass {
 /// Admits everything until [`Gateway::start_admission`] is called.
 pub(super) struct Admission {
     gates: [Arc<Mutex<Gate>>; 4],
+    precedence: Precedence,
     hasher: RandomState,
 }
 
@@ -98,7 +117,7 @@ impl Default for Admission {
     fn default() -> Self {
         let gates =
             RequestClass::ALL.map(|class| Arc::new(Mutex::new(Gate::new(class, Instant::now()))));
-        Self { gates, hasher: RandomState::new() }
+        Self { gates, precedence: Precedence::default(), hasher: RandomState::new() }
     }
 }
 
@@ -109,6 +128,11 @@ impl Admission {
 
     pub(super) fn tenant(&self, name: impl Hash) -> TenantId {
         self.hasher.hash_one(name)
+    }
+
+    /// Called before each piece of a response to a recipient.
+    pub(super) async fn give_way(&self, recipient: uuid::Uuid) {
+        self.precedence.give_way(self.tenant(recipient)).await;
     }
 
     /// Waits for a slot; `None` is a refusal. Cancel safe.
@@ -122,16 +146,35 @@ impl Admission {
         let (gate, arrived) = (Arc::clone(self.gate(class)), Instant::now());
         let decided = gate.lock().arrive(tenant, arrival, arrived);
         let (id, turn) = decided.map_err(refuse).ok()?;
-        let mut ticket =
-            Ticket { gate, id, class, began: arrived, has_waited: false, has_response: false };
-        if let Some(turn) = turn {
-            if timeout(arrival.wait_max(), turn).await.is_err() {
-                refuse(Overload::TimedOut);
-                return None;
+        let mut ticket = Ticket {
+            gate,
+            id,
+            class,
+            began: arrived,
+            has_waited: false,
+            has_response: false,
+            is_query: arrival.is_query,
+            precedence: None,
+        };
+        if let Some(mut turn) = turn {
+            if arrival.is_query {
+                count_delay("fairness");
+            }
+            // Nothing else notices when a turn is over.
+            let recheck = if arrival.is_query { TURN } else { arrival.wait_max() };
+            while timeout(recheck, &mut turn).await.is_err() {
+                if arrived.elapsed() >= arrival.wait_max() {
+                    refuse(Overload::TimedOut);
+                    return None;
+                }
+                ticket.gate.lock().dispatch(Instant::now());
             }
             (ticket.began, ticket.has_waited) = (Instant::now(), true);
             metrics::histogram!("lakeport_admission_wait_seconds", "class" => class.label())
                 .record(ticket.began - arrived);
+        }
+        if arrival.is_query && ticket.gate.lock().has_one_query(tenant) {
+            ticket.precedence = self.precedence.begin(tenant, ticket.began);
         }
         Some(ticket)
     }
@@ -160,6 +203,8 @@ pub struct Ticket {
     began: Instant,
     has_waited: bool,
     has_response: bool,
+    is_query: bool,
+    precedence: Option<Preceding>,
 }
 
 impl Ticket {
@@ -171,10 +216,11 @@ impl Ticket {
     /// Completes the request. A download goes on counting while its client waits for data.
     pub fn respond(mut self, response: Response<Body>) -> Response<Body> {
         self.has_response = true;
-        if self.class != RequestClass::Download || response.body().is_end_stream() {
+        let has_lines = self.is_query && response.body().size_hint().exact().is_none();
+        if self.class != RequestClass::Download && !has_lines || response.body().is_end_stream() {
             return response;
         }
-        response.map(|body| bodies::download(body, self))
+        response.map(|body| bodies::response(body, self))
     }
 }
 
@@ -186,12 +232,12 @@ impl Drop for Ticket {
 }
 
 impl Gateway {
-    /// Turns admission control on, as the settings say, for a node with these CPUs and this memory.
+    /// Turns admission control on, as the settings say, for a node with these CPUs and drives and this memory.
     pub fn start_admission(
         self: &Arc<Self>,
         jobs: &mut JobSet,
         engine: Engine,
-        cpus: usize,
+        (cpus, n_drives): (usize, usize),
         memory_bytes: usize,
     ) {
         for class in RequestClass::ALL {
@@ -202,13 +248,20 @@ impl Gateway {
         }
         let state = (Arc::clone(self), engine);
         jobs.spawn("admission", &state, move |(gateway, engine), job| async move {
-            let mut config = None;
+            let mut configs = [None; 4];
             loop {
                 // The last settings stay in force while control state is not confirmed.
                 if let Some(Ok(view)) =
                     gateway.metadata.control(Freshness::Confirmed).now_or_never()
                 {
-                    config = read_config(&view, cpus, memory_bytes);
+                    configs = RequestClass::ALL.map(|class| {
+                        read_config(
+                            &view,
+                            class.default_concurrency(cpus, n_drives),
+                            cpus,
+                            memory_bytes,
+                        )
+                    });
                 }
                 let links = engine.queue_delay();
                 for class in RequestClass::ALL {
@@ -217,7 +270,7 @@ impl Gateway {
                         RequestClass::Upload => links.writes,
                         RequestClass::Metadata | RequestClass::Table => Duration::ZERO,
                     };
-                    gateway.limiter.admission.tick(class, config, link_delay);
+                    gateway.limiter.admission.tick(class, configs[class as usize], link_delay);
                 }
                 job.round(job.pause(TICK).map(Ok)).await;
             }
@@ -248,8 +301,11 @@ impl Gateway {
             Principal::Recipient(recipient) => admission.tenant(recipient.recipient_id),
             other => admission.tenant(other.name()),
         };
+        let is_query = class == RequestClass::Table && matches!(principal, Principal::Recipient(_));
         Box::pin(async move {
-            let Some(ticket) = admission.enter(class, tenant, body.arrival()).await else {
+            let Some(ticket) =
+                admission.enter(class, tenant, Arrival { is_query, ..body.arrival() }).await
+            else {
                 return Err(body.discard(refusal::overloaded(format)).await);
             };
             body.report_to(&ticket);
@@ -258,11 +314,17 @@ impl Gateway {
     }
 }
 
-fn read_config(view: &ControlView, cpus: usize, memory_bytes: usize) -> Option<Config> {
+fn read_config(
+    view: &ControlView,
+    default: usize,
+    cpus: usize,
+    memory_bytes: usize,
+) -> Option<Config> {
     let concurrency = match usize::try_from(ADMISSION_CONCURRENCY.get(view)) {
         Ok(concurrency @ 1..) => concurrency,
-        _ => CONCURRENCY_PER_CPU * cpus.max(1),
+        _ => default,
     };
     let queue_bytes = QUEUE_BYTES_MIN.max(memory_bytes / QUEUE_MEMORY_PART);
-    Some(Config { concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)?, queue_bytes })
+    let turns = SHARING_FAIR_SCHEDULING.get(view).then_some(cpus.max(1));
+    Some(Config { turns, concurrency, max_delay: ADMISSION_MAX_DELAY.get(view)?, queue_bytes })
 }

@@ -9,8 +9,12 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 const MIB: usize = 1 << 20;
-const CONFIG: Config =
-    Config { concurrency: 32, max_delay: Duration::from_secs(1), queue_bytes: 32 * MIB };
+const CONFIG: Config = Config {
+    turns: Some(2),
+    concurrency: 32,
+    max_delay: Duration::from_secs(1),
+    queue_bytes: 32 * MIB,
+};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -231,7 +235,7 @@ async fn queued_bodies_are_bounded_and_one_principal_leaves_room_for_others() {
     let _running = node.hold(0, 32).await;
     let _borrowed = join_all((100..132).map(|tenant| node.enter(tenant))).await;
     let enter = |tenant, buffered_bytes| {
-        let arrival = Arrival { buffered_bytes, is_file_url: false };
+        let arrival = Arrival { buffered_bytes, ..Arrival::default() };
         let mut request = node.admission.enter(node.class, tenant, arrival).boxed();
         let is_queued = (&mut request).now_or_never().is_none();
         is_queued.then_some(request)
@@ -327,4 +331,50 @@ async fn each_api_is_refused_in_its_own_format() {
         let body = body.collect().await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains(code), "{body:?}");
     }
+}
+
+const QUERY: Arrival = Arrival { buffered_bytes: 0, is_file_url: false, is_query: true };
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_queries_uses_all_cpus_and_delays_no_other_recipient() {
+    let node = Node::start_class(RequestClass::Table, 2).await;
+    let flood = join_all((0..60).map(|_| node.request_as(1, QUERY, ms(10))));
+    let quiet = sleep(ms(25)).then(|()| node.request_as(2, QUERY, ms(10)));
+    let (flood, quiet) = tokio::join!(flood, quiet);
+    assert!(matches!(quiet, Some((Duration::ZERO, took)) if took <= ms(20)), "{quiet:?}");
+    assert!(longest_wait(&flood) <= ms(300));
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_queries_lose_their_turns() {
+    let node = Node::start_class(RequestClass::Table, 10).await;
+    let all = join_all((0..10).map(|_| node.request_as(1, QUERY, ms(60_000)))).await;
+    assert_eq!(longest_wait(&all), 4 * TURN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn downloads_give_way_only_during_a_query_and_for_a_small_part_of_the_time() {
+    let node = Node::start_class(RequestClass::Table, 2).await;
+    let pause = async |tenant| {
+        let began = Instant::now();
+        node.admission.precedence.give_way(tenant).await;
+        began.elapsed()
+    };
+    let beside = async |cost| futures::join!(node.request_as(2, QUERY, cost), pause(1), pause(2));
+    for (cost, expected) in [(ms(10), ms(10)), (ms(900), TURN)] {
+        let (_, of_other, of_same) = beside(cost).await;
+        assert_eq!([of_other, of_same, pause(1).await], [expected, ms(0), ms(0)]);
+    }
+    let mut paused = Duration::ZERO;
+    for _ in 0..10_000 {
+        paused += beside(ms(10)).await.1;
+    }
+    assert!((ms(3_900)..ms(4_300)).contains(&paused), "{paused:?}");
+}
+
+#[test]
+fn default_limits_follow_the_drives() {
+    let limits = |cpus, n| RequestClass::ALL.map(|class| class.default_concurrency(cpus, n));
+    assert_eq!(limits(128, 12), [2_048, 192, 2_048, 2_048]);
+    assert_eq!(limits(4, 24), [96, 64, 64, 64]);
 }
