@@ -1,5 +1,6 @@
 """The node that a URL names serves a shared file from a disposable copy on its own drives."""
 
+import contextlib
 import random
 import uuid
 from collections.abc import Callable, Iterator
@@ -43,6 +44,12 @@ def total(nodes: list[Any], counter: str) -> int:
     return sum(counted(node, counter) for node in nodes)
 
 
+def wait_until_filled(nodes: list[Any]) -> None:
+    """Or until the fills have stood still for long, on a drive that hangs."""
+    with contextlib.suppress(AssertionError):
+        wait_for(lambda: not any(metric(node, "lakeport_local_copy_fills") for node in nodes), "the fills are over", 10)
+
+
 def copies(nodes: list[Any]) -> set[Path]:
     return set(copies_on(drive for node in nodes for drive in node.drives))
 
@@ -73,21 +80,51 @@ class Table:
         frame = delta_sharing.load_as_pandas(self.shared.url).sort_values("id")
         expected = rows_of(range(1, self.n_rows, 2) if self.rule == "rows" else range(self.n_rows))
         assert pa.array(frame["noise"]).equals(expected["noise"].combine_chunks())
+        wait_until_filled(self.nodes)
         return float((total(self.nodes, "lakeport_shard_read_bytes_total") - before) / expected.nbytes)
+
+    def read_thrice(self) -> float:
+        assert self.read() > 0.9
+        self.read()
+        return self.read()
 
 
 @pytest.mark.parametrize("rule", [pytest.param("plain", marks=pytest.mark.ci), "columns", "rows"])
-def test_the_second_read_needs_no_shards(nodes: list[Any], tmp_path: Path, rule: str) -> None:
+def test_the_third_read_needs_no_shards(nodes: list[Any], tmp_path: Path, rule: str) -> None:
     # delta-rs uploads the large file in parts.
     table = Table(nodes, tmp_path, [1, 2, 24], rule)
-    assert table.read() > 0.9
-    assert table.read() <= 0.05
+    assert table.read_thrice() <= 0.05
+
+
+@pytest.mark.ci
+def test_a_column_is_kept_at_its_second_read_and_takes_only_its_own_space(nodes: list[Any], tmp_path: Path) -> None:
+    others, url = copies(nodes), Table(nodes, tmp_path, [4]).shared.files()[0]["url"]
+    for kept in 0, MIB // 2:
+        assert requests.get(url, headers={"Range": f"bytes=0-{MIB // 2 - 1}"}, timeout=60).ok
+        wait_until_filled(nodes)
+        assert kept <= sum(copy.stat().st_blocks * 512 for copy in copies(nodes) - others) <= 1.2 * kept
+
+
+def test_copies_move_to_flash(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
+    cluster = make_cluster(n_nodes=3, n_drives=1, env=NO_CACHE).start()
+    table = Table(cluster.nodes, tmp_path, [2, 2])
+    assert table.read_thrice() == 0 and copies(cluster.nodes)
+    cluster.close()
+    for node in cluster.nodes:
+        (node.home / "flash").mkdir()
+        node.args += ["--local-copies-dir", str(node.home / "flash")]
+    cluster.start()
+    wait_for(lambda: not copies(cluster.nodes), "the drives have lost their copies")
+    wait_for(lambda: table.read() == 0, "the copies are on flash")
+    assert not copies(cluster.nodes) and any(list(node.home.glob("flash/local-copies/*")) for node in cluster.nodes)
 
 
 def test_an_iceberg_client_reads_from_copies_too(nodes: list[Any]) -> None:
     rows = rows_of(range(2_000))
     table = Owner(nodes[0], rows).share().recipient().iceberg("i")
+    table.scan().to_arrow()
     for is_local in False, True:
+        wait_until_filled(nodes)
         before = total(nodes, MISSES)
         assert table.scan().to_arrow().to_pydict() == rows.to_pydict()
         assert (total(nodes, MISSES) == before) == is_local
@@ -101,13 +138,14 @@ def test_copies_can_be_filled_at_each_commit(nodes: list[Any], tmp_path: Path, r
         if is_later:
             table.append(2)
         wait_for(lambda: total(nodes, WRITTEN) - before >= table.n_rows * (512 if rule == "rows" else 1024), "they are filled")
+        wait_until_filled(nodes)
         assert table.read() <= 0.05
     configure(nodes, "local_copies.prepare", "off")
 
 
 def test_copies_survive_a_crash_and_damage_costs_only_speed(nodes: list[Any], tmp_path: Path) -> None:
     others, table, damage = copies(nodes), Table(nodes, tmp_path, [1, 1, 1]), CopyDamage(random.Random(1))
-    assert table.read() > 0.9 and table.read() == 0
+    assert table.read_thrice() == 0
     own = sorted(copies(nodes) - others)
     damage.remember(own)
     for kind in KINDS:
@@ -128,7 +166,7 @@ def test_copies_are_encrypted_and_end_with_their_source(nodes: list[Any], tmp_pa
     configure(nodes, "encryption.default", "sse-s3")
     others, table = copies(nodes), Table(nodes, tmp_path, [3])
     configure(nodes, "encryption.default", "off")
-    assert table.read() > 0.9 and table.read() == 0
+    assert table.read_thrice() == 0
     own, url = copies(nodes) - others, table.shared.files()[0]["url"]
     plaintext = requests.get(url, timeout=60).content[5_000:5_032]
     assert own and not any(plaintext in copy.read_bytes() for copy in own)
@@ -143,7 +181,7 @@ def test_copies_are_encrypted_and_end_with_their_source(nodes: list[Any], tmp_pa
 def test_the_setting_bounds_them(nodes: list[Any], tmp_path: Path) -> None:
     for wrong in "25", "101%", "much":
         assert "such as 25%" in nodes[0].cli("admin", "config", "set", "it", "local_copies.size", wrong, check=False).stderr
-    table = Table(nodes, tmp_path, [1] * 10)
+    table = Table(nodes, tmp_path, [1] * 14)
     table.read()
     configure(nodes, "local_copies.size", "off")
     wait_for(lambda: not copies(nodes), "all copies are removed")
@@ -151,15 +189,22 @@ def test_the_setting_bounds_them(nodes: list[Any], tmp_path: Path) -> None:
     wait_for(lambda: table.read() and copies(nodes), "copies are filled again")
     kept, hits = copies(nodes), total(nodes, HITS)
     assert table.read() > 0 and total(nodes, HITS) > hits and copies(nodes) >= kept
-    assert all(len(copies([node])) <= 2 for node in nodes)
+    assert all(metric(node, "lakeport_local_copy_bytes") <= 3 * MIB for node in nodes)
     nodes[0].cli("admin", "config", "reset", "it", "local_copies.size")
 
 
-def test_a_single_node_keeps_none(make_store: Callable[..., Any], tmp_path: Path) -> None:
+def test_a_single_node_keeps_them_only_on_flash(make_store: Callable[..., Any], tmp_path: Path) -> None:
     nodes = [make_store(env=NO_CACHE).start()]
     table = Table(nodes, tmp_path, [1])
     table.read()
     assert total(nodes, MISSES) == 0 and not copies(nodes)
+    nodes[0].kill()
+    nodes[0].args += ["--local-copies-dir", str(tmp_path / "flash")]
+    nodes[0].spawn()
+    assert nodes[0].exit_code() != 0 and "mount or create that directory" in nodes[0].log()
+    (tmp_path / "flash").mkdir()
+    nodes[0].start()
+    wait_for(lambda: table.read() == 0, "the copies are on flash")
 
 
 def test_they_give_way_to_uploads(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
@@ -167,13 +212,13 @@ def test_they_give_way_to_uploads(make_cluster: Callable[..., Any], tmp_path: Pa
     with volumes(tmp_path, on_disk=False) as memory:
         memory.give_to(cluster.nodes, 512)
         table, s3 = Table(cluster.start().nodes, tmp_path, [8] * 6), cluster.nodes[0].s3()
-        assert table.read() > 0.9 and table.read() <= 0.05
+        assert table.read_thrice() <= 0.05
         for n in range(300):
             # Raises if a drive is full before its copies are gone.
             s3.put_object(Bucket=table.bucket, Key=f"more/{n}", Body=bytes(4 * MIB))
             if not copies_on(memory.outside(node.drives[0]) for node in cluster.nodes):
                 break
-        assert table.read() > 0.9 and table.read() > 0.9
+        assert table.read_thrice() > 0.9
 
 
 def test_a_hung_drive_fails_no_download(make_cluster: Callable[..., Any], tmp_path: Path) -> None:
@@ -182,6 +227,6 @@ def test_a_hung_drive_fails_no_download(make_cluster: Callable[..., Any], tmp_pa
         disks.give_to(cluster.nodes[:1], 512)
         table = Table(cluster.start().nodes, tmp_path, [1] * 30)
         disks.freeze(cluster.nodes[0].drives[-1])
-        assert table.read() > 0.9 and table.read() < 0.5
+        assert table.read_thrice() < 0.5
         disks.thaw()
         wait_for(lambda: table.read() <= 0.05, "all files have copies")

@@ -487,6 +487,7 @@ def damage_local_copies(line: Pipeline) -> None:
             for table in line.tables.values():
                 line.append(table, 1, LARGE_FILE_ROWS)
     line.drain()
+    read_again(line)
 
     def rejected() -> int:
         return int(sum(metric(node, "lakeport_local_copy_errors_total") for node in nodes))

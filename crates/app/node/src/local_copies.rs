@@ -2,6 +2,7 @@
 
 use crate::drive_set::DriveSet;
 use crate::setup::Store;
+use anyhow::anyhow;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::{Engine, LocalCopyDrive, LocalCopySweep};
@@ -9,6 +10,8 @@ use lakeport_settings::LOCAL_COPIES_SIZE;
 use lakeport_settings::parse::SpaceLimit;
 use lakeport_shard::ShardStore;
 use lakeport_types::NodeId;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -21,14 +24,27 @@ const EVERY_WITH_LITTLE_SPACE: Duration = Duration::from_millis(200);
 /// Between two sweeps. It is well below the shortest `garbage.grace`.
 const SWEEP_PAUSE: Duration = Duration::from_secs(15);
 
-pub(crate) fn start(jobs: &mut JobSet, engine: &Engine, store: &Store) {
-    let state = (engine.clone(), Arc::clone(&store.drives), store.node.client(), store.node.node());
-    jobs.spawn("local-copies", &state, |(engine, drives, metadata, node), job| async move {
+/// The places of `--local-copies-dir`. Blocks.
+pub(crate) fn directories(named: &[PathBuf]) -> anyhow::Result<Vec<LocalCopyDrive>> {
+    let place = |dir: &PathBuf| {
+        let space = rustix::fs::statvfs(dir.join(".")).map_err(|error| {
+            anyhow!("--local-copies-dir {}: {error}\n  fix: mount or create that directory, or remove the option", dir.display())
+        })?;
+        let capacity_bytes = Some(space.f_blocks.saturating_mul(space.f_frsize));
+        Ok(LocalCopyDrive { drive: None, directory: dir.join("local-copies"), capacity_bytes })
+    };
+    named.iter().collect::<BTreeSet<_>>().into_iter().map(place).collect()
+}
+
+pub(crate) fn start(jobs: &mut JobSet, engine: &Engine, store: &Store, named: Vec<LocalCopyDrive>) {
+    let state =
+        (engine.clone(), Arc::clone(&store.drives), named, store.node.client(), store.node.node());
+    jobs.spawn("local-copies", &state, |(engine, drives, named, metadata, node), job| async move {
         let (mut limit, mut pause) = (None, EVERY);
         loop {
             // Without a quorum the last limit holds, since copies must still give way.
-            limit = read_limit(&*metadata, node).await.or(limit);
-            job.round(maintain(&engine, &drives, limit, &mut pause)).await;
+            limit = read_limit(&*metadata, node, !named.is_empty()).await.or(limit);
+            job.round(maintain(&engine, &drives, &named, limit, &mut pause)).await;
             job.pause(pause).await;
         }
     });
@@ -41,11 +57,15 @@ pub(crate) fn start(jobs: &mut JobSet, engine: &Engine, store: &Store) {
     });
 }
 
-async fn read_limit(metadata: &dyn MetadataClient, node: NodeId) -> Option<SpaceLimit> {
+async fn read_limit(
+    metadata: &dyn MetadataClient,
+    node: NodeId,
+    has_flash: bool,
+) -> Option<SpaceLimit> {
     let view = timeout(EVERY, metadata.control(Freshness::Confirmed)).await.ok()?.ok()?;
     let map = view.map().ok()??;
     // A single node has all shards already, and a witness has no drives for data.
-    match map.nodes.len() == 1 || map.is_witness(node) {
+    match map.nodes.len() == 1 && !has_flash || map.is_witness(node) {
         true => Some(SpaceLimit::Bytes(0)),
         false => LOCAL_COPIES_SIZE.try_get(&view).ok(),
     }
@@ -54,23 +74,29 @@ async fn read_limit(metadata: &dyn MetadataClient, node: NodeId) -> Option<Space
 async fn maintain(
     engine: &Engine,
     set: &DriveSet,
+    named: &[LocalCopyDrive],
     limit: Option<SpaceLimit>,
     pause: &mut Duration,
 ) -> Result<(), Failure> {
     let Some(limit) = limit else {
         return Ok(());
     };
-    let (shards, mut drives) = (set.shards(), Vec::new());
+    let (shards, mut drives, mut total_bytes) = (set.shards(), named.to_vec(), 0);
     for (drive, layout) in set.open_drives() {
         if let Some(status) = shards.status(drive) {
-            let (directory, capacity_bytes) = (layout.local_copies(), status.total_bytes);
-            drives.push(LocalCopyDrive { drive, directory, capacity_bytes });
+            total_bytes += status.total_bytes;
+            let capacity_bytes = named.is_empty().then_some(status.total_bytes);
+            drives.push(LocalCopyDrive {
+                drive: Some(drive),
+                directory: layout.local_copies(),
+                capacity_bytes,
+            });
         }
     }
-    let limit_bytes = limit.of(drives.iter().map(|drive| drive.capacity_bytes).sum());
-    let used = engine.maintain_local_copies(&drives, limit_bytes).await?;
+    let used = engine.maintain_local_copies(&drives, limit.of(total_bytes)).await?;
     *pause = EVERY;
-    for (LocalCopyDrive { drive, .. }, bytes) in drives.into_iter().zip(used) {
+    for (drive, bytes) in drives.iter().zip(used).filter_map(|(at, bytes)| Some((at.drive?, bytes)))
+    {
         shards.set_disposable_bytes(drive, bytes);
         let free = shards.drive(drive).map(|drive| drive.space().free_bytes);
         if bytes > 0 && free.is_some_and(|free| free < LITTLE_SPACE_BYTES) {

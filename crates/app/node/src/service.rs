@@ -72,6 +72,7 @@ pub(crate) struct Service {
     rewriter: Arc<Rewriter>,
     space: Space,
     audit: (Audit, TableAccess),
+    copy_dirs: Vec<lakeport_object::LocalCopyDrive>,
     console: Arc<Console>,
     apis: Apis,
     /// In a cluster: the other nodes, and the drives of all.
@@ -290,6 +291,7 @@ impl Service {
             space,
             rewriter,
             audit: (audit, audit_table),
+            copy_dirs: crate::local_copies::directories(&setup.args.local_copies_dir)?,
             apis,
             console,
             links,
@@ -352,7 +354,7 @@ impl Service {
         self.rewriter.start(&mut jobs, is_leader);
         self.rewriter.start_preparing(&mut jobs, self.store.node.node());
         self.rewriter.start_prefilling(&mut jobs, self.store.node.node());
-        crate::local_copies::start(&mut jobs, &self.kms.1, &self.store);
+        crate::local_copies::start(&mut jobs, &self.kms.1, &self.store, self.copy_dirs);
         let Budgets { cpus, memory_bytes, .. } = self.budgets;
         self.gateway.start_admission(
             &mut jobs,

@@ -54,6 +54,7 @@ struct Inner {
     trailers: TrailerCache,
     blocks: Option<BlockCache>,
     local_copies: Arc<LocalCopies>,
+    fetches: crate::get::SharedFetches,
     md5_queue: Arc<Md5Queue>,
     /// Each upload in progress holds a reference.
     uploads: Arc<()>,
@@ -99,6 +100,7 @@ impl Engine {
                 retain_policy: OnceLock::new(),
                 trailers: TrailerCache::new(settings.cache_bytes / 2),
                 local_copies: LocalCopies::new(&settings, Arc::clone(&deps.clock)),
+                fetches: crate::get::SharedFetches::default(),
                 blocks: BlockCache::new(settings.block_cache_bytes),
                 md5_queue: Md5Queue::new(),
                 heal_notes: HealNotes::default(),
@@ -200,6 +202,10 @@ impl Engine {
 
     pub(crate) fn block_cache(&self) -> Option<&BlockCache> {
         self.inner.blocks.as_ref()
+    }
+
+    pub(crate) fn fetches(&self) -> &crate::get::SharedFetches {
+        &self.inner.fetches
     }
 
     pub(crate) fn local_copies(&self) -> &Arc<LocalCopies> {

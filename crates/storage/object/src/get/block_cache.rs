@@ -103,6 +103,10 @@ impl BlockCache {
     /// Offers blocks that were read and verified. `entry` is called if they are admitted.
     pub(super) fn offer(&self, shard: ShardId, range: CellRange, entry: impl FnOnce() -> Entry) {
         let key = Key(shard, range.first_block, range.len);
+        // Each reader of a shared fetch offers its blocks.
+        if self.entries.contains_key(&key) {
+            return;
+        }
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let (slot, fingerprint) = ((hash & 0xffff_ffff) as usize, (hash >> 32) as u32);
         let seen = &self.first_reads[slot % self.first_reads.len()];

@@ -95,7 +95,7 @@ const NARROW_BYTES: usize = 2 * BLOCK;
 const NARROW_RESERVE_BYTES: usize = 1_100 * 2 * NARROW_BYTES;
 
 /// With this queue delay the links are full without prefetching, which would only lengthen the queue.
-pub(super) const PREFETCH_DELAY_MAX: Duration = Duration::from_millis(250);
+const PREFETCH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// A fetch is deferred by this for each one ahead of it, so that downloads that start together take turns.
 const PREFETCH_DEFERRED: Duration = Duration::from_millis(50);
 

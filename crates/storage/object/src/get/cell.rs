@@ -55,9 +55,14 @@ impl Engine {
         if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len, held)) {
             return Ok(blocks);
         }
-        let buffer = self.read_cell(target, range).await?;
-        let capacity = buffer.allocated();
-        let blocks = Bytes::from_owner(buffer);
+        let (engine, target) = (self.clone(), target.clone());
+        let fetch = Box::pin(async move {
+            let buffer = engine.read_cell(&target, range).await?;
+            let capacity = buffer.allocated();
+            Ok((Bytes::from_owner(buffer), capacity))
+        });
+        let wanted = (shard, range.first_block, range.len.into());
+        let (blocks, capacity) = self.fetches().cells.join(wanted, fetch).await?;
         if let Some(cache) = cache {
             cache.offer(shard, range, || (blocks.clone(), capacity));
         }
@@ -128,7 +133,7 @@ impl Engine {
             wait = match self.until_hedge(&watch, bound) {
                 // The read waits for the link, or all drives have become slower meanwhile.
                 left if !left.is_zero() => left.max(RECHECK_MIN),
-                _ if self.hedge().may_hedge() => break,
+                _ if self.hedge().may_hedge(target.stripes.layout.geometry.data) => break,
                 // Later a hedge may be allowed, or the drive may be known to be slow.
                 _ => bound,
             };

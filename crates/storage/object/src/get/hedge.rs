@@ -18,12 +18,12 @@ const FIRST_BOUND: Duration = Duration::from_millis(50);
 /// reads that waited for it would make the others wait longer.
 const MEDIANS: u64 = 8;
 
-/// Part of all reads that may be hedged, in percent. When everything is slow, reading everything
+/// Reads that hedges may add, in percent of all. When everything is slow, reading everything
 /// several times makes it slower.
 const HEDGED_PERCENT: i64 = 10;
 
-/// Hedges saved up while drives are fast.
-const HEDGES_SAVED: i64 = 64;
+/// Reads for hedges that are saved up while drives are fast.
+const HEDGES_SAVED: i64 = 256;
 
 /// The latest reads, which show at once when all drives get slower: larger reads, or longer queues. Hedging then only adds load.
 const RECENT: usize = 16;
@@ -39,7 +39,7 @@ pub(crate) struct HedgeClock {
     n_reads: AtomicU32,
     bound_us: AtomicU64,
     recent_us: [AtomicU64; RECENT],
-    /// Hundredths of hedges that may be spent.
+    /// Hundredths of reads that hedges may spend.
     allowance: AtomicI64,
 }
 
@@ -80,11 +80,11 @@ impl HedgeClock {
         }
     }
 
-    /// Takes one hedge of the allowance, if there is one.
-    pub(crate) fn may_hedge(&self) -> bool {
-        let spent = self.allowance.fetch_sub(100, Ordering::Relaxed);
-        if spent < 100 {
-            self.allowance.fetch_add(100, Ordering::Relaxed);
+    /// Takes a hedge that reads `n_shards` from the allowance, if that has enough.
+    pub(crate) fn may_hedge(&self, n_shards: u8) -> bool {
+        let cost = 100 * i64::from(n_shards);
+        if self.allowance.fetch_sub(cost, Ordering::Relaxed) < cost {
+            self.allowance.fetch_add(cost, Ordering::Relaxed);
             return false;
         }
         true
@@ -192,12 +192,12 @@ mod tests {
     #[test]
     fn hedges_are_rationed() {
         let clock = HedgeClock::new(MS(1), MS(1_000));
-        let taken = (0..1_000).filter(|_| clock.may_hedge()).count();
+        let taken = (0..1_000).filter(|_| clock.may_hedge(4)).count();
         assert_eq!(taken, 64);
-        for _ in 0..100 {
+        for _ in 0..1_200 {
             clock.record(MS(1));
         }
-        let taken = (0..1_000).filter(|_| clock.may_hedge()).count();
+        let taken = (0..1_000).filter(|_| clock.may_hedge(12)).count();
         assert_eq!(taken, 10, "a tenth of the reads");
     }
 }

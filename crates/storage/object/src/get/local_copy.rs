@@ -1,12 +1,12 @@
-//! Reads through a local copy: from its drive, or else from the shards, whose bytes then fill it.
+//! Reads through a local copy: from its drive, or else from the shards, whose bytes fill it at their second read.
 
 use super::block_cache::Held;
-use super::body::PREFETCH_DELAY_MAX;
 use super::rebuild::CellRange;
 use super::target::Target;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::local_copies::{Chunk, Fill, READ_BYTES, WAIT_MAX};
+use crate::local_copies::{Chunk, Fill, READ_BYTES};
+use crate::memory::Share;
 use crate::task::apart;
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -14,8 +14,6 @@ use lakeport_checksum::BLOCK;
 use lakeport_env::Priority;
 use lakeport_types::ByteRange;
 use std::ops::Range;
-use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// The block cache treats a copy as one more shard, with cells of [`READ_BYTES`]. No geometry is this wide.
 const COPY_SHARD: u8 = u8::MAX;
@@ -57,12 +55,22 @@ impl Engine {
         if let Some((bytes, crc)) = found {
             return Ok((cut(vec![bytes], covering, range), crc.filter(|_| covering == range)));
         }
-        if let Some(fill) = self.local_copies().begin_fill(chunk, blocks) {
-            let (reader, fetched) = oneshot::channel();
-            let work = Box::pin(self.clone().fill_copy(target.clone(), covering, fill, reader));
-            tokio::spawn(Priority::current().scope(work));
-            if let Ok(pieces) = fetched.await {
-                return Ok((cut(pieces?, covering, range), None));
+        // Only `local_copies.prepare` reads through copies in the background, and only it waits for their drives.
+        let is_prepared = Priority::current() == Priority::Background;
+        if let Some(fill) = self.local_copies().begin_fill(chunk, blocks, is_prepared) {
+            let (engine, target) = (self.clone(), target.clone());
+            let memory = if is_prepared { fill.memory().await } else { fill.try_memory() };
+            if let Some(memory) = memory {
+                let work = Box::pin(engine.fill_copy(target, covering, fill, memory));
+                if let Ok(pieces) = tokio::spawn(Priority::current().scope(work)).await {
+                    return Ok((cut(pieces?, covering, range), None));
+                }
+            } else {
+                // The drive is behind. The fill fetches its blocks again when its turn has come.
+                tokio::spawn(Priority::Background.scope(async move {
+                    let memory = fill.memory().await?;
+                    Box::pin(engine.fill_copy(target, covering, fill, memory)).await.ok().map(drop)
+                }));
             }
         }
         let (engine, target) = (self.clone(), target.clone());
@@ -77,7 +85,7 @@ impl Engine {
         blocks: &Range<usize>,
         held: Held,
     ) -> Option<(Bytes, Option<u64>)> {
-        if !self.local_copies().has(&chunk, blocks).await {
+        if !self.local_copies().has(&chunk, blocks) {
             return None;
         }
         let (cache, shard) = (self.block_cache(), target.stripes.shard(COPY_SHARD));
@@ -94,7 +102,10 @@ impl Engine {
         if let Some(bytes) = cache.and_then(|cache| cache.get(shard, in_cell, cell_len, held)) {
             return Some((bytes, None));
         }
-        let (bytes, crc) = self.local_copies().read(chunk, blocks).await?;
+        let (copies, wanted) = (self.local_copies().clone(), blocks.clone());
+        let read = Box::pin(async move { copies.read(chunk, &wanted).await });
+        let (bytes, crc) =
+            self.fetches().copies.join((shard, start, in_cell.len.into()), read).await?;
         if let Some(cache) = cache {
             // The buffer is a huge page that the next read needs.
             cache.offer(shard, in_cell, || (Bytes::copy_from_slice(&bytes), bytes.len()));
@@ -102,32 +113,18 @@ impl Engine {
         Some((bytes, Some(crc)))
     }
 
-    /// Fetches blocks for a reader and for the copy. Once it has memory it outlives the reader, or a client that disconnects
-    /// to seek would fetch the same read-ahead in every query. Without memory, the reader fetches for itself.
+    /// Fetches blocks for the copy. It outlives its reader, or a client that disconnects to seek would fetch the same
+    /// read-ahead in every query.
     async fn fill_copy(
         self,
         target: Target,
         range: ByteRange,
         fill: Fill,
-        mut reader: oneshot::Sender<Pieces>,
-    ) {
-        // On saturated links, that memory waits for them and not for the drive.
-        let is_congested = self.queue_delay().reads >= PREFETCH_DELAY_MAX;
-        let max_wait = if is_congested { Duration::ZERO } else { WAIT_MAX };
-        let len = usize::try_from(range.len()).unwrap_or(usize::MAX);
-        let memory = tokio::select! {
-            biased;
-            memory = fill.memory().take(len, max_wait) => memory.ok(),
-            () = reader.closed() => None,
-        };
-        let Some(memory) = memory else {
-            return;
-        };
-        let pieces = self.read_shards(&target, range).await;
-        if let Ok(pieces) = &pieces {
-            fill.finish(pieces.clone(), memory);
-        }
-        let _ = reader.send(pieces);
+        memory: Share,
+    ) -> Pieces {
+        let pieces = self.read_shards(&target, range).await?;
+        fill.finish(pieces.clone(), memory);
+        Ok(pieces)
     }
 
     async fn read_shards(&self, target: &Target, mut range: ByteRange) -> Pieces {

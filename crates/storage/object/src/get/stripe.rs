@@ -54,7 +54,11 @@ impl Engine {
         let (engine, whole, wanted) = (self.clone(), target.clone(), slices.clone());
         // As a task of its own it gives back its memory also while a slow client has its read stand still.
         let reading = async move { engine.read_stripe(&whole, &wanted).await };
-        if let Ok(read) = apart("reading a stripe", reading).await {
+        let first = slices.first().ok_or_else(nonsense)?;
+        let len = slices.iter().map(|slice| u64::from(slice.len)).sum();
+        let bytes = (target.stripes.shard(first.shard), first.shard_offset, len);
+        let fetch = Box::pin(apart("reading a stripe", reading));
+        if let Ok(read) = self.fetches().stripes.join(bytes, fetch).await {
             return Ok(read);
         }
         let mut read = Vec::with_capacity(slices.len());

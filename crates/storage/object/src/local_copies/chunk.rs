@@ -5,7 +5,7 @@ use crate::stripes::Stripes;
 use lakeport_checksum::BLOCK;
 use lakeport_env::round_up;
 use lakeport_types::{ByteRange, WriteId};
-use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_setfl};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -15,7 +15,7 @@ use std::path::Path;
 /// As many as have their checksums in one page.
 const CHUNK_BLOCKS: usize = 512;
 const CHECKSUM_BYTES: usize = size_of::<u64>();
-const TABLE_BYTES: usize = CHUNK_BLOCKS * CHECKSUM_BYTES;
+pub(super) const TABLE_BYTES: usize = CHUNK_BLOCKS * CHECKSUM_BYTES;
 pub(crate) const CHUNK_BYTES: u64 = (CHUNK_BLOCKS * BLOCK) as u64;
 
 /// Up to [`CHUNK_BYTES`] of the stored bytes of one write. It is one file, and the unit of placement and eviction.
@@ -136,8 +136,7 @@ impl Chunk {
         Ok(whole)
     }
 
-    /// Opens the file for writing. A new one is preallocated, so that it is contiguous in whatever order it is filled. That
-    /// fails with `StorageFull` unless it leaves `keep_free` bytes.
+    /// Opens the file for writing. A new one is sparse. Fails with `StorageFull` unless `keep_free` bytes are free.
     pub(super) fn create(&self, directory: &Path, keep_free: u64) -> io::Result<File> {
         let path = directory.join(self.file_name());
         let open =
@@ -147,12 +146,12 @@ impl Chunk {
             let _ = std::fs::create_dir(directory);
             open()
         })?;
+        let space = rustix::fs::fstatvfs(&file)?;
+        if space.f_bavail.saturating_mul(space.f_frsize) < keep_free {
+            return Err(ErrorKind::StorageFull.into());
+        }
         if file.metadata()?.len() < self.file_bytes() {
-            let space = rustix::fs::fstatvfs(&file)?;
-            if space.f_bavail.saturating_mul(space.f_frsize) < keep_free + self.file_bytes() {
-                return Err(ErrorKind::StorageFull.into());
-            }
-            fallocate(&file, FallocateFlags::empty(), 0, self.file_bytes())?;
+            file.set_len(self.file_bytes())?;
         }
         Ok(file)
     }

@@ -20,7 +20,7 @@ const WRITE_THREADS: usize = 2;
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
 
 pub(super) struct Directory {
-    pub(super) drive: DriveId,
+    pub(super) drive: Option<DriveId>,
     pub(super) path: PathBuf,
     pub(super) readers: Threads,
     pub(super) writers: Threads,
@@ -53,7 +53,11 @@ impl State {
 }
 
 impl Directory {
-    pub(super) fn new(drive: DriveId, path: PathBuf, fill_bytes: usize) -> io::Result<Self> {
+    pub(super) fn new(
+        drive: Option<DriveId>,
+        path: PathBuf,
+        fill_bytes: usize,
+    ) -> io::Result<Self> {
         Ok(Self {
             drive,
             path,

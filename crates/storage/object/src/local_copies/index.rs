@@ -1,8 +1,8 @@
 //! Which chunks this node has, and which make way for new ones. It is only a hint: every read verifies what it finds.
 
-use super::chunk::{BlockSet, Chunk};
+use super::chunk::{BlockSet, Chunk, TABLE_BYTES};
 use super::directory::Directory;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,21 +12,24 @@ use std::time::Duration;
 const PROTECTED_FOR: Duration = Duration::from_secs(15 * 60);
 /// Chunks that one miss considers for replacement. The next miss continues from there.
 const CANDIDATES: usize = 16;
-/// Memory of an entry, with the slack of the tree.
-pub(super) const ENTRY_BYTES: usize = 256;
+/// Memory of an entry, with the slack of the tree, and of the record of one missed chunk.
+pub(super) const ENTRY_BYTES: usize = 512;
 
 pub(super) struct Entry {
     pub(super) directory: Arc<Directory>,
     /// All blocks for a file of an earlier run, until a read finds otherwise.
     pub(super) filled: BlockSet,
+    /// Blocks that are being fetched or written.
+    pub(super) filling: BlockSet,
+    /// The space of both.
+    pub(super) bytes: u64,
     pub(super) read_at: Duration,
 }
 
 #[derive(Default)]
 pub(super) struct Index {
     pub(super) entries: BTreeMap<Chunk, Entry>,
-    /// Blocks that are being fetched or written.
-    pub(super) filling: HashMap<Chunk, Vec<Range<usize>>>,
+    pub(super) n_fills: usize,
     /// The one that got a chunk most recently is last.
     pub(super) directories: Vec<Arc<Directory>>,
     pub(super) used_bytes: u64,
@@ -38,35 +41,41 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// How many of the blocks, from the first on, are filled or about to be.
+    /// How many of the blocks, from the first on, are filled.
     pub(super) fn n_available(&self, chunk: &Chunk, blocks: Range<usize>) -> usize {
         let Some(entry) = self.entries.get(chunk).filter(|e| !e.directory.readers.is_stalled())
         else {
             return 0;
         };
-        let mut available = entry.filled;
-        if let Some(ranges) = self.filling.get(chunk)
-            && !entry.directory.writers.is_stalled()
-        {
-            available.insert(ranges.iter().cloned().flatten());
-        }
-        blocks.take_while(|block| available.contains(*block)).count()
+        blocks.take_while(|block| entry.filled.contains(*block)).count()
     }
 
     pub(super) fn entry_in(&mut self, chunk: &Chunk, place: &Arc<Directory>) -> Option<&mut Entry> {
         self.entries.get_mut(chunk).filter(|entry| Arc::ptr_eq(&entry.directory, place))
     }
 
-    /// Where blocks of a chunk may be written. Admits a new chunk if there is room, or if idle ones can make room.
-    pub(super) fn place(&mut self, chunk: Chunk, now: Duration) -> Option<Arc<Directory>> {
-        if let Some(entry) = self.entries.get_mut(&chunk) {
-            entry.read_at = now;
-            return entry.directory.is_writable().then(|| Arc::clone(&entry.directory));
-        }
-        if chunk.file_bytes() > self.limit_bytes {
+    /// Charges for blocks that are about to be filled, if there is room or idle chunks can make room. Returns where they go, and
+    /// the charge. `None` also if all of them are filled or being filled.
+    pub(super) fn place(
+        &mut self,
+        chunk: Chunk,
+        blocks: &Range<usize>,
+        now: Duration,
+    ) -> Option<(Arc<Directory>, u64)> {
+        let entry = self.entries.get(&chunk);
+        let is_new = |block: &usize| {
+            entry.is_none_or(|e| !e.filled.contains(*block) && !e.filling.contains(*block))
+        };
+        let added = (blocks.clone().filter(is_new).count() * lakeport_checksum::BLOCK) as u64;
+        let old = entry.map_or(0, |entry| entry.bytes);
+        let bytes = (old.max(TABLE_BYTES as u64) + added).min(chunk.file_bytes());
+        if added == 0
+            || bytes > self.limit_bytes
+            || entry.is_some_and(|e| !e.directory.is_writable())
+        {
             return None;
         }
-        let mut found = self.take_room(chunk.file_bytes());
+        let mut found = self.find_room(&chunk, bytes - old);
         for _ in 0..CANDIDATES {
             if found.is_some() {
                 break;
@@ -75,14 +84,13 @@ impl Index {
             let entry = self.entries.get(&candidate)?;
             if now.saturating_sub(entry.read_at) >= PROTECTED_FOR && entry.directory.is_writable() {
                 self.remove(&candidate, "replaced");
-                found = self.take_room(chunk.file_bytes());
+                found = self.find_room(&chunk, bytes - old);
             }
         }
-        self.insert(
-            chunk,
-            Entry { directory: found.clone()?, filled: BlockSet::NONE, read_at: now },
-        );
-        found
+        let directory = found?;
+        self.entry(chunk, &directory, now).filling.insert(blocks.clone());
+        self.resize(&chunk, bytes);
+        Some((directory, bytes - old))
     }
 
     /// Whether the next misses would find a chunk to replace.
@@ -91,18 +99,19 @@ impl Index {
         next.any(|chunk| now.saturating_sub(self.entries[&chunk].read_at) >= PROTECTED_FOR)
     }
 
-    /// Drives that have room take turns.
-    fn take_room(&mut self, bytes: u64) -> Option<Arc<Directory>> {
-        if self.used_bytes + bytes > self.limit_bytes || self.entries.len() >= self.entries_max {
-            return None;
-        }
+    /// Drives that have room take turns at new chunks.
+    fn find_room(&mut self, chunk: &Chunk, bytes: u64) -> Option<Arc<Directory>> {
         let has_room = |d: &Arc<Directory>| d.is_writable() && d.state.lock().room_bytes >= bytes;
-        let at = self.directories.iter().position(has_room)?;
-        self.directories[at..].rotate_left(1);
-        let directory = self.directories.last()?;
-        let mut state = directory.state.lock();
-        state.room_bytes = state.room_bytes.saturating_sub(bytes);
-        Some(Arc::clone(directory))
+        match self.entries.get(chunk) {
+            _ if self.used_bytes + bytes > self.limit_bytes => None,
+            Some(entry) => Some(Arc::clone(&entry.directory)).filter(has_room),
+            None if self.entries.len() >= self.entries_max => None,
+            None => {
+                let at = self.directories.iter().position(has_room)?;
+                self.directories[at..].rotate_left(1);
+                self.directories.last().cloned()
+            }
+        }
     }
 
     pub(super) fn after(&self, chunk: Option<Chunk>) -> impl Iterator<Item = Chunk> {
@@ -115,23 +124,40 @@ impl Index {
         next
     }
 
-    /// Adds a chunk that is not in the index.
-    pub(super) fn insert(&mut self, chunk: Chunk, entry: Entry) {
-        self.used_bytes += chunk.file_bytes();
-        entry.directory.state.lock().used_bytes += chunk.file_bytes();
-        self.entries.insert(chunk, entry);
+    /// The entry of a chunk, or a new and empty one.
+    pub(super) fn entry(
+        &mut self,
+        chunk: Chunk,
+        directory: &Arc<Directory>,
+        read_at: Duration,
+    ) -> &mut Entry {
+        let (directory, none) = (Arc::clone(directory), BlockSet::NONE);
+        self.entries.entry(chunk).or_insert(Entry {
+            directory,
+            filled: none,
+            filling: none,
+            bytes: 0,
+            read_at,
+        })
+    }
+
+    /// Sets the space that a chunk is charged for.
+    pub(super) fn resize(&mut self, chunk: &Chunk, bytes: u64) {
+        if let Some(entry) = self.entries.get_mut(chunk) {
+            let old = std::mem::replace(&mut entry.bytes, bytes);
+            self.used_bytes = self.used_bytes - old + bytes;
+            let mut state = entry.directory.state.lock();
+            state.used_bytes = state.used_bytes - old + bytes;
+            state.room_bytes = (state.room_bytes + old).saturating_sub(bytes);
+        }
     }
 
     /// Forgets a chunk, and queues its file for removal.
     pub(super) fn remove(&mut self, chunk: &Chunk, reason: &'static str) {
-        let Some(entry) = self.entries.remove(chunk) else {
-            return;
-        };
-        metrics::counter!("lakeport_local_copy_removed_total", "reason" => reason).increment(1);
-        self.used_bytes -= chunk.file_bytes();
-        let mut state = entry.directory.state.lock();
-        state.used_bytes -= chunk.file_bytes();
-        state.room_bytes += chunk.file_bytes();
-        state.trash.push(*chunk);
+        self.resize(chunk, 0);
+        if let Some(entry) = self.entries.remove(chunk) {
+            metrics::counter!("lakeport_local_copy_removed_total", "reason" => reason).increment(1);
+            entry.directory.state.lock().trash.push(*chunk);
+        }
     }
 }

@@ -3,7 +3,6 @@
 use super::LocalCopies;
 use super::chunk::{BlockSet, Chunk};
 use super::directory::Directory;
-use super::index::Entry;
 use crate::engine::Engine;
 use crate::error::Error;
 use futures::future::{BoxFuture, join_all};
@@ -11,6 +10,7 @@ use lakeport_proto::index::WriteState;
 use lakeport_types::{DriveId, IndexGroupId};
 use std::collections::BTreeMap;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -25,11 +25,12 @@ const SWEEP_CHUNKS: usize = 1_000;
 /// A drive that may hold local copies.
 #[derive(Clone, Debug)]
 pub struct LocalCopyDrive {
-    pub drive: DriveId,
+    /// `None` unless it is a data drive.
+    pub drive: Option<DriveId>,
     /// Created on demand. Its parent exists.
     pub directory: PathBuf,
-    /// Bytes that shards could use if there were no copies.
-    pub capacity_bytes: u64,
+    /// Bytes that shards could use if there were no copies. With `None` it gets no copies, and loses those that it has.
+    pub capacity_bytes: Option<u64>,
 }
 
 /// The position of a sweep over all local copies.
@@ -52,14 +53,15 @@ impl Engine {
     ) -> BoxFuture<'a, io::Result<Vec<u64>>> {
         Box::pin(async move {
             let copies = self.local_copies();
-            let fill_bytes = self.settings().prefetch_memory_bytes / 2 / drives.len().max(1);
+            let n_used = drives.iter().filter(|drive| drive.capacity_bytes.is_some()).count();
+            let fill_bytes = self.settings().prefetch_memory_bytes / 2 / n_used.max(1);
             let directories = copies.set_drives(drives, fill_bytes.min(FILL_BYTES_MAX))?;
             while copies.evict_above(limit_bytes) {
                 tokio::task::yield_now().await;
             }
             let mut rounds = Vec::new();
             for (directory, drive) in directories.iter().zip(drives) {
-                if needs_maintenance(directory, limit_bytes) {
+                if needs_maintenance(directory, drive.capacity_bytes.map_or(0, |_| limit_bytes)) {
                     let (copies, own) = (Arc::clone(copies), Arc::clone(directory));
                     let capacity = drive.capacity_bytes;
                     rounds.push(directory.maintenance.run(move || {
@@ -110,6 +112,10 @@ impl Engine {
     pub fn keeps_local_copies(&self) -> bool {
         let index = self.local_copies().index.lock();
         index.limit_bytes > 0 && index.directories.iter().any(|d| d.state.lock().is_loaded)
+    }
+
+    pub fn is_filling_local_copies(&self) -> bool {
+        self.local_copies().index.lock().n_fills > 0
     }
 
     /// Whether a copy of this size would probably be kept: there is room, or there are idle copies to replace.
@@ -173,7 +179,7 @@ impl LocalCopies {
     }
 
     /// Blocks.
-    fn maintain(&self, directory: &Arc<Directory>, capacity_bytes: u64) -> io::Result<()> {
+    fn maintain(&self, directory: &Arc<Directory>, capacity_bytes: Option<u64>) -> io::Result<()> {
         let is_loaded = directory.state.lock().is_loaded;
         if !is_loaded {
             self.load(directory)?;
@@ -182,8 +188,8 @@ impl LocalCopies {
         self.empty_trash(directory, usize::MAX);
         let space = rustix::fs::statvfs(directory.path.parent().unwrap_or(&directory.path))?;
         let free = space.f_bavail.saturating_mul(space.f_frsize);
-        let free_min =
-            free_bytes_min(space.f_blocks.saturating_mul(space.f_frsize), capacity_bytes);
+        let total = space.f_blocks.saturating_mul(space.f_frsize);
+        let free_min = capacity_bytes.map_or(2 * total, |capacity| free_bytes_min(total, capacity));
         self.evict_from(directory, free_min.saturating_sub(free));
         let mut state = directory.state.lock();
         // The margin keeps a new chunk from being evicted by the next segment.
@@ -202,21 +208,24 @@ impl LocalCopies {
             let Some(chunk) = position else {
                 return;
             };
-            if index.entry_in(&chunk, directory).is_some() {
+            if let Some(entry) = index.entry_in(&chunk, directory) {
+                left = left.saturating_sub(entry.bytes);
                 index.remove(&chunk, "space");
-                left = left.saturating_sub(chunk.file_bytes());
             }
         }
     }
 
-    /// Adds the files of an earlier run to the index, by their names alone.
+    /// Adds the files of an earlier run to the index, without opening them.
     fn load(&self, directory: &Arc<Directory>) -> io::Result<()> {
         let files = match std::fs::read_dir(&directory.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             files => files?,
         };
         for file in files {
-            let Some(chunk) = file?.file_name().to_str().and_then(Chunk::parse) else {
+            let file = file?;
+            let Some((chunk, metadata)) =
+                file.file_name().to_str().and_then(Chunk::parse).zip(file.metadata().ok())
+            else {
                 continue;
             };
             let mut index = self.index.lock();
@@ -226,8 +235,8 @@ impl LocalCopies {
             if index.entries.contains_key(&chunk) || index.entries.len() >= index.entries_max {
                 directory.state.lock().trash.push(chunk);
             } else {
-                let (directory, read_at) = (Arc::clone(directory), self.clock.monotonic());
-                index.insert(chunk, Entry { directory, filled: BlockSet::ALL, read_at });
+                index.entry(chunk, directory, self.clock.monotonic()).filled = BlockSet::ALL;
+                index.resize(&chunk, (metadata.blocks() * 512).clamp(1, chunk.file_bytes()));
             }
         }
         Ok(())

@@ -1,9 +1,10 @@
-//! What was read once comes from a local copy, which is never trusted and always gives way.
+//! What was read twice comes from a local copy, which is never trusted and always gives way.
 
 use crate::bytes::pattern;
 use crate::multipart::{begin, complete, named, small_parts, upload_part};
 use crate::world::{Shape, World, key, put_request};
 use bytes::Bytes;
+use lakeport_env::Priority;
 use lakeport_object::{
     CustomerKey, GetRequest, LocalCopyDrive, LocalCopySweep, RangeSpec, Settings, Sse, body_of,
     with_local_copies,
@@ -36,9 +37,9 @@ impl Holder {
         let (world, folder) =
             (Shape::new(6, 3).settings(settings).build().await, tempfile::tempdir().unwrap());
         let drive = |n: usize| LocalCopyDrive {
-            drive: world.drives[n],
+            drive: Some(world.drives[n]),
             directory: folder.path().join(n.to_string()),
-            capacity_bytes: 0,
+            capacity_bytes: Some(0),
         };
         let drives = vec![drive(0), drive(1)];
         let holder = Self { world, drives, _folder: folder };
@@ -51,12 +52,21 @@ impl Holder {
         used.unwrap().iter().sum::<u64>() as usize
     }
 
+    fn slow_down(&self) {
+        for drive in &self.world.drives {
+            self.world.shards.read_fault(*drive, Some(ReadFault::Slow(Duration::from_millis(200))));
+        }
+    }
+
     fn files(&self) -> Vec<PathBuf> {
         let entries = self.drives.iter().flat_map(|drive| fs::read_dir(&drive.directory)).flatten();
         entries.map(|entry| entry.unwrap().path()).collect()
     }
 
-    fn take_shard_blocks(&self) -> u64 {
+    async fn take_shard_blocks(&self) -> u64 {
+        while self.world.engine.is_filling_local_copies() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         let blocks = self.world.drives.iter().map(|d| self.world.shards.counters(*d).blocks).sum();
         self.world.shards.reset_counters();
         blocks
@@ -70,13 +80,15 @@ impl Holder {
     async fn read_range(&self, name: &str, bytes: &[u8], first: usize, last: usize) -> u64 {
         let get = self.world.get_range(name, RangeSpec::FromTo(first as u64, last as u64));
         assert!(with_local_copies(true, get).await.unwrap() == bytes[first..=last], "{name}");
-        self.take_shard_blocks()
+        self.take_shard_blocks().await
     }
 
     async fn put_and_copy(&self, name: &str, seed: u64, len: usize) -> Bytes {
         let bytes = pattern(seed, len);
         self.world.put(name, &bytes).await.unwrap();
-        assert!(self.read(name, &bytes).await > 0);
+        for _ in 0..2 {
+            assert!(self.read(name, &bytes).await > 0);
+        }
         assert_eq!(self.read(name, &bytes).await, 0, "{len} bytes");
         bytes
     }
@@ -103,16 +115,21 @@ async fn a_copy_serves_every_range_with_and_without_the_block_cache() {
 }
 
 #[tokio::test]
-async fn ranges_fetch_each_block_once_also_after_a_restart() {
+async fn ranges_are_kept_at_their_second_read_and_charged_for_their_blocks_also_after_a_restart() {
     let (holder, bytes) = (Holder::new(0).await, pattern(1, 6 * MIB));
     holder.world.put("o", &bytes).await.unwrap();
-    for expected in [16, 0] {
-        assert_eq!(holder.read_range("o", &bytes, 5, MIB - 7).await, expected);
+    for expected in [(16, 0), (16, MIB + 4096), (0, MIB + 4096)] {
+        assert_eq!(
+            (holder.read_range("o", &bytes, 5, MIB - 7).await, holder.maintain(2 * MIB).await),
+            expected
+        );
     }
     holder.world.engine.maintain_local_copies(&[], AMPLE as u64).await.unwrap();
-    assert!(holder.maintain(AMPLE).await > 6 * MIB);
+    assert_eq!(holder.maintain(AMPLE).await / (MIB / 8), 8);
     assert_eq!(holder.read_range("o", &bytes, 0, MIB - 1).await, 0);
-    assert_eq!(holder.read_range("o", &bytes, MIB, 2 * MIB - 1).await, 16);
+    let prepared = Priority::Background.scope(holder.read_range("o", &bytes, MIB, 2 * MIB - 1));
+    assert_eq!(prepared.await, 16);
+    holder.slow_down();
     let (one, other) = tokio::join!(holder.read("o", &bytes), holder.read("o", &bytes));
     assert_eq!(one + other, 64);
     assert_eq!(holder.read("o", &bytes).await, 0);
@@ -131,8 +148,23 @@ async fn parts_are_copied_even_while_a_drive_is_lost() {
         ));
     }
     world.engine.complete_upload(complete(&world.bucket, "o", upload, parts)).await.unwrap();
-    assert!(holder.read("o", &bytes).await > 0);
-    assert_eq!(holder.read("o", &bytes).await, 0);
+    for is_local in [false, false, true] {
+        assert_eq!(holder.read("o", &bytes).await == 0, is_local);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn simultaneous_readers_share_their_fetches_also_if_the_first_one_leaves() {
+    let (world, bytes) = (Shape::new(6, 3).build().await, pattern(1, 3 * MIB));
+    world.put("o", &bytes).await.unwrap();
+    for drive in &world.drives {
+        world.shards.read_fault(*drive, Some(ReadFault::Slow(Duration::from_millis(8))));
+    }
+    let leaving = tokio::time::timeout(Duration::from_millis(2), world.get("o"));
+    let (left, all) =
+        futures::join!(leaving, futures::future::join_all((0..40).map(|_| world.get("o"))));
+    assert!(left.is_err() && all.into_iter().all(|read| read.unwrap() == bytes));
+    assert_eq!(world.drives.iter().map(|d| world.shards.counters(*d).blocks).sum::<u64>(), 48);
 }
 
 #[tokio::test]
@@ -190,10 +222,10 @@ async fn the_copy_of_an_encrypted_object_needs_its_key() {
     world.engine.put(put, body_of(bytes.clone())).await.unwrap();
     let mut get = GetRequest::new(&world.bucket, key("o"));
     get.conditions.customer_key = Some(secret);
-    for is_local in [false, true] {
+    for is_local in [false, false, true] {
         let answer = with_local_copies(true, world.engine.get(&get)).await.unwrap();
         assert!(answer.body.collect(u64::MAX).await.unwrap() == bytes);
-        assert_eq!(holder.take_shard_blocks() == 0, is_local);
+        assert_eq!(holder.take_shard_blocks().await == 0, is_local);
     }
     assert!(!fs::read(&holder.files()[0]).unwrap().windows(8).any(|text| text == b"a secret"));
     assert!(with_local_copies(true, world.get("o")).await.is_err());
@@ -221,6 +253,7 @@ async fn a_scan_beyond_the_limit_keeps_its_start_until_that_is_idle() {
     for name in names {
         holder.world.put(name, &bytes).await.unwrap();
         holder.read(name, &bytes).await;
+        holder.read(name, &bytes).await;
     }
     for name in names.repeat(2) {
         assert_eq!(holder.read(name, &bytes).await == 0, name < "d", "{name}");
@@ -243,7 +276,7 @@ async fn a_drive_that_is_short_of_space_loses_its_copies_to_the_others() {
     let bytes = holder.put_and_copy("first", 1, MIB).await;
     holder.put_and_copy("second", 1, MIB).await;
     // No file system has 15 % of this free.
-    holder.drives[0].capacity_bytes = 1 << 60;
+    holder.drives[0].capacity_bytes = Some(1 << 60);
     holder.maintain(AMPLE).await;
     for (name, is_local) in [("second", true), ("first", false), ("first", true)] {
         assert_eq!(holder.read(name, &bytes).await == 0, is_local);
