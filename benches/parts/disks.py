@@ -26,7 +26,7 @@ SAYS = "small PUTs, shared reads, local copies, elections and disk time on model
 MIB = 1 << 20
 # Each request is one seek.
 SEEKS = {"prefix": "seeks/", "size": 8 * MIB, "keys": 32, "range_bytes": 64 << 10}
-N_SIMULTANEOUS = 40
+N_SIMULTANEOUS, READERS_PER_NODE = 40, 60
 
 
 @contextlib.contextmanager
@@ -72,29 +72,34 @@ def busy_share(store: peers.Store, report: Report) -> float:
     return report["disk_seconds"] / report["seconds"] / len(store.folders)
 
 
-def beside_readers(context: Context, store: peers.Store, n_readers: int, work: Callable[[], Report]) -> Report:
-    with ThreadPoolExecutor(1) as pool:
-        reading = pool.submit(store.load, context, "range", clients=n_readers, seconds=round_seconds(context) + 1, **SEEKS)
+def beside_readers(context: Context, store: peers.Store, work: Callable[[], Report]) -> Report:
+    def read(port: int) -> Report:
+        return context.load("range", f"{peers.HOST}:{port}", [], clients=READERS_PER_NODE, seconds=round_seconds(context) + 1, **SEEKS)
+
+    with ThreadPoolExecutor(len(store.ports)) as pool:
+        reading = pool.map(read, store.ports)
         time.sleep(0.5)
-        return charged(store, work) | {"readers": reading.result()}
+        return charged(store, work) | {"reads_per_second": sum(of["operations_per_second"] for of in reading)}
 
 
 def small_put(context: Context, store: peers.Store) -> Iterator[Figure]:
     store.load(context, "put", count=SEEKS["keys"], clients=4, seconds=LIMIT_S, **SEEKS)
     put = partial(store.load, context, "put", size=4 << 10, clients=1, seconds=round_seconds(context))
-    rounds = alternate(context, partial(beside_readers, context, store, 64, put), put)
+    rounds = alternate(context, partial(beside_readers, context, store, put), put)
     yield from compare("median ms", ("saturated", "idle"), rounds, lambda of: of["latency_us"]["p50"] / 1e3, at_most=4, raw=rounds)
     yield Figure("busy share of the disks", [busy_share(store, busy) for busy, _ in rounds])
+
+
+def read_at_once(store: peers.Store, files: list[File]) -> Report:
+    with ThreadPoolExecutor(len(files)) as pool:
+        return usage.during(store.pids, lambda: usage.total(pool.map(File.discard, files)))
 
 
 def poll(context: Context, store: peers.Store) -> Iterator[Figure]:
     """The poll is repeated every second, and is over for more than ten seconds before the job runs alone."""
     files = reads.upload(context, store, "job", 2 if context.quick else 12)
     version = reads.request_of_recipient(context, store, "job", "version")
-
-    def job() -> Report:
-        with ThreadPoolExecutor(len(files)) as pool:
-            return usage.during(store.pids, lambda: usage.total(pool.map(File.discard, files)))
+    job = partial(read_at_once, store, files)
 
     def beside_polls() -> Report:
         is_over = threading.Event()
@@ -166,12 +171,21 @@ def large_put(context: Context, ours: peers.Store) -> Iterator[Figure]:
     yield from compare("flushes per PUT", SIDES, rounds, lambda of: of["flushes"] / count)
 
 
+def large_get(context: Context, store: peers.Store) -> Iterator[Figure]:
+    """Twelve files at once, by their URLs."""
+    files = reads.upload(context, store, "scan", 2 if context.quick else 12)
+    for name in "first read", "second read and its fills", "read from local copies":
+        usage.settle(store.pids, 2)
+        read = charged(store, lambda: read_at_once(store, files) | {"after": usage.settle(store.pids, 1)})
+        yield Figure(f"disk seconds per GB, {name}", [read["disk_seconds"] / read["bytes"] * 1e9], raw=read)
+
+
 def no_flash(context: Context, store: peers.Store) -> Iterator[Figure]:
     store.load(context, "put", count=SEEKS["keys"], clients=4, seconds=LIMIT_S, **SEEKS)
     put = partial(store.load, context, "put", size=100 << 10, clients=8, seconds=round_seconds(context))
     counts = {"rise of all Raft terms": "lakeport_raft_term", "degraded writes": "lakeport_degraded_writes_total"}
     before = {name: metric(store, pattern) for name, pattern in counts.items()}
-    rounds = [of for (of,) in alternate(context, partial(beside_readers, context, store, 256, put))]
+    rounds = [of for (of,) in alternate(context, partial(beside_readers, context, store, put))]
     for name, pattern in counts.items():
         yield Figure(name, [metric(store, pattern) - before[name]], at_most=0)
     yield Figure("median PUT of 100 KiB, ms", [of["latency_us"]["p50"] / 1e3 for of in rounds], raw=rounds)
@@ -182,7 +196,7 @@ def run(context: Context) -> dict[str, Any] | None:
     if reason := peers.unavailable() or (not hard_disk.is_available() and "it needs FUSE and mkfs.xfs"):
         context.say(f"skipped: {reason}")
         return None
-    one, four = partial(start, n_nodes=1), partial(start, n_nodes=4, block_cache="1GiB")
-    return sections.run(context, {"small-put": (one, small_put), "poll": (one, poll), "copies": (four, copies),
-                                  "simultaneous": (four, simultaneous), "large-put": (four, large_put),
-                                  "no-flash": (partial(start, n_nodes=4, has_flash=False), no_flash)}) | {"minio": peers.minio_version()}
+    one, four, cached = partial(start, n_nodes=1), partial(start, n_nodes=4), partial(start, n_nodes=4, block_cache="1GiB")
+    return sections.run(context, {"small-put": (one, small_put), "poll": (one, poll), "simultaneous": (cached, simultaneous),
+                                  "copies": (four, copies), "large-get": (four, large_get), "large-put": (four, large_put),
+                                  "no-flash": (partial(four, has_flash=False), no_flash)}) | {"minio": peers.minio_version()}

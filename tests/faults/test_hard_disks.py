@@ -36,7 +36,7 @@ def test_a_rollback_of_all_flash_is_refused_and_admin_records_survive_it(make_st
     store.kill()
     shutil.copytree(flash, earlier)
     put_inline(store.start(), range(3))
-    store.cli("admin", "user", "add", "it", "mirrored", "a-long-password")
+    store.cli("admin", "user", "create", "it/mirrored")
     acknowledged, drive = guard_sequence(flash), store.drives[0] / "lakeport"
     wait_for(lambda: guard_sequence(drive) >= acknowledged, "the guard on the drive has followed")
     wait_for(lambda: any(b"mirrored" in file.read_bytes() for file in drive.glob("audit-mirror/*.jsonl")), "the record is mirrored")
@@ -60,7 +60,7 @@ def test_commits_votes_and_audit_records_need_no_data_drive(make_cluster, tmp_pa
         for node in others:
             cluster.give_leadership(node)
             put_inline(node, range(20))
-            node.cli("admin", "user", "add", "it", f"user{node.port}", "a-long-password")
+            node.cli("admin", "user", "create", f"it/user{node.port}")
             assert any(f"user{node.port}".encode() in file.read_bytes() for file in node.home.glob("flash/*/audit/changes-*"))
         # A drive that was waited for would have been given up.
         assert not any("Raft vote file" in node.log() or "audit log's drive is slow" in node.log() for node in cluster.nodes)

@@ -171,6 +171,7 @@ def test_copies_are_encrypted_and_end_with_their_source(nodes: list[Any], tmp_pa
     plaintext = requests.get(url, timeout=60).content[5_000:5_032]
     assert own and not any(plaintext in copy.read_bytes() for copy in own)
 
+    nodes[0].cli("admin", "recovery-window", "set", f"it/{table.bucket}", "off", "--yes")
     nodes[0].cli("share", "remove", f"it/{table.shared.name}")
     wait_for(lambda: requests.get(url, timeout=60).status_code == 403, "the URL is revoked")
     for found in nodes[0].s3().list_objects_v2(Bucket=table.bucket)["Contents"]:
@@ -204,7 +205,7 @@ def test_a_single_node_keeps_them_only_on_flash(make_store: Callable[..., Any], 
     assert nodes[0].exit_code() != 0 and "mount or create that directory" in nodes[0].log()
     (tmp_path / "flash").mkdir()
     nodes[0].start()
-    wait_for(lambda: table.read() == 0, "the copies are on flash")
+    wait_for(lambda: table.read() == 0 and total(nodes, HITS), "the copies are on flash")
 
 
 def test_they_give_way_to_uploads(make_cluster: Callable[..., Any], tmp_path: Path) -> None:

@@ -189,7 +189,10 @@ impl LocalCopies {
         let space = rustix::fs::statvfs(directory.path.parent().unwrap_or(&directory.path))?;
         let free = space.f_bavail.saturating_mul(space.f_frsize);
         let total = space.f_blocks.saturating_mul(space.f_frsize);
-        let free_min = capacity_bytes.map_or(2 * total, |capacity| free_bytes_min(total, capacity));
+        // A directory on flash may share its file system with anything.
+        let own = directory.drive.map_or(free + directory.state.lock().used_bytes, |_| u64::MAX);
+        let free_min =
+            capacity_bytes.map_or(2 * total, |capacity| free_bytes_min(total, capacity.min(own)));
         self.evict_from(directory, free_min.saturating_sub(free));
         let mut state = directory.state.lock();
         // The margin keeps a new chunk from being evicted by the next segment.
