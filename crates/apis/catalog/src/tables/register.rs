@@ -212,7 +212,9 @@ impl Request for Registration<'_> {
                     return Err(Error::new(Kind::CommitFailed, message));
                 }
                 self.check_files(view, Some(&row)).await?;
-                swap(&row, facts, true)
+                // Recipients that poll by time may have passed the time of its snapshot.
+                let data_ms = facts.data_ms.max(self.req.api.now().0.cast_signed());
+                swap(&row, EntryFacts { data_ms, ..facts }, true)
             }
         };
         let mut changes = vec![change];
