@@ -109,6 +109,15 @@ async fn set(args: SetArgs, context: &Context) -> Result<(), ClientError> {
     context.out.done("Alias", &summary, &format!("Added alias '{}'.", args.name))
 }
 
+/// Whether an S3 store lists its buckets for this key, or refuses only for its permissions or the region.
+async fn is_s3_key(store: &Store) -> Result<bool, ClientError> {
+    let response = store.send(crate::store::Ask::s3(&reqwest::Method::GET, "/")).await?;
+    Ok(crate::s3::Element::parse(&store.body(response).await?).is_some_and(|root| {
+        root.name == "ListAllMyBucketsResult"
+            || matches!(root.text_at("Code"), "AccessDenied" | "AuthorizationHeaderMalformed")
+    }))
+}
+
 fn check_name(name: &str) -> Result<(), ClientError> {
     let is_good = name.len() <= NAME_MAX
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -151,10 +160,13 @@ async fn check(alias: &Alias, context: &Context) -> Result<(), ClientError> {
             let cause = format!("{cause} (use --no-check to save the alias anyway)");
             Err(ClientError::Network { url, cause })
         }
-        // The source of a migration.
+        // The source of a migration or of a mirror.
         Err(error @ ClientError::Foreign { .. }) => {
             let store = Store::new(alias.clone(), &context.trust)?;
             let checked = crate::migrate::check_minio_credentials(&store).await;
+            if !matches!(checked, Some(Ok(()))) && is_s3_key(&store).await? {
+                return Ok(());
+            }
             checked.unwrap_or(Err(error))
         }
         other => other.map(drop),
