@@ -1,69 +1,20 @@
 """`lakeport table migrate`, from a REST front of PyIceberg's SQL catalog and from another Lakeport."""
 
 import json
-import threading
 import uuid
-from http.server import BaseHTTPRequestHandler, HTTPServer
-from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from governance import catalog_of, keys
+from harness.rest_front import SECRET, serve
 from harness.store import free_port
 from pyiceberg.catalog import load_catalog
 from pyiceberg.catalog.sql import SqlCatalog
 
 ROWS = pa.table({"id": [1, 2], "site": ["a b+c", "é=%"]})
-SECRET = "se+cret&="
 CLIENT = "--source-access-key", "app", "--source-secret-key", SECRET, "--source-property", "scope=all"
-
-
-class Front(BaseHTTPRequestHandler):
-    """Has one item on a page, a prefix with an encoded slash, and no views. It throttles once, and ends its first token early."""
-
-    def log_message(self, *_):
-        pass
-
-    def reply(self, status, body):
-        self.send_response(status)
-        self.end_headers()
-        self.wfile.write(json.dumps(body).encode())
-
-    def do_POST(self):
-        form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
-        if form != {"grant_type": "client_credentials", "client_id": "app", "client_secret": SECRET, "scope": "all"}:
-            return self.reply(400, {"error": "invalid_client"})
-        return self.reply(200, {"access_token": self.server.token})
-
-    def do_GET(self):
-        url, catalog = urlsplit(self.path), self.server.catalog
-        query = dict(parse_qsl(url.query))
-        if self.headers["Authorization"] not in (f"Bearer {self.server.token}", "Basic YTpi"):
-            return self.reply(401, {"error": {"message": "who are you?"}})
-        if url.path == "/api/v1/config":
-            return self.reply(200, {"defaults": {"prefix": "main%2Fx/w"}, "overrides": {}})
-        if self.server.token == "first":
-            self.server.token = "second"
-            return self.reply(429, {})
-
-        def page(field, items):
-            at = int(query.get("pageToken", 0))
-            return self.reply(200, {field: items[at:at + 1], "next-page-token": str(at + 1) if at < len(items) else None})
-
-        match [unquote(part).replace("\x1f", ".") for part in url.path.removeprefix("/api/v1/main%2Fx/w/").split("/")]:
-            case ["namespaces"]:
-                return page("namespaces", sorted(catalog.list_namespaces(query.get("parent", "").replace("\x1f", ".") or ())))
-            case ["namespaces", namespace]:
-                return self.reply(200, {"properties": catalog.load_namespace_properties(namespace)})
-            case ["namespaces", namespace, "tables"]:
-                return page("identifiers", [{"namespace": one[:-1], "name": one[-1]} for one in catalog.list_tables(namespace)])
-            case ["namespaces", namespace, "tables", name]:
-                table = catalog.load_table(f"{namespace}.{name}")
-                return self.reply(200, {"metadata-location": table.metadata_location,
-                                        "metadata": json.loads(table.metadata.model_dump_json())})
-        return self.reply(404, {})
 
 
 @pytest.fixture
@@ -91,9 +42,7 @@ def source(lake, tmp_path):
 
 @pytest.fixture
 def migrate(cli, lake, source):
-    server = HTTPServer(("127.0.0.1", 0), Front)
-    server.catalog, server.token = source, "first"
-    threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+    server = serve(source, "first")
 
     def run(*options, uri=f"http://127.0.0.1:{server.server_port}/api/", credentials=CLIENT, to=lake, code=0):
         """The items by name, and the last line."""

@@ -21,6 +21,7 @@ mod expiry;
 mod import;
 mod local_time;
 pub mod migrate;
+mod mirror;
 pub mod objects;
 mod output;
 mod profile_file;
@@ -86,6 +87,21 @@ fn block_on(work: impl Future<Output = Result<(), ClientError>>) -> Result<(), C
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
     runtime.map_err(|error| ClientError::local("the runtime", error))?.block_on(work)
+}
+
+/// Runs `work` on a runtime with a thread for each CPU. This blocks the command's own, so `work` must handle Ctrl-C.
+fn block_on_all_cpus(
+    work: impl AsyncFnOnce() -> Result<(), ClientError> + Send,
+) -> Result<(), ClientError> {
+    let run = || {
+        let runtime = tokio::runtime::Runtime::new()
+            .map_err(|error| ClientError::local("the runtime", error))?;
+        let done = runtime.block_on(Box::pin(work()));
+        runtime.shutdown_background();
+        done
+    };
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Runs a command to its end or to Ctrl-C, prints its error, and returns the exit code.

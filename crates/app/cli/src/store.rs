@@ -55,6 +55,8 @@ pub(crate) struct Store {
 pub(crate) enum Service {
     /// Over the path as it is sent. The admin API expects this too.
     S3,
+    /// The same without the body, whose hash would make the client the limit of a speed test.
+    UnsignedPayload,
     /// Over the path encoded a second time, as for every AWS service but S3.
     Catalog,
 }
@@ -71,6 +73,21 @@ pub(crate) struct Ask<'a> {
     /// Whether sending it twice does no more than sending it once.
     pub(crate) is_repeatable: bool,
     pub(crate) body: Bytes,
+}
+
+impl<'a> Ask<'a> {
+    /// A repeatable S3 request without a query or a body.
+    pub(crate) fn s3(method: &'a Method, path: &'a str) -> Self {
+        Self {
+            method,
+            path,
+            service: Service::S3,
+            query: &[],
+            headers: &[],
+            is_repeatable: true,
+            body: Bytes::new(),
+        }
+    }
 }
 
 impl Store {
@@ -186,7 +203,7 @@ impl Store {
             token: None,
         };
         let service = match ask.service {
-            Service::S3 => "s3",
+            Service::S3 | Service::UnsignedPayload => "s3",
             Service::Catalog => "s3tables",
         };
         let failed =
@@ -200,6 +217,7 @@ impl Store {
             }
         }
         let signed = AwsAuthorizer::new(&credential, service, &self.region)
+            .with_sign_payload(!matches!(ask.service, Service::UnsignedPayload))
             .try_authorize(&mut request, None);
         signed.map_err(|e| failed(e.to_string()))?;
         Ok(request.into_parts().0.headers)

@@ -55,6 +55,8 @@ enum Noun {
     Register(table::RegisterArgs),
     /// Register the namespaces, tables and views of another Iceberg REST catalog
     Migrate(migrate::MigrateArgs),
+    /// Copy Delta or Iceberg tables from another store, and keep them current
+    Mirror(crate::mirror::MirrorArgs),
     /// Drop a table; an Iceberg table keeps its files by default
     #[command(visible_alias = "rm")]
     Remove(table::RemoveArgs),
@@ -120,6 +122,7 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,
             Noun::Migrate(args) => Box::pin(migrate::run(&args, context)).await,
+            Noun::Mirror(args) => crate::mirror::run(&args, context),
             Noun::Remove(args) => Box::pin(table::remove(&args, context)).await,
             Noun::Undrop(args) => dropped::undrop(&args, context).await,
             Noun::Dropped(args) => dropped::run(args, context).await,

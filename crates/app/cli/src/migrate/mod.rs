@@ -202,7 +202,7 @@ fn status_of(error: &ClientError) -> Option<u16> {
 }
 
 /// `None` for what does not exist.
-fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(crate) fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(error) if status_of(&error) == Some(404) => Ok(None),
         result => result.map(Some),

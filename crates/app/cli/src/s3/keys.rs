@@ -72,6 +72,24 @@ impl S3 {
         }
     }
 
+    /// All objects below a prefix and after a key.
+    pub(crate) async fn list_all(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        after: &str,
+    ) -> Result<Vec<ObjectFacts>, ClientError> {
+        let (mut all, mut next) = (Vec::new(), Some(after.to_owned()));
+        while let Some(after) = &next {
+            let page = self
+                .list(&ListFrom { bucket, prefix, is_recursive: true, after, max: 1_000 })
+                .await?;
+            all.extend(page.objects);
+            next = page.next_after;
+        }
+        Ok(all)
+    }
+
     /// Deletes up to a thousand objects, and fails if one of them is still there.
     pub(crate) async fn delete_all(
         &self,

@@ -9,6 +9,7 @@ mod encryption;
 mod keys;
 mod request;
 mod tables;
+mod transfer;
 mod transport;
 mod upload;
 mod versions;
@@ -16,6 +17,7 @@ mod xml;
 
 pub(crate) use buckets::{Entry, Page};
 pub(crate) use tables::RemoteTables;
+pub(crate) use transfer::{Multipart, Transfer};
 pub(crate) use transport::Request;
 pub(crate) use upload::{PART_BYTES, PARTS_MAX};
 pub(crate) use versions::{Version, Versions, decode_key, parse_time_ms};

@@ -22,7 +22,7 @@ pub struct RemovedFile<'a> {
 
 impl<'a> DeletionVector<'a> {
     /// One of which only the location is known.
-    pub(super) fn at(storage_type: &'a str, path_or_inline: &'a str) -> Self {
+    pub fn at(storage_type: &'a str, path_or_inline: &'a str) -> Self {
         Self {
             is_virtual: false,
             storage_type,

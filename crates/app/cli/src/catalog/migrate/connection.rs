@@ -40,7 +40,7 @@ const CHECK_CREDENTIALS: &str = "check --source-token, or --source-access-key an
                                  --source-property scope=SCOPE or oauth2-server-uri=URL";
 
 #[derive(Args)]
-pub(super) struct SourceArgs {
+pub(crate) struct SourceArgs {
     /// URI of the source catalog, without /v1
     #[arg(long = "source-uri", value_name = "URL")]
     uri: String,
@@ -49,7 +49,7 @@ pub(super) struct SourceArgs {
     kind: String,
     /// Warehouse in the source (default: the source's own default)
     #[arg(long = "source-warehouse", value_name = "NAME")]
-    pub(super) warehouse: Option<String>,
+    pub(crate) warehouse: Option<String>,
     /// OAuth2 client ID, or the access key for SigV4
     #[arg(
         long = "source-access-key",
@@ -91,7 +91,7 @@ enum Auth {
     SigV4(AwsCredential),
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     http: Store,
     /// Ends in `/v1`.
     base: String,
@@ -103,7 +103,7 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Nothing is sent yet.
-    pub(super) fn new(args: &SourceArgs, context: &Context) -> Result<Self, ClientError> {
+    pub(crate) fn new(args: &SourceArgs, context: &Context) -> Result<Self, ClientError> {
         if !matches!(args.kind.as_str(), "rest" | "nessie") {
             let message =
                 format!("--source-type {}: only Iceberg REST catalogs are supported", args.kind);
@@ -130,12 +130,12 @@ impl Connection {
         })
     }
 
-    pub(super) fn property(&self, name: &str) -> Option<&str> {
+    pub(crate) fn property(&self, name: &str) -> Option<&str> {
         self.properties.get(name).map(String::as_str)
     }
 
     /// Reads an object. `path` is encoded, and relative to `/v1`.
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -342,7 +342,7 @@ fn refusal(status: u16, message: &str) -> ClientError {
     })
 }
 
-pub(super) fn malformed(what: &str) -> ClientError {
+pub(crate) fn malformed(what: &str) -> ClientError {
     let message = format!("the source does not respond like an Iceberg REST catalog: {what}");
     ClientError::refused(500, "NotACatalog", &message).with_remedy(CHECK_URI)
 }

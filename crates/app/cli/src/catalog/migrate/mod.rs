@@ -3,10 +3,10 @@
 //! It lists the source (`source`, `selection`), compares each item with the target and has the server check it (`plan`),
 //! and only then changes the target. The source is only read.
 
-mod connection;
-mod plan;
-mod selection;
-mod source;
+pub(crate) mod connection;
+pub(crate) mod plan;
+pub(crate) mod selection;
+pub(crate) mod source;
 
 use super::names::parse_warehouse;
 use crate::{ClientError, Context};

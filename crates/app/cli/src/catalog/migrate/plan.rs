@@ -14,7 +14,7 @@ const COPY_FILES: &str = "copy the files into this store under the same bucket a
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Action {
+pub(crate) enum Action {
     Create,
     Register,
     Update,
@@ -23,16 +23,16 @@ pub(super) enum Action {
 }
 
 /// The state of a table or view in one catalog.
-pub(super) struct Pointer {
-    pub(super) file: String,
-    location: String,
+pub(crate) struct Pointer {
+    pub(crate) file: String,
+    pub(crate) location: String,
     /// Tables of format version 1 may have none.
-    uuid: Option<String>,
+    pub(crate) uuid: Option<String>,
     snapshot: Option<i64>,
 }
 
 impl Pointer {
-    fn of(loaded: &Value, kind: Kind) -> Result<Self, ClientError> {
+    pub(crate) fn of(loaded: &Value, kind: Kind) -> Result<Self, ClientError> {
         let metadata = &loaded["metadata"];
         let paths = loaded["metadata-location"].as_str().zip(metadata["location"].as_str());
         let (file, location) =
@@ -46,12 +46,12 @@ impl Pointer {
         })
     }
 
-    fn has_other_uuid(&self, uuid: Option<&str>) -> bool {
+    pub(crate) fn has_other_uuid(&self, uuid: Option<&str>) -> bool {
         self.uuid.is_some() && self.uuid.as_deref() != uuid
     }
 }
 
-fn canonical(path: &str) -> String {
+pub(crate) fn canonical(path: &str) -> String {
     let path = path.trim_end_matches('/');
     match path.split_once("://") {
         Some(("s3a" | "s3n", rest)) => format!("s3://{rest}"),
@@ -72,13 +72,13 @@ fn descends(later: &Value, earlier: &Value) -> bool {
         || versions.any(|entry| Some(entry) == version)
 }
 
-pub(super) struct Step {
-    pub(super) item: Item,
-    pub(super) action: Action,
+pub(crate) struct Step {
+    pub(crate) item: Item,
+    pub(crate) action: Action,
     /// In the source.
-    pub(super) pointer: Option<Pointer>,
-    pub(super) warnings: Vec<String>,
-    pub(super) error: Option<ClientError>,
+    pub(crate) pointer: Option<Pointer>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) error: Option<ClientError>,
     /// The body of the request that makes the change.
     request: Value,
 }
@@ -112,14 +112,14 @@ fn conflict(message: &str, remedy: &str) -> ClientError {
     ClientError::refused(409, "Conflict", message).with_remedy(remedy)
 }
 
-pub(super) struct Target {
+pub(crate) struct Target {
     catalog: Catalog,
     warehouse: String,
     separator: String,
 }
 
 impl Target {
-    pub(super) async fn open(catalog: Catalog, warehouse: String) -> Result<Self, ClientError> {
+    pub(crate) async fn open(catalog: Catalog, warehouse: String) -> Result<Self, ClientError> {
         let separator = catalog.separator(&warehouse).await;
         let separator = separator.map_err(|error| match error.code() {
             "NoSuchWarehouseException" => error.with_remedy(
@@ -134,7 +134,7 @@ impl Target {
         format!("{}/", canonical(path)).starts_with(&format!("s3://{}/", self.warehouse))
     }
 
-    async fn load(&self, item: &Item) -> Result<Option<Value>, ClientError> {
+    pub(crate) async fn load(&self, item: &Item) -> Result<Option<Value>, ClientError> {
         let (namespace, list) =
             (item.levels.join(&self.separator), format!("{}s", item.kind.noun()));
         let mut path = vec![self.warehouse.as_str(), "namespaces", &namespace];
@@ -170,7 +170,7 @@ impl Target {
     }
 
     /// Changes nothing.
-    pub(super) async fn plan(&self, source: &Source, item: Item) -> Result<Step, ClientError> {
+    pub(crate) async fn plan(&self, source: &Source, item: Item) -> Result<Step, ClientError> {
         let mut step = Step {
             item,
             action: Action::Skip,
@@ -292,7 +292,22 @@ impl Target {
         }
     }
 
-    pub(super) async fn apply(&self, step: &mut Step) -> Result<(), ClientError> {
+    /// Registers a table, or moves it on from the metadata file `expected`.
+    pub(crate) async fn register(
+        &self,
+        item: &Item,
+        file: &str,
+        expected: Option<&str>,
+    ) -> Result<(), ClientError> {
+        let path = [&self.warehouse, "namespaces", &item.levels.join(&self.separator), "register"];
+        let mut request = json!({ "name": item.name, "metadata-location": file, "overwrite": expected.is_some() });
+        if let Some(expected) = expected {
+            request["expected-metadata-location"] = expected.into();
+        }
+        self.catalog.change(Method::POST, &path, &[], &request).await.map(drop)
+    }
+
+    pub(crate) async fn apply(&self, step: &mut Step) -> Result<(), ClientError> {
         let namespace = step.item.levels.join(&self.separator);
         let mut path = vec![self.warehouse.as_str(), "namespaces"];
         match step.action {
@@ -316,7 +331,7 @@ fn register_route(kind: Kind) -> Option<&'static str> {
 }
 
 /// The server checks each item alone. This finds those that can't both be registered.
-pub(super) fn refuse_overlaps(steps: &mut [Step]) {
+pub(crate) fn refuse_overlaps(steps: &mut [Step]) {
     let mut pointers = Vec::new();
     for (at, step) in steps.iter().enumerate() {
         if matches!(step.action, Action::Register | Action::Update) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 #[derive(Args)]
 #[group(multiple = false)]
-pub(super) struct SelectionArgs {
+pub(crate) struct SelectionArgs {
     /// Only these namespaces and those inside them, separated by commas (default: all)
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     namespaces: Vec<String>,
@@ -23,14 +23,14 @@ pub(super) struct SelectionArgs {
     tables: Option<String>,
 }
 
-pub(super) struct Selection {
+pub(crate) struct Selection {
     /// Empty selects everything.
     names: BTreeSet<String>,
     are_namespaces: bool,
 }
 
 impl Selection {
-    pub(super) fn new(args: &SelectionArgs) -> Result<Self, ClientError> {
+    pub(crate) fn new(args: &SelectionArgs) -> Result<Self, ClientError> {
         if args.tables.as_ref().is_some_and(|pattern| pattern != ".*") {
             let error = ClientError::refused(
                 501,
@@ -58,18 +58,22 @@ impl Selection {
         Ok(Self { names: names.collect(), are_namespaces })
     }
 
+    pub(crate) fn is_everything(&self) -> bool {
+        self.names.is_empty()
+    }
+
     fn covers(&self, levels: &[String]) -> bool {
         let is_named = |depth| self.names.contains(&levels[..depth].join("."));
         self.names.is_empty() || self.are_namespaces && (1..=levels.len()).any(is_named)
     }
 
     /// Whether a namespace can hold selected tables or views.
-    pub(super) fn has_entries_in(&self, levels: &[String]) -> bool {
+    pub(crate) fn has_entries_in(&self, levels: &[String]) -> bool {
         !self.are_namespaces || self.covers(levels)
     }
 
     /// The namespaces around what is selected are included.
-    pub(super) fn includes(&self, item: &Item) -> bool {
+    pub(crate) fn includes(&self, item: &Item) -> bool {
         if self.covers(&item.levels) {
             return true;
         }
@@ -82,7 +86,7 @@ impl Selection {
     }
 
     /// A misspelt name must not look like a finished migration.
-    pub(super) fn check_found(&self, items: &[Item]) -> Result<(), ClientError> {
+    pub(crate) fn check_found(&self, items: &[Item]) -> Result<(), ClientError> {
         let found =
             items.iter().filter(|item| (item.kind == Kind::Namespace) == self.are_namespaces);
         let found: BTreeSet<String> = found.map(Item::dotted).collect();

@@ -15,14 +15,14 @@ const DEPTH_MAX: usize = 64;
 const LIST_VIEWS: &str = "GET /v1/{prefix}/namespaces/{namespace}/views";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Namespace,
     Table,
     View,
 }
 
 impl Kind {
-    pub(super) fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Namespace => "namespace",
             Self::Table => "table",
@@ -34,21 +34,21 @@ impl Kind {
 /// A namespace, table or view. In their order, a namespace comes before what it holds.
 #[derive(PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("{} {}", self.kind.noun(), self.dotted())]
-pub(super) struct Item {
-    pub(super) kind: Kind,
-    pub(super) levels: Vec<String>,
+pub(crate) struct Item {
+    pub(crate) kind: Kind,
+    pub(crate) levels: Vec<String>,
     /// `None` for a namespace.
-    pub(super) name: Option<String>,
+    pub(crate) name: Option<String>,
 }
 
 impl Item {
-    pub(super) fn dotted(&self) -> String {
+    pub(crate) fn dotted(&self) -> String {
         let parts = self.levels.iter().chain(&self.name).map(String::as_str);
         parts.collect::<Vec<_>>().join(".")
     }
 
     /// Leaves out the snapshots that no branch or tag names.
-    pub(super) fn load_query(&self) -> &'static [(&'static str, &'static str)] {
+    pub(crate) fn load_query(&self) -> &'static [(&'static str, &'static str)] {
         match self.kind {
             Kind::Table => &[("snapshots", "refs")],
             Kind::Namespace | Kind::View => &[],
@@ -56,7 +56,7 @@ impl Item {
     }
 }
 
-pub(super) struct Source {
+pub(crate) struct Source {
     connection: Connection,
     /// The encoded path of the list of namespaces.
     namespaces: String,
@@ -66,7 +66,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) async fn open(args: &SourceArgs, context: &Context) -> Result<Self, ClientError> {
+    pub(crate) async fn open(args: &SourceArgs, context: &Context) -> Result<Self, ClientError> {
         let connection = Connection::new(args, context)?;
         let query = args.warehouse.as_deref().map(|name| ("warehouse", name));
         let config = connection.get("config", query.as_slice()).await?;
@@ -90,11 +90,15 @@ impl Source {
         })
     }
 
+    pub(crate) fn without_views(self) -> Self {
+        Self { has_views: Some(false), ..self }
+    }
+
     fn path_of(&self, levels: &[String]) -> String {
         format!("{}/{}", self.namespaces, encode(&levels.join(&self.separator)))
     }
 
-    pub(super) async fn load(&self, item: &Item) -> Result<Value, ClientError> {
+    pub(crate) async fn load(&self, item: &Item) -> Result<Value, ClientError> {
         let mut path = self.path_of(&item.levels);
         if let Some(name) = &item.name {
             path = format!("{path}/{}s/{}", item.kind.noun(), encode(name));
@@ -103,7 +107,7 @@ impl Source {
     }
 
     /// Everything that is selected, in order.
-    pub(super) async fn items(
+    pub(crate) async fn items(
         &self,
         selection: &Selection,
         context: &Context,

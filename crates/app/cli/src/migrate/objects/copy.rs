@@ -7,26 +7,17 @@ use super::{Object, is_outdated, settle};
 use crate::ClientError;
 use crate::import::Progress;
 use crate::migrate::plan::Plan;
-use crate::migrate::{Migration, optional, status_of};
-use crate::s3::{Element, PART_BYTES, PARTS_MAX, Request, Version, decode_key};
-use bytes::Bytes;
+use crate::migrate::{Migration, status_of};
+use crate::s3::{Multipart, PART_BYTES, Request, Transfer, Version};
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_checksum::s3::{Algorithm, Md5Digest};
 use lakeport_s3_format::import;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// Bodies in memory. A part of an object above 2.4 TiB is larger, and is alone.
-const MEMORY_BYTES: u32 = 256 << 20;
-/// Parts of one object in flight.
-const PARTS_AT_ONCE: usize = 4;
-/// How often a body is requested that breaks off.
-const DOWNLOADS_MAX: usize = 3;
 
 pub(super) struct Copier<'a> {
     run: &'a Migration,
-    memory: Semaphore,
+    transfer: Transfer,
     progress: Option<Progress>,
 }
 
@@ -47,7 +38,10 @@ async fn copy_bucket(
     changed: Option<&[History]>,
 ) -> Result<(), ClientError> {
     let run = copier.run;
-    abort_uploads(run, listing).await?;
+    copier
+        .transfer
+        .abort_uploads(&listing.bucket, "", |_, uploader| uploader == import::OWNER)
+        .await?;
     let follow = |history: History| async move {
         check_imported(listing, &history)?;
         if listing.obstacle(&history).is_some() {
@@ -68,27 +62,13 @@ async fn copy_bucket(
     Ok(())
 }
 
-/// Frees the parts that an interrupted run left. They are far fewer than a page.
-async fn abort_uploads(run: &Migration, listing: &Listing) -> Result<(), ClientError> {
-    let request = Request::new(Method::GET, &listing.bucket)
-        .query("uploads", "")
-        .query("encoding-type", "url");
-    for upload in run.target.s3.fetch_xml(&request).await?.children {
-        if upload.text_at("Initiator/ID") == import::OWNER
-            && let Some(key) = decode_key(upload.text_at("Key"))
-        {
-            let abort = Request::new(Method::DELETE, &listing.path(&key));
-            optional(
-                run.target.s3.send(&abort.query("uploadId", upload.text_at("UploadId"))).await,
-            )?;
-        }
-    }
-    Ok(())
-}
-
 impl<'a> Copier<'a> {
     pub(super) fn new(run: &'a Migration, progress: Option<Progress>) -> Self {
-        Self { run, memory: Semaphore::new(MEMORY_BYTES as usize), progress }
+        Self {
+            run,
+            transfer: Transfer::new(run.source.s3.clone(), run.target.s3.clone()),
+            progress,
+        }
     }
 
     pub(super) async fn replace(
@@ -142,9 +122,8 @@ impl<'a> Copier<'a> {
 
     async fn copy_whole(&self, object: Object<'_>) -> Result<(), ClientError> {
         let size = object.version.size;
-        let _memory = self.reserve(size).await;
         let get = object.read(Method::GET)?.header("x-amz-checksum-mode", "ENABLED")?;
-        let (headers, body) = self.download(&get, size).await?;
+        let (headers, body, _memory) = self.transfer.download(&get, size).await?;
         let attributes = Attributes::of(&self.run.source.s3, object, &headers).await?;
         let mut put = attributes.add_to(import_request(Method::PUT, object)?)?;
         // The target verifies these against the bytes. The ETag of an encrypted object need not be its MD5.
@@ -163,82 +142,12 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy_in_parts(&self, object: Object<'_>) -> Result<(), ClientError> {
-        let s3 = &self.run.target.s3;
         let attributes = Attributes::read(&self.run.source.s3, object).await?;
-        let post = import_request(Method::POST, object)?;
-        let created = s3.fetch_xml(&attributes.add_to(post.clone())?.query("uploads", "")).await?;
-        let upload = created.text_at("UploadId");
-        let part_bytes = PART_BYTES.max(object.version.size.div_ceil(PARTS_MAX));
-        let parts = (0..object.version.size.div_ceil(part_bytes))
-            .map(|at| self.copy_part(object, upload, at, part_bytes));
-        let completed = async {
-            let parts: Vec<Element> =
-                stream::iter(parts).buffered(PARTS_AT_ONCE).try_collect().await?;
-            let parts = Element::parent("CompleteMultipartUpload", parts).to_xml();
-            s3.fetch_xml(&post.query("uploadId", upload).body(parts.into())).await.map(drop)
-        }
-        .await;
-        if completed.as_ref().is_err_and(|error| error.exit_code() != 3) {
-            // Otherwise the next run aborts it.
-            let _ =
-                s3.send(&Request::new(Method::DELETE, object.path).query("uploadId", upload)).await;
-        }
-        completed
-    }
-
-    async fn copy_part(
-        &self,
-        object: Object<'_>,
-        upload: &str,
-        index: u64,
-        part_bytes: u64,
-    ) -> Result<Element, ClientError> {
-        let (start, number) = (index * part_bytes, (index + 1).to_string());
-        let size = part_bytes.min(object.version.size - start);
-        let _memory = self.reserve(size).await;
-        let get = object
-            .read(Method::GET)?
-            .header("range", &format!("bytes={start}-{}", start + size - 1))?;
-        let (_, body) = self.download(&get, size).await?;
-        let put = Request::new(Method::PUT, object.path)
-            .query("partNumber", &number)
-            .query("uploadId", upload);
-        let response = self.run.target.s3.send(&put.body(body)).await?;
-        let etag = response.headers().get("etag").and_then(|etag| etag.to_str().ok());
-        self.count(size);
-        Ok(Element::parent(
-            "Part",
-            [Element::leaf("PartNumber", number), Element::leaf("ETag", etag.unwrap_or_default())],
-        ))
-    }
-
-    async fn reserve(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(MEMORY_BYTES);
-        self.memory.acquire_many(bytes).await.ok()
-    }
-
-    async fn download(
-        &self,
-        request: &Request,
-        size: u64,
-    ) -> Result<(HeaderMap, Bytes), ClientError> {
-        for _ in 0..DOWNLOADS_MAX {
-            let mut response = self.run.source.s3.send(request).await?;
-            let mut body = Vec::with_capacity(usize::try_from(size).unwrap_or_default());
-            while body.len() as u64 <= size
-                && let Ok(Some(chunk)) = response.chunk().await
-            {
-                body.extend_from_slice(&chunk);
-            }
-            if body.len() as u64 == size {
-                return Ok((std::mem::take(response.headers_mut()), body.into()));
-            }
-        }
-        Err(ClientError::refused(
-            500,
-            "IncompleteBody",
-            &format!("MinIO did not send the {size} bytes that it lists"),
-        ))
+        let complete = import_request(Method::POST, object)?;
+        let (get, create) = (object.read(Method::GET)?, attributes.add_to(complete.clone())?);
+        let parts =
+            Multipart { get, size: object.version.size, path: object.path, create, complete };
+        self.transfer.in_parts(parts, &|bytes| self.count(bytes)).await
     }
 
     fn count(&self, bytes: u64) {
