@@ -33,7 +33,9 @@ root=$work/debian/lakeport
 install -d "$root"/{DEBIAN,etc/lakeport,lib/systemd/system}
 mv "$tree" "$root/usr"
 cp LICENSE "$root/usr/share/doc/lakeport/copyright"
-sed 's|/usr/local/bin/|/usr/bin/|' deploy/systemd/lakeport.service >"$root/lib/systemd/system/lakeport.service"
+for unit in lakeport.service lakeport-mirror@.service; do
+  sed 's|/usr/local/bin/|/usr/bin/|' "deploy/systemd/$unit" >"$root/lib/systemd/system/$unit"
+done
 install -m 600 deploy/systemd/lakeport.env "$root/etc/lakeport/"
 echo /etc/lakeport/lakeport.env >"$root/DEBIAN/conffiles"
 install -m 755 deploy/package/{postinst,prerm,postrm} "$root/DEBIAN/"

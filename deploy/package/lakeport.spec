@@ -42,6 +42,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 %config(noreplace) /etc/lakeport/lakeport.env
 /usr/bin/lakeport
 /usr/lib/systemd/system/lakeport.service
+/usr/lib/systemd/system/lakeport-mirror@.service
 /usr/share/bash-completion/completions/lakeport
 /usr/share/doc/lakeport
 /usr/share/fish/vendor_completions.d/lakeport.fish
