@@ -22,6 +22,7 @@ SECTIONS: dict[str, sections.Section] = {
     "tenants": (restricted.start, restricted.tenants),
     "read-tls": (TLS, reads.read),
     "put": (TLS, cluster.put),
+    "speedtest": (TLS, reads.speedtest),
     "large": (partial(PLAIN, block_cache="64MiB"), reads.large),
 }
 

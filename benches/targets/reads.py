@@ -115,6 +115,34 @@ def read(context: Context, stores: Stores) -> Iterator[Figure]:
         yield Figure(f"cores of the load generator, {side}", [usage.cores(of, "client") for of in reports])
 
 
+def speedtest(context: Context, stores: Stores) -> Iterator[Figure]:
+    """`lakeport admin speedtest` beside the load generator, which uploads and then reads as many objects through each node."""
+    ours, size, each, prefixes = stores[0], 16 * MIB, 1 if context.quick else 12, itertools.count()
+
+    def command() -> Report:
+        options = f"--size={size}", f"--max-space={size * each * len(ours.ports)}", f"--concurrency={2 * len(ours.ports)}"
+        phases = json.loads(ours.cli(context, "admin", "speedtest", "it", "--json", *options))["phases"]
+        return {phase["operation"]: [phase["bytesPerSecond"] / 1e9, phase["cpuSecondsPerGb"]] for phase in phases}
+
+    def through_each_node(operation: str, prefix: int) -> list[float]:
+        def load(port: int) -> Report:
+            return context.load(operation, f"{peers.HOST}:{port}", [], ca_file=ours.ca, prefix=f"speed{prefix}/{port}/", size=size,
+                                keys=each, count=each, clients=2, seconds=LIMIT_S)
+
+        with ThreadPoolExecutor(len(ours.ports)) as pool:
+            used = usage.during(ours.pids, lambda: {"seconds": max(of["seconds"] for of in pool.map(load, ours.ports))})
+        return [(gb := size * each * len(ours.ports) / 1e9) / used["seconds"], used["server_cpu_seconds"] / gb]
+
+    def generator() -> Report:
+        prefix = next(prefixes)
+        return {operation: through_each_node(operation, prefix) for operation in ("put", "get")}
+
+    rounds = alternate(context, command, generator)
+    for operation, (at, name) in itertools.product(("put", "get"), enumerate(("GB/s", "CPU s/GB"))):
+        ratios = [a[operation][at] / b[operation][at] for a, b in rounds]
+        yield Figure(f"{operation} {name}, speed test ÷ load generator", ratios, raw=rounds)
+
+
 def large(context: Context, stores: Stores) -> Iterator[Figure]:
     """A table far larger than the memory that the nodes use. No cache is dropped: the drives' bytes show whether one helps."""
     ours = stores[0]

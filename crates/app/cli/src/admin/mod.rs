@@ -25,6 +25,7 @@ mod rebuild;
 pub(crate) mod recovery_window;
 mod replication;
 mod restore;
+mod speedtest;
 mod usage;
 mod user;
 mod user_group;
@@ -117,6 +118,8 @@ enum Noun {
     Backup(backup::BackupArgs),
     /// Print a load balancer configuration for the current nodes
     LbConfig(lb_config::LbConfigArgs),
+    /// Measure uploads, downloads and reads of a shared table, and find what limits them
+    Speedtest(speedtest::SpeedtestArgs),
     /// Monitor the store with Prometheus
     Prometheus(prometheus::PrometheusArgs),
 }
@@ -152,6 +155,7 @@ pub fn run<'a>(args: AdminArgs, context: &'a Context, restorer: &'a dyn Restorer
             Noun::Job(args) => job::run(args, context).await,
             Noun::Backup(args) => Box::pin(backup::run(args, context, restorer)).await,
             Noun::Prometheus(args) => prometheus::run(args, context).await,
+            Noun::Speedtest(args) => speedtest::run(&args, context),
             Noun::LbConfig(args) => lb_config::run(args, context).await,
         }
     })
