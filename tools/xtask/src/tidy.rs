@@ -37,7 +37,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("heal", 5),
     ("kv", 7),
     ("node", 9),
-    ("object", 12),
+    ("object", 13),
     ("replication", 2),
     ("rpc", 10),
     ("shard", 1),
@@ -236,6 +236,11 @@ fn check_metrics(root: &Path, faults: &mut Vec<String>) -> Result<()> {
     for file in sources(&root.join("crates"))? {
         let text = std::fs::read_to_string(&file)?;
         let metrics = text.split('"').filter(is_metric);
+        // The series of a histogram are documented under its name.
+        let metrics = metrics.map(|name| match name.rsplit_once('_') {
+            Some((histogram, "sum" | "count")) if histogram.ends_with("_seconds") => histogram,
+            _ => name,
+        });
         missing
             .extend(metrics.filter(|name| !page.contains(&format!("`{name}`"))).map(str::to_owned));
     }
