@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from catalog import appends
-from runner import results, usage
+from runner import counts, results, usage
 from runner.context import Context, Server
 from targets import sections
 from targets.figures import Figure, Report, alternate, compare, round_seconds
@@ -42,6 +42,13 @@ def get(context: Context, servers: list[Server]) -> Iterator[Figure]:
     rounds = alternate(context, *(partial(load, "get", seconds=seconds, warmup_seconds=seconds / 10) for load in loads))
     yield from compare("GET/s", SIDES, rounds, lambda of: of["operations_per_second"], raw=rounds)
     yield from compare("CPU µs per GET", SIDES, rounds, lambda of: of["server_cpu_us_per_operation"])
+    if not counts.is_available():
+        return
+    for side, binary, server, load in zip(SIDES, (context.options.binary, context.options.old_binary), servers, loads, strict=True):
+        count = partial(counts.per_operation, pid=server.process.pid, work=partial(load, "get", seconds=seconds, warmup_seconds=0))
+        yield Figure(f"system calls per GET, {side}", [count(counts.SYSTEM_CALLS)])
+        with counts.allocation_probes(binary) as events:
+            yield Figure(f"allocations per GET, {side}", [count(events)])
 
 
 def listing(context: Context, servers: list[Server]) -> Iterator[Figure]:
