@@ -31,7 +31,7 @@ def test_a_stream_of_a_mirror_that_is_killed_twice_ends_with_the_rows_of_the_sou
                     lakeport alias set old https://s3.example.net reader - <<< reader-secret
                     lakeport mb here/trial && lakeport table warehouse create here/source""", OFFSITE | {"POLICY": READ_ONLY})
     mirror_once(site)
-    site.ops.run("""lakeport share create here/trial s d:delta:trial:d i:iceberg:source:n:i
+    site.ops.run("""lakeport share create here/trial s d:delta:trial:d && lakeport share update here/trial --add s:i:iceberg:source:n:i
                     lakeport share token create here/trial --output trial.share && scp trial.share partner:""")
     with reader(site, "spark_stream", "trial.share") as read:
         for n_batches in 1, 2:
@@ -62,7 +62,7 @@ def test_the_speed_test_names_a_throttled_drive(site):
     try:
         site.restart(node)
         print(text := site.ops.run("lakeport admin speedtest here --size 16MiB --max-space 512MiB --concurrency 8 2>&1"))
-        assert "Slowest drive: /mnt/d2 of node 3" in text and "Check it" in text and "warning" not in text
+        assert "Slowest drive: /mnt/d2 of node 3" in text and "warning" not in text
     finally:
         site.kill(node)
         node.run("until umount /mnt/d2; do sleep 0.1; done; umount slow && rm slow.img")

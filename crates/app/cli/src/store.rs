@@ -46,6 +46,7 @@ pub(crate) struct Store {
     http: reqwest::Client,
     url: Url,
     alias: Alias,
+    session_token: Option<String>,
     region: String,
     clock: SystemClock,
 }
@@ -101,7 +102,14 @@ impl Store {
             .ca_file(trust.ca_file.as_deref().or(alias.ca_file.as_deref()))?
             .build()
             .map_err(|e| ClientError::Network { url: alias.url.clone(), cause: e.to_string() })?;
-        Ok(Self { http, url, alias, region: REGION.to_owned(), clock: SystemClock::new() })
+        Ok(Self {
+            http,
+            url,
+            alias,
+            session_token: None,
+            region: REGION.to_owned(),
+            clock: SystemClock::new(),
+        })
     }
 
     /// For a store that accepts only signatures for its own region.
@@ -120,9 +128,15 @@ impl Store {
                 secret_key: secret_key.to_owned(),
                 ..self.alias.clone()
             },
+            session_token: None,
             region: self.region.clone(),
             clock: SystemClock::new(),
         }
+    }
+
+    /// The same store with temporary credentials.
+    pub(crate) fn with_session(&self, [access_key, secret_key, token]: [String; 3]) -> Self {
+        Self { session_token: Some(token), ..self.with_credentials(&access_key, &secret_key) }
     }
 
     /// The credentials, and where it is.
@@ -200,7 +214,7 @@ impl Store {
         let credential = AwsCredential {
             key_id: self.alias.access_key.clone(),
             secret_key: self.alias.secret_key.clone(),
-            token: None,
+            token: self.session_token.clone(),
         };
         let service = match ask.service {
             Service::S3 | Service::UnsignedPayload => "s3",

@@ -191,12 +191,21 @@ impl<'a> Folder<'a> {
             .await
     }
 
-    /// A file that can't be deleted, such as a locked one, does not keep the others.
     pub(super) async fn delete(&self, paths: &[String], round: &Round) -> Result<(), ClientError> {
+        self.delete_with(self.target.s3, paths, round).await
+    }
+
+    /// A file that can't be deleted, such as a locked one, does not keep the others.
+    pub(super) async fn delete_with(
+        &self,
+        s3: &S3,
+        paths: &[String],
+        round: &Round,
+    ) -> Result<(), ClientError> {
         let (table, mut result) = (&self.target.table, Ok(()));
         for some in paths.chunks(lakeport_table_read::DELETE_KEYS_MAX) {
             let keys: Vec<_> = some.iter().map(|path| table.key(path)).collect();
-            let deleted = self.target.s3.delete_all(&table.bucket, &keys).await;
+            let deleted = s3.delete_all(&table.bucket, &keys).await;
             result =
                 result.and(deleted.map(|()| round.deleted_files.update(|n| n + keys.len() as u64)));
         }

@@ -7,6 +7,7 @@ use crate::catalog::migrate::connection::SourceArgs;
 use crate::catalog::migrate::plan::{Pointer, Target, canonical};
 use crate::catalog::migrate::selection::Selection;
 use crate::catalog::migrate::source::{Item, Kind, Source};
+use crate::s3::S3;
 use crate::{ClientError, Context};
 use async_trait::async_trait;
 use lakeport_iceberg_format::{
@@ -293,11 +294,18 @@ impl Table for IcebergTable<'_> {
         };
         let folder = self.folder(mirrored)?;
         let mut vanished = folder.vanished(&folder.source.relative(&mirrored.file)?).await?;
-        if !vanished.is_empty() {
-            let needed =
-                folder.target.files(&folder.target.metadata(&mirrored.file).await?, None).await?;
-            vanished.retain(|path| !needed.iter().any(|kind| kind.contains(path)));
+        if vanished.is_empty() {
+            return Ok(());
         }
-        folder.delete(&vanished, round).await
+        let needed =
+            folder.target.files(&folder.target.metadata(&mirrored.file).await?, None).await?;
+        vanished.retain(|path| !needed.iter().any(|kind| kind.contains(path)));
+        // The catalog protects its tables' files even from the root key.
+        let (own, vended) = (
+            &self.mirror.transfer.target,
+            self.catalogs.target.vended_credentials(&self.item).await,
+        );
+        let vended = vended.map(|keys| S3::new(own.store().with_session(keys)));
+        folder.delete_with(vended.as_ref().unwrap_or(own), &vanished, round).await
     }
 }

@@ -145,6 +145,17 @@ impl Target {
         }
     }
 
+    /// The access key, secret key and session token that the catalog vends for a table, if it does.
+    pub(crate) async fn vended_credentials(&self, item: &Item) -> Option<[String; 3]> {
+        let (namespace, name) = (item.levels.join(&self.separator), item.name.as_deref()?);
+        let path =
+            [self.warehouse.as_str(), "namespaces", &namespace, "tables", name, "credentials"];
+        let vended: Value = self.catalog.get(&path, &[]).await.ok()?;
+        let get =
+            |key: &str| vended["storage-credentials"][0]["config"][key].as_str().map(str::to_owned);
+        Some([get("s3.access-key-id")?, get("s3.secret-access-key")?, get("s3.session-token")?])
+    }
+
     async fn dry_run(
         &self,
         item: &Item,
