@@ -92,3 +92,18 @@ def test_a_cluster_runs_it_once_per_interval_beside_a_writer(make_cluster):
     assert [commit["operation"] for commit in table(node, "t").history()].count("OPTIMIZE") == 2
     assert sum(metric(other, "lakeport_catalog_maintenance_total") for other in cluster.nodes) == 2
     assert rows(node, "t") == written
+
+
+def test_all_nodes_share_the_tables_and_take_over_those_of_a_lost_node(make_cluster):
+    nodes = make_cluster(n_nodes=3).start().nodes
+    # A node gets none of 30 tables once in 60,000 runs.
+    names = [f"t{n}" for n in range(40)]
+    share(nodes[0], *names)
+    for chosen, n_done in (names[:30], 30), (names[30:], 40):
+        nodes[0].cli("table", "share", "update", "it/s", "--table", ",".join(f"s/{name}" for name in chosen), "--maintenance", "1h")
+        assert [row["state"] for row in ended(nodes[0]).values()] == ["succeeded"] * n_done
+        if n_done < len(names):
+            runs = [metric(node, "lakeport_delta_files_compacted_total") for node in nodes]
+            assert all(runs) and sum(runs) == 4 * n_done
+            nodes[2].kill()
+    assert all(rows(nodes[0], name) == [0, 1, 2, 3] for name in names)

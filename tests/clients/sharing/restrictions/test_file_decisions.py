@@ -22,7 +22,7 @@ from harness.gauges import metric
 from harness.last_release import OLD, needs_old
 from harness.movable_clock import MovableClock
 from harness.rule_owner import TABLES, Owner, counted
-from harness.rule_readers import data_files, oracle, redacted
+from harness.rule_readers import data_files, oracle, redacted, vended
 from harness.store import Store, wait_for
 from pyiceberg.transforms import BucketTransform, DayTransform, TruncateTransform
 from pyiceberg.types import StringType
@@ -138,8 +138,9 @@ def test_files_of_four_writers_give_the_rows_of_duckdb_and_no_withheld_byte(stor
                 for contents in download(reader.lines(table)), of_iceberg:
                     db.execute("CREATE OR REPLACE TABLE served AS FROM expected LIMIT 0")
                     for content in contents:
-                        (tmp_path / "served").write_bytes(content)
-                        db.execute(f"INSERT INTO served BY NAME FROM read_parquet('{tmp_path}/served')")
+                        # DuckDB caches a file by its name, size and second of modification.
+                        (path := tmp_path / f"served{zlib.crc32(content)}").write_bytes(content)
+                        db.execute(f"INSERT INTO served BY NAME FROM read_parquet('{path}')")
                         assert set(re.findall(rb"MK(?:row|card)[0-9a-f]{14}", content)) & markers <= allowed, (table, where)
                     different = "(FROM served EXCEPT ALL FROM expected) UNION ALL (FROM expected EXCEPT ALL FROM served)"
                     assert db.sql(f"SELECT id FROM ({different}) LIMIT 5").fetchall() == [], (table, where, columns)
@@ -217,10 +218,11 @@ def test_copies_outlast_a_new_column_and_another_decided_condition(store):
     assert copies(store) == before and {row["new"] for table in TABLES for row in reader.duckdb(table)} == {None}
 
 
-@pytest.mark.ci
-def test_a_mask_writes_only_its_column_also_after_an_eviction(unstarted):
+@pytest.mark.parametrize("encryption", [pytest.param("off", marks=pytest.mark.ci), "sse-s3"])
+def test_a_mask_writes_only_its_column_also_after_an_eviction(unstarted, encryption):
+    unstarted.start().cli("admin", "config", "set", "it", "encryption.default", encryption)
     source = sorted_rows(random.Random(1), 0, 30_000, 100).select(["id", "card", "noise", "kind"])
-    owner = Owner(unstarted.start(), source, "kind").share("--mask", "card=hash", "--mask", "kind=null")
+    owner = Owner(unstarted, source, "kind").share("--mask", "card=hash", "--mask", "kind=null")
     reader = owner.recipient("r", "first=0")
     [content] = download(reader.lines("d"))
     served, group = pq.read_table(io.BytesIO(content)), pq.read_metadata(io.BytesIO(content)).row_group(0)
@@ -253,6 +255,24 @@ def test_a_long_query_shows_its_progress_and_gets_fresh_urls(unstarted):
         assert "Copying: s.d for Delta Sharing clients" in unstarted.cli("share", "info", owner.path).stdout
         clock.move(seconds=3_700)
     assert [requests.get(file["url"], headers={"Range": "bytes=0-3"}).content for file in query.result()] == [b"PAR1"] * 2
+
+
+def test_an_iceberg_client_is_told_to_retry_before_its_time_out_and_the_work_goes_on(unstarted):
+    numbers = pa.array(range(4_000_000))
+    owner = Owner(unstarted.start(), pa.table({"id": [0], "card": ["a"]})).share("--mask", "card=hash")
+    owner.iceberg().append(pa.table({"id": numbers, "card": numbers.cast(pa.string())}))
+    loaded = owner.recipient().iceberg("i")
+    s3, statuses = vended(loaded), []
+    s3.meta.events.register("response-received", lambda response_dict, **_: statuses.append(response_dict["status_code"]))
+    bucket, key = loaded.current_snapshot().manifest_list.removeprefix("s3://").split("/", 1)
+    with ThreadPoolExecutor(1) as pool:
+        request = pool.submit(s3.get_object, Bucket=bucket, Key=key)
+        wait_for(lambda: copies(unstarted), "the small file is copied")
+        unstarted.process.send_signal(signal.SIGSTOP)
+        time.sleep(20)
+        unstarted.process.send_signal(signal.SIGCONT)
+    assert request.result() and (statuses[0], statuses[-1]) == (503, 200)
+    assert len(loaded.scan(selected_fields=("id",)).to_arrow()) == 1 + len(numbers) and copies(unstarted) == 2
 
 
 def test_preparing_covers_iceberg_clients(unstarted):
