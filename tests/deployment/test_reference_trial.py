@@ -52,17 +52,23 @@ def test_a_stream_of_a_mirror_that_is_killed_twice_ends_with_the_rows_of_the_sou
 
 @pytest.mark.skipif(not hard_disk.is_available(), reason="needs FUSE and mkfs.xfs")
 def test_the_speed_test_names_a_throttled_drive(site):
+    """The other drives share one disk, and can be as slow as an ordinary hard disk.
+
+    This one has no metadata. If it had, its node would refuse requests whenever it can't confirm their permissions in time.
+    """
     node = site.nodes[2]
     site.kill(node)
-    node.run("""mkfs.xfs -q -s size=4096 -l size=64m -d file,name=slow.img,size=600g && mkdir below slow
-                PYTHONPATH=$REPOSITORY/tests daemon slow python3 -m harness.hard_disk slow.img below
+    node.run("""test ! -e /mnt/d4/lakeport/meta/CURRENT
+                mkfs.xfs -q -s size=4096 -l size=64m -d file,name=slow.img,size=600g && mkdir below slow
+                mount -o loop slow.img slow && cp -a /mnt/d4/. slow && umount slow
+                PYTHONPATH=$REPOSITORY/tests daemon slow python3 -m harness.hard_disk slow.img below 10
                 until test -e below/disk; do sleep 0.1; done
                 device=$(losetup --find --show --direct-io=on --sector-size=4096 below/disk)
-                mount $device slow && losetup --detach $device && cp -a /mnt/d2/. slow && mount --bind slow /mnt/d2""")
+                mount $device slow && losetup --detach $device && mount --bind slow /mnt/d4""")
     try:
         site.restart(node)
         print(text := site.ops.run("lakeport admin speedtest here --size 16MiB --max-space 512MiB --concurrency 8 2>&1"))
-        assert "Slowest drive: /mnt/d2 of node 3" in text and "warning" not in text
+        assert "Slowest drive: /mnt/d4 of node 3" in text and "Check it" in text and "warning" not in text
     finally:
         site.kill(node)
-        node.run("until umount /mnt/d2; do sleep 0.1; done; umount slow && rm slow.img")
+        node.run("until umount /mnt/d4; do sleep 0.1; done; umount slow && rm slow.img")

@@ -1,6 +1,6 @@
 """A modelled hard disk, which charges seeks, transfers and flushes. It has no write cache, and does not reorder requests.
 
-It needs root, FUSE and `mkfs.xfs`. As a program, this serves one image: `hard_disk.py IMAGE FOLDER`.
+It needs root, FUSE and `mkfs.xfs`. As a program, this serves one image: `hard_disk.py IMAGE FOLDER [SLOWDOWN]`.
 """
 
 import contextlib
@@ -28,14 +28,14 @@ COUNTERS, COUNTER_NAMES = struct.Struct("=3d"), ("seeks", "flushes", "disk_secon
 
 
 class HardDisk(FuseDisk):
-    def __init__(self, image: Path) -> None:
+    def __init__(self, image: Path, slowdown: float = 1) -> None:
         super().__init__(image)
-        self.head, self.free_at = 0, 0.0
+        self.head, self.free_at, self.slowdown = 0, 0.0, slowdown
         image.with_suffix(".counters").write_bytes(bytes(COUNTERS.size))
         self.counters = mmap.mmap(os.open(image.with_suffix(".counters"), os.O_RDWR), COUNTERS.size)
 
     def charge(self, n_seeks: int, n_flushes: int, n_bytes: int) -> None:
-        seconds, now = n_seeks * SEEK_S + n_flushes * FLUSH_S + n_bytes / BYTES_PER_S, time.monotonic()
+        seconds, now = self.slowdown * (n_seeks * SEEK_S + n_flushes * FLUSH_S + n_bytes / BYTES_PER_S), time.monotonic()
         self.counters[:] = COUNTERS.pack(*map(sum, zip(COUNTERS.unpack(self.counters), (n_seeks, n_flushes, seconds), strict=True)))
         self.free_at = max(self.free_at, now - CATCH_UP_S) + seconds
         time.sleep(max(0, self.free_at - now))
@@ -112,4 +112,4 @@ def charged(folders: list[Path]) -> dict[str, float]:
 
 
 if __name__ == "__main__":
-    HardDisk(Path(sys.argv[1])).serve(Path(sys.argv[2]))
+    HardDisk(Path(sys.argv[1]), *map(float, sys.argv[3:])).serve(Path(sys.argv[2]))

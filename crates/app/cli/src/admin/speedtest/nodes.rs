@@ -88,17 +88,14 @@ impl Nodes {
     }
 
     pub(super) fn drives(&self) -> impl Iterator<Item = &Drive> {
-        self.info
-            .drives
-            .iter()
-            .flatten()
-            .filter(|drive| !drive.witness && drive.free_bytes.is_some())
+        self.info.drives.iter().flatten().filter(|drive| !drive.witness)
     }
 
     /// Drives on one file system count once.
     pub(super) fn free_bytes(&self) -> u64 {
         let free = self
             .drives()
+            .filter(|drive| drive.free_bytes.is_some())
             .map(|drive| (drive.file_system.as_ref().unwrap_or(&drive.id), drive.free_bytes));
         free.collect::<BTreeMap<_, _>>().into_values().flatten().sum()
     }
