@@ -1,4 +1,4 @@
-"""Flink in a child process, configured as in docs/guides/flink.md."""
+"""Flink in a child process, configured as in docs/guides/engines.md."""
 
 import hashlib
 import subprocess
