@@ -309,7 +309,7 @@ def test_a_node_dies_and_returns(balancer, cluster):
 def test_nodes_are_restarted_in_turn(balancer, cluster):
     """Clients that ask once, and never again, see nothing of it."""
     if balancer.kind == "nginx":
-        pytest.skip("now and then it gives a write to a node that stops: docs/operations/balancer.md")
+        pytest.skip("now and then it gives a write to a node that stops: docs/reference/network.md")
     stop, faults, n_done = threading.Event(), [], [0] * 4
 
     def work(worker):
