@@ -9,7 +9,7 @@ from harness.cluster import Cluster
 from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import Store, wait_all_ready, wait_for
 
-MANUAL = Path(__file__).parents[3] / "docs/operations/monitoring.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/deployment.md"
 EXPIRE_ALL = {"Rules": [{"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
 
 
