@@ -16,7 +16,7 @@ from harness.slapd import make_certificates
 from harness.store import Store, wait_for
 
 TOP, PASSWORD = "DC=corp,DC=test", "Correct-horse-1"
-MANUAL = (Path(__file__).parents[2] / "docs/operations/ldap.md").read_text()
+MANUAL = (Path(__file__).parents[2] / "docs/guides/users-and-policies.md").read_text()
 LEGACY_READERS = "Pre-Windows 2000 Compatible Access"
 
 
