@@ -247,7 +247,7 @@ def vault(tmp_path):
 
     try:
         wait_for(is_mounted, "Vault is up")
-        guide = open(os.path.join(os.path.dirname(__file__), "../../../docs/operations/master-keys.md")).read()
+        guide = open(os.path.join(os.path.dirname(__file__), "../../../docs/guides/encryption.md")).read()
         post("sys/policies/acl/lakeport", {"policy": guide.split("```hcl")[1].split("```")[0]}).raise_for_status()
         yield process, url, post("auth/token/create", {"policies": ["lakeport"]}).json()["auth"]["client_token"]
     finally:
