@@ -330,8 +330,9 @@ def test_the_guide(minio, store, tmp_path):
     table.append(rows)
     table.delete("id >= 900")
 
+    steps = GUIDE.read_text().split("\n## Migrate from MinIO\n")[1].split("\n## ")[0]
     # The first block only sets the aliases.
-    script = "\n".join(re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.S)[1:])
+    script = "\n".join(re.findall(r"```sh\n(.*?)```", steps, re.S)[1:])
     script = re.sub(r"s3://lake/\S+\.metadata\.json", table.metadata_location, script)
     (tmp_path / "lakeport").symlink_to(BINARY)
     env = store.env | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
