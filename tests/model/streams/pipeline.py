@@ -22,7 +22,7 @@ PROPAGATION_S = 1
 
 
 class Cause(StrEnum):
-    """The only reasons for which a consumer may get an error. `docs/guides/streams.md` lists them."""
+    """The only reasons for which a consumer may get an error. `docs/reference/streams.md` lists them."""
 
     REPLACED = "table replaced"
     ACCESS = "access withdrawn"
