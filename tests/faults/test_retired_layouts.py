@@ -23,7 +23,7 @@ def geometries(node):
 
 
 def expanded_for_zones(make_cluster, fill):
-    """Follows docs/operations/zones.md for an existing cluster. Zone a holds six shards of the first layout's 8+4."""
+    """Follows docs/operations/cluster.md to add zones. Zone a holds six shards of the first layout's 8+4."""
     cluster = make_cluster(n_nodes=4, n_drives=4, env=FAST_TIMERS)
     for node in cluster.nodes:
         node.args += ["--index-groups", "2"]
