@@ -150,9 +150,11 @@ impl Engine {
         range: CellRange,
     ) -> Result<AlignedBuf, Error> {
         metrics::counter!("lakeport_object_hedged_reads_total").increment(1);
+        let bound = self.hedge().bound();
         let rebuilt = pin!(self.rebuild(target, range));
         match select(direct, rebuilt).await {
             Either::Left((Ok(data), _)) => {
+                self.hedge().hedge_lost(bound);
                 self.was_in_time(target, range.shard, began);
                 Ok(data)
             }
@@ -162,6 +164,7 @@ impl Engine {
             }
             Either::Right((Ok(data), _)) => {
                 degraded("slow");
+                self.hedge().hedge_won();
                 self.was_late(target, range.shard, began);
                 Ok(data)
             }

@@ -31,6 +31,9 @@ const RECENT: usize = 16;
 /// Shortest wait for a drive, in lower quartiles of those. A few slow drives do not move that.
 const RECENT_QUARTILES: u64 = 4;
 
+/// Each read takes one part in this many off the backoff, which halves it in about 700 reads.
+const BACKOFF_DECAY: u64 = 1_024;
+
 /// Learns how long drives take, and says when waiting has become unusual.
 pub(crate) struct HedgeClock {
     floor: Duration,
@@ -39,6 +42,8 @@ pub(crate) struct HedgeClock {
     n_reads: AtomicU32,
     bound_us: AtomicU64,
     recent_us: [AtomicU64; RECENT],
+    /// The shortest wait after hedges that the drive beat. Busy CPUs delay reads too, and a hedge then only adds work.
+    backoff_us: AtomicU64,
     /// Hundredths of reads that hedges may spend.
     allowance: AtomicI64,
 }
@@ -52,22 +57,39 @@ impl HedgeClock {
             n_reads: AtomicU32::new(0),
             bound_us: AtomicU64::new(micros(FIRST_BOUND.clamp(floor, ceiling.max(floor)))),
             recent_us: Default::default(),
+            backoff_us: AtomicU64::new(0),
             allowance: AtomicI64::new(HEDGES_SAVED * 100),
         }
     }
 
     /// How long to wait for a drive before its bytes are sought elsewhere: twice the 95th
-    /// percentile, but not many times what most reads take; longer while all reads are slow; and within the limits of the
-    /// settings.
+    /// percentile, but not many times what most reads take; longer while all reads are slow or hedges do not help; and
+    /// within the limits of the settings.
     pub(crate) fn bound(&self) -> Duration {
         let mut recent = self.recent_us.each_ref().map(|us| us.load(Ordering::Relaxed));
         let (_, quartile, _) = recent.select_nth_unstable(RECENT / 4);
         let bound =
             quartile.saturating_mul(RECENT_QUARTILES).max(self.bound_us.load(Ordering::Relaxed));
-        Duration::from_micros(bound).min(self.ceiling)
+        Duration::from_micros(bound.max(self.backoff_us.load(Ordering::Relaxed))).min(self.ceiling)
+    }
+
+    /// The drive responded before a hedge that was started at this bound.
+    pub(crate) fn hedge_lost(&self, bound: Duration) {
+        self.backoff_us.fetch_max(micros(self.ceiling.min(2 * bound)), Ordering::Relaxed);
+    }
+
+    /// A hedge had the bytes before the drive.
+    pub(crate) fn hedge_won(&self) {
+        self.reduce_backoff(2);
+    }
+
+    fn reduce_backoff(&self, parts: u64) {
+        let reduced = |us: u64| (us > 0).then(|| us - us.div_ceil(parts));
+        let _ = self.backoff_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reduced);
     }
 
     pub(crate) fn record(&self, took: Duration) {
+        self.reduce_backoff(BACKOFF_DECAY);
         self.counts[bucket_of(micros(took))].fetch_add(1, Ordering::Relaxed);
         if self.allowance.load(Ordering::Relaxed) < HEDGES_SAVED * 100 {
             self.allowance.fetch_add(HEDGED_PERCENT, Ordering::Relaxed);
@@ -186,6 +208,20 @@ mod tests {
         (0..RECENT).for_each(|_| clock.record(MS(25)));
         assert_eq!(clock.bound(), MS(100));
         (0..RECENT / 2).for_each(|_| clock.record(MS(1)));
+        assert_eq!(clock.bound(), MS(10));
+    }
+
+    #[test]
+    fn lost_hedges_lengthen_the_wait_for_a_while() {
+        let clock = HedgeClock::new(MS(10), MS(1_000));
+        (0..64).for_each(|_| clock.record(MS(1)));
+        (0..8).for_each(|_| clock.hedge_lost(MS(10)));
+        assert_eq!(clock.bound(), MS(20), "one stall counts once");
+        clock.hedge_lost(clock.bound());
+        assert_eq!(clock.bound(), MS(40));
+        clock.hedge_won();
+        assert_eq!(clock.bound(), MS(20));
+        (0..750).for_each(|_| clock.record(MS(1)));
         assert_eq!(clock.bound(), MS(10));
     }
 
