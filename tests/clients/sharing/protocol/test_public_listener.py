@@ -224,6 +224,9 @@ def test_its_own_certificate_is_reloaded_and_monitored(own_store, tmp_path):
     authority.issue(tmp_path / "certs")
     store = own_store(n_drives=1, args=["--public-address", f"127.0.0.1:{port}", "--public-certs-dir", str(tmp_path / "certs")])
     assert requests.get(f"https://localhost:{port}/_lakeport/health/ready", verify=authority.file).ok
+    tls = ssl.create_default_context(cafile=authority.file)
+    with tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="localhost") as connection:
+        assert connection.cipher()[0] == "TLS_AES_128_GCM_SHA256"
     authority.issue(tmp_path / "certs")
     wait_for(lambda: ssl.get_server_certificate(("127.0.0.1", port)) == (tmp_path / "certs/public.crt").read_text(), "it is reloaded")
 

@@ -296,7 +296,9 @@ impl Connection {
         let stream = BufReader::with_capacity(capacity, stream);
         let handshake = TlsAcceptor::from(tls.config()).accept(stream);
         match within(self.settings.timeouts.header, handshake).await {
-            Some(Ok(stream)) => {
+            Some(Ok(mut stream)) => {
+                // This much is encrypted before each system call.
+                stream.get_mut().1.set_buffer_limit(Some(self.buffer_bytes as usize / 2));
                 let io = Lingering::new(stream, self.traffic.clone(), stall);
                 self.http(io, secure, slow_start).await;
             }

@@ -9,9 +9,9 @@ use arc_swap::ArcSwap;
 use lakeport_env::Clock;
 use lakeport_http::certificate_ends_at;
 use lakeport_jobs::{Job, JobSet};
-use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{CipherSuite, ServerConfig};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -47,13 +47,18 @@ impl TlsFiles {
         let key = PrivateKeyDer::from_pem_file(&self.key)
             .map_err(|e| bad(&self.key.display().to_string(), &e))?;
         let ends = chain.first().and_then(|certificate| certificate_ends_at(certificate));
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut config = ServerConfig::builder_with_provider(provider)
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        // OpenSSL's clients list AES-256 first, which has 14 rounds instead of 10. They get it if they don't offer AES-128.
+        provider
+            .cipher_suites
+            .sort_by_key(|of| of.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(|e| bad("TLS versions", &e))?
             .with_no_client_auth()
             .with_single_cert(chain, key)
             .map_err(|e| bad("certificate and key", &e))?;
+        config.ignore_client_order = true;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok((Arc::new(config), ends))
     }

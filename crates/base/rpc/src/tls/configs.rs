@@ -6,7 +6,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ClientHello, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
 use std::sync::Arc;
 use webpki::EndEntityCert;
 
@@ -185,7 +185,12 @@ impl Ends {
             roots.add(authority.certificate()?)?;
         }
         let roots = Arc::new(roots);
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        // AES-128 has 10 rounds instead of 14, and is as strong as the certificates' keys.
+        provider
+            .cipher_suites
+            .sort_by_key(|of| of.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let provider = Arc::new(provider);
         let client = client_config(&roots, certified, &provider)?;
         let mut bulk_client = client.clone();
         bulk_client.alpn_protocols.push(BULK.to_vec());
