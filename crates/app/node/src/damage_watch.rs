@@ -1,15 +1,19 @@
 //! Moves what the drives of this node know of their own damage into the heal backlog.
 
 use crate::health::NodeHealth;
+use lakeport_cluster::DriveStamp;
 use lakeport_drive::{Drive, DriveState};
 use lakeport_env::Mutant;
 use lakeport_heal::Healer;
 use lakeport_jobs::{Failure, JobSet};
+use lakeport_kv::MirroredKv;
 use lakeport_shard::{LocalShards, ShardStore};
 use std::sync::Arc;
 use std::time::Duration;
 
 const EVERY: Duration = Duration::from_secs(1);
+/// The pause after drives were stamped, which costs each two flushes.
+const STAMP_EVERY: Duration = Duration::from_secs(10);
 /// Wait after a check that could not be completed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Rounds of the backlog watch for which a drive stays marked after its losses were recorded. Until a node has seen them
@@ -18,6 +22,7 @@ const ROUNDS_HELD: u32 = 3;
 
 pub(crate) struct DamageWatch {
     pub(crate) shards: Arc<LocalShards>,
+    pub(crate) kv: Arc<MirroredKv>,
     pub(crate) healer: Healer,
     pub(crate) health: Arc<NodeHealth>,
 }
@@ -36,6 +41,37 @@ impl DamageWatch {
                 job.round_after(EVERY, watch.check_drives()).await;
             }
         });
+        jobs.spawn("drive-stamps", &watch, |watch, job| async move {
+            job.allow_long_rounds();
+            loop {
+                let mut due = watch.drives();
+                due.retain(|drive| drive.needs_stamp());
+                let pause = if due.is_empty() { EVERY } else { STAMP_EVERY };
+                job.round(watch.stamp_drives(due)).await;
+                job.idle(job.pause(pause)).await;
+            }
+        });
+    }
+
+    /// The record follows the drive, so a crash never makes a drive look rolled back.
+    async fn stamp_drives(&self, drives: Vec<Arc<Drive>>) -> Result<(), Failure> {
+        let mut stamping = Vec::new();
+        for drive in drives {
+            let (kv, id) = (Arc::clone(&self.kv), drive.identity().drive);
+            let last = tokio::task::spawn_blocking(move || DriveStamp::read(&*kv, id)).await??;
+            // A drive reports its own failure.
+            stamping.push(async move {
+                let stamp = DriveStamp(drive.stamp(last.0).await.ok()?);
+                (stamp != last).then_some((id, stamp))
+            });
+        }
+        let stamps: Vec<_> =
+            futures::future::join_all(stamping).await.into_iter().flatten().collect();
+        if !stamps.is_empty() {
+            let kv = Arc::clone(&self.kv);
+            tokio::task::spawn_blocking(move || DriveStamp::write(&*kv, &stamps)).await??;
+        }
+        Ok(())
     }
 
     /// The drives that can be read and written.

@@ -66,6 +66,7 @@ impl Watch {
     /// how it is.
     pub(crate) fn start(self, jobs: &mut JobSet) {
         let damage = crate::damage_watch::DamageWatch {
+            kv: Arc::clone(&self.kv),
             shards: Arc::clone(self.drives.shards()),
             healer: self.healer.clone(),
             health: Arc::clone(&self.health),

@@ -28,6 +28,8 @@ pub(crate) const IDENTITY: &[u8] = &[0];
 pub(crate) const START: &[u8] = &[0, 1];
 /// Key of the node's [`crate::RecoveryMark`].
 pub(crate) const RECOVERED: &[u8] = &[0, 2];
+/// Prefix of each drive's [`crate::DriveStamp`].
+pub(crate) const DRIVE_STAMP: &[u8] = &[0, 3];
 
 const CONTROL: u8 = 1;
 const INDEX: u8 = 2;

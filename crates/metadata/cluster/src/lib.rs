@@ -41,8 +41,9 @@ pub use network::{
     Calls, NoPeers, Peer, PeerError, PeerService, PeerTransport, Question, Reply, RpcTransport,
 };
 pub use node::{
-    Bootstrap, ClusterNode, Deps, ExportReader, GroupExport, GroupReadiness, GroupStart, Import,
-    LedGroup, NodeIdentity, Readiness, StartRecord, Stored, check_vote_guard, n_voters,
+    Bootstrap, ClusterNode, Deps, DriveStamp, ExportReader, GroupExport, GroupReadiness,
+    GroupStart, Import, LedGroup, NodeIdentity, Readiness, StartRecord, Stored, check_vote_guard,
+    n_voters,
 };
 pub use one_thread::SimulatedDrives;
 pub use recovery::{

@@ -13,6 +13,10 @@ impl Numbers {
         Self(AtomicU64::new(u64::from(boot) << 40))
     }
 
+    pub(crate) fn last(&self) -> u64 {
+        self.0.load(Ordering::SeqCst)
+    }
+
     pub(crate) fn next(&self) -> u64 {
         self.0.fetch_add(1, Ordering::SeqCst) + 1
     }

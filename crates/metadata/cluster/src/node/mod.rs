@@ -40,6 +40,6 @@ pub(crate) use identity::IdentityRow;
 pub use identity::NodeIdentity;
 pub use import::{GroupStart, Import};
 pub use readiness::{GroupReadiness, Readiness};
-pub use rollback::StartRecord;
+pub use rollback::{DriveStamp, StartRecord};
 pub use steering::LedGroup;
 pub use stored::Stored;

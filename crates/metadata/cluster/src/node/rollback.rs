@@ -1,10 +1,36 @@
-//! The record that detects a rollback of all of a node's drives, for example to a disk snapshot.
-//! The vote guard is then rolled back together with the log, so only other nodes can notice. See
+//! The records that detect a rollback of a node's drives, for example to a disk snapshot.
+//! If all are rolled back, so is the vote guard, and only other nodes can notice. See
 //! `docs/internals/formats/raft-log.md`.
 
 use crate::error::Error;
 use crate::keys;
 use lakeport_kv::{Durability, Kv, WriteBatch};
+use lakeport_types::DriveId;
+
+/// The generation that a drive's superblock is known to have reached. It detects the rollback of that drive alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DriveStamp(pub u64);
+
+impl DriveStamp {
+    fn key(drive: DriveId) -> Vec<u8> {
+        [keys::DRIVE_STAMP, drive.0.as_bytes()].concat()
+    }
+
+    /// 0 for a drive without one. Blocks.
+    pub fn read(kv: &dyn Kv, drive: DriveId) -> Result<Self, Error> {
+        let row = kv.rows(keys::META).get(&Self::key(drive))?;
+        Ok(Self(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes)))
+    }
+
+    /// Writes and syncs the stamps. Blocks.
+    pub fn write(kv: &dyn Kv, stamps: &[(DriveId, Self)]) -> Result<(), Error> {
+        let mut batch = WriteBatch::new();
+        for (drive, stamp) in stamps {
+            batch.put(keys::META, Self::key(*drive), stamp.0.to_be_bytes());
+        }
+        Ok(kv.write(batch, Durability::Synced)?)
+    }
+}
 
 /// A node's own record of its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
