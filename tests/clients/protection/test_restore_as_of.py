@@ -431,3 +431,19 @@ def test_a_replica_has_each_state_of_a_key_that_changes_often_in_one_round(site,
     for n, (at, body) in enumerate(states.items()):
         restore(store, "lake", at, "--from", "other", "--to", f"pond{n}")
         assert bodies(s3, f"pond{n}").get("k") == body, n
+
+
+@pytest.mark.parametrize("condition", [{"StringNotEquals": {"s3:x-amz-server-side-encryption": "AES256"}},
+                                       {"Null": {"s3:x-amz-server-side-encryption-customer-algorithm": "false"}}])
+def test_a_policy_that_denies_sse_c_binds_a_restore(site, condition):
+    protect(store := site())
+    (s3 := store.s3()).put_object(Bucket="lake", Key="sse-c", Body=b"1", **CUSTOMER_KEY)
+    write(s3, {"plain": b"2"})
+    at = moment()
+    write(s3, {"sse-c": None, "plain": None})
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::lake/*", "Condition": condition}
+    s3.put_bucket_policy(Bucket="lake", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+    done = store.cli("admin", "restore", "run", "it/lake", "--at", at, check=False)
+    assert done.returncode != 0 and "it has SSE-C" in done.stdout + done.stderr and keys(s3) == ["plain"]
+    s3.delete_bucket_policy(Bucket="lake")
+    assert restore(store, "lake", at)["restored"] >= 1 and keys(s3) == ["plain", "sse-c"]

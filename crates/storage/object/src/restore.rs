@@ -22,6 +22,7 @@ use lakeport_metadata::index::limits::stored_size;
 use lakeport_proto::index::command::Kind as Command;
 use lakeport_proto::index::{self, Encryption, EncryptionMode, ObjectVersion, Part, body, part};
 use lakeport_types::{ByteRange, HasClass, ObjectKey};
+use std::sync::Weak;
 
 /// An object as some store has stored it.
 pub struct PastObject {
@@ -142,6 +143,9 @@ impl Engine {
         {
             let why = "it has SSE-C, which the destination does not take: choose another with --to";
             return Err(ServerWriteError::Refused(why.to_owned()));
+        }
+        if let Some(policy) = self.write_policy().get().and_then(Weak::upgrade) {
+            policy.permit_customer_key(bucket.name.as_str(), key).await?;
         }
         Ok(None)
     }

@@ -18,6 +18,13 @@ pub trait WritePolicy: Send + Sync {
         derived: Option<Sse>,
         target: &'a EncryptionTarget,
     ) -> BoxFuture<'a, Result<Option<Sse>, ServerWriteError>>;
+
+    /// Fails if the bucket's policy denies an object with SSE-C.
+    fn permit_customer_key<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<(), ServerWriteError>>;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

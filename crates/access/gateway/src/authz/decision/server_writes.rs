@@ -12,6 +12,7 @@ use lakeport_object::{EncryptionTarget, Error, ServerWriteError, Sse, WritePolic
 use std::sync::Arc;
 
 const ALGORITHM: &str = "s3:x-amz-server-side-encryption";
+const CUSTOMER: &str = "s3:x-amz-server-side-encryption-customer-algorithm";
 const KMS_KEY: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
 
 /// What conditions see of a request with the headers for this encryption.
@@ -52,11 +53,11 @@ impl Gateway {
     async fn denial(
         &self,
         object: &Resource,
-        headers: Option<&Sse>,
+        headers: RequestKeys,
     ) -> Result<Option<String>, ServerWriteError> {
         let context = Context {
             now_ms: self.clock().wall().0,
-            request: Some(Arc::new(request_keys(headers))),
+            request: Some(Arc::new(headers)),
             ..Context::default()
         };
         let nobody = Principal::Anonymous;
@@ -89,6 +90,25 @@ impl Gateway {
 }
 
 impl WritePolicy for Gateway {
+    fn permit_customer_key<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<(), ServerWriteError>> {
+        Box::pin(async move {
+            let object = Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() };
+            let mut headers = RequestKeys::default();
+            headers.values.push((CUSTOMER, "AES256".to_owned()));
+            match self.denial(&object, headers).await? {
+                Some(statement) => Err(ServerWriteError::Refused(format!(
+                    "it has SSE-C, which {statement} of the policy of bucket '{bucket}' denies: change the policy, or choose \
+                     another destination with --to"
+                ))),
+                None => Ok(()),
+            }
+        })
+    }
+
     fn permitted<'a>(
         &'a self,
         bucket: &'a str,
@@ -98,17 +118,20 @@ impl WritePolicy for Gateway {
     ) -> BoxFuture<'a, Result<Option<Sse>, ServerWriteError>> {
         Box::pin(async move {
             let object = Resource::Object { bucket: bucket.to_owned(), key: key.to_owned() };
-            let Some(statement) = self.denial(&object, derived.as_ref()).await? else {
+            let Some(statement) = self.denial(&object, request_keys(derived.as_ref())).await?
+            else {
                 return Ok(derived);
             };
             // A policy may forbid the headers, so that nobody overrides the default.
-            if target.is_implied(derived.as_ref()) && self.denial(&object, None).await?.is_none() {
+            if target.is_implied(derived.as_ref())
+                && self.denial(&object, request_keys(None)).await?.is_none()
+            {
                 return Ok(derived);
             }
             if target.required_key.is_none() {
                 let stronger = self.stronger(bucket, derived.as_ref(), target).await?;
                 for sse in stronger {
-                    if self.denial(&object, Some(&sse)).await?.is_none() {
+                    if self.denial(&object, request_keys(Some(&sse))).await?.is_none() {
                         return Ok(Some(sse));
                     }
                 }
