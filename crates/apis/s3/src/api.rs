@@ -23,6 +23,7 @@ use s3s::host::{S3Host, VirtualHost};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 #[derive(Clone, Debug, Default)]
 pub struct S3Settings {
@@ -41,6 +42,7 @@ pub struct S3Api {
     sts: Sts,
     listeners: Arc<Listeners>,
     auth: Arc<Authenticator>,
+    xml_memory: Arc<Semaphore>,
     hosts: Arc<BucketHosts>,
     engine: Engine,
 }
@@ -99,6 +101,7 @@ impl S3Api {
             gateway,
             sts,
             auth: Arc::new(auth),
+            xml_memory: Arc::new(Semaphore::new(wire::XML_MEMORY)),
             hosts: Arc::new(settings.hosts),
             engine,
         }
@@ -136,7 +139,8 @@ impl S3Api {
             let is_listening = target.is_bucket && Listeners::takes(&parts);
             let (class, range) = (class_of(&parts, &target), parts.headers.get(RANGE).cloned());
             let body = RequestBody::new(&parts, Body::new(body));
-            let prepared = wire::prepare(&self.auth, parts, body.clone(), &target).await;
+            let prepared =
+                wire::prepare(&self.auth, &self.xml_memory, parts, body.clone(), &target).await;
             let signer =
                 prepared.as_ref().ok().and_then(|request| request.extensions().get::<Signer>());
             let grant = signer.and_then(|signer| match signer.principal {

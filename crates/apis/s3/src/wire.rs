@@ -27,16 +27,22 @@ use percent_encoding::percent_decode_str;
 use s3s::{S3Result, s3_error};
 use std::pin::pin;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 /// Largest XML body in bytes: CompleteMultipartUpload with 10,000 parts and checksums is 3 MiB.
 pub(crate) const XML_BODY_MAX: usize = 8 * 1024 * 1024;
+/// What the XML bodies that a node is receiving may hold together.
+pub(crate) const XML_MEMORY: usize = 32 * XML_BODY_MAX;
+/// A body takes that memory in such steps. The first is free, so that large bodies can't block ordinary requests.
+const XML_STEP: u32 = 128 * 1024;
 /// Longest path and query together: a key of 1,024 bytes, three times as long when encoded, and
 /// the parameters of a signature.
 const URI_MAX: usize = 16 * 1024;
 /// Checks a request and hands it on in the form `s3s` takes.
 pub(crate) async fn prepare(
     auth: &Authenticator,
+    xml_memory: &Semaphore,
     mut parts: Parts,
     body: RequestBody,
     target: &Target,
@@ -67,7 +73,7 @@ pub(crate) async fn prepare(
         }
         return Ok(Request::from_parts(parts, s3s::Body::http_body_unsync(payload)));
     }
-    let body = whole(payload, Timeouts::of(&parts.extensions).body).await?;
+    let body = whole(payload, Timeouts::of(&parts.extensions).body, xml_memory).await?;
     check_document(&mut parts.headers, trailers, &query, &body)?;
     let body = match parameter(&query, "policy") {
         Some(_) => body,
@@ -104,12 +110,12 @@ pub(crate) fn target(parts: &Parts, hosts: &BucketHosts) -> Target {
 }
 
 /// A document, read whole within its limits. The client may pause for `idle`, and must keep up a minimum speed.
-async fn whole<B>(body: B, idle: Duration) -> S3Result<Bytes>
+async fn whole<B>(body: B, idle: Duration, memory: &Semaphore) -> S3Result<Bytes>
 where
     B: http_body::Body<Data = Bytes, Error = BodyError>,
 {
     let (mut body, mut document) = (pin!(body), Vec::new());
-    let started = Instant::now();
+    let (started, mut held) = (Instant::now(), Vec::new());
     loop {
         let earned = Duration::from_secs(document.len() as u64 / MIN_BODY_BYTES_PER_S);
         let deadline = Instant::now().min(started + idle + earned) + idle;
@@ -123,6 +129,15 @@ where
                 MaxMessageLengthExceeded,
                 "the request body exceeds the limit of {XML_BODY_MAX} bytes"
             ));
+        }
+        // Waiting could deadlock, because the other holders need more too.
+        while document.len() + data.len() > (held.len() + 1) * XML_STEP as usize {
+            held.push(memory.try_acquire_many(XML_STEP).map_err(|_| {
+                s3_error!(
+                    SlowDown,
+                    "This node is receiving too many large XML bodies: retry the request."
+                )
+            })?);
         }
         document.extend_from_slice(&data);
     }
@@ -240,7 +255,28 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(pause_s)).await;
             Ok(Frame::data(Bytes::from(vec![b' '; len])))
         });
-        whole(http_body_util::StreamBody::new(parts), Duration::from_secs(60)).await
+        whole(
+            http_body_util::StreamBody::new(parts),
+            Duration::from_secs(60),
+            &Semaphore::new(XML_MEMORY),
+        )
+        .await
+    }
+
+    #[tokio::test]
+    async fn only_large_documents_need_memory() {
+        let step = XML_STEP as usize;
+        for (free, len, fits) in
+            [(0, step, true), (0, step + 1, false), (step, 2 * step, true), (step, 3 * step, false)]
+        {
+            let memory = Semaphore::new(free);
+            let parts = stream::iter([Ok(Frame::data(Bytes::from(vec![b' '; len])))]);
+            let read =
+                whole(http_body_util::StreamBody::new(parts), Duration::from_secs(60), &memory)
+                    .await;
+            let code = read.as_ref().err().map(|error| error.code().as_str());
+            assert_eq!((code, memory.available_permits()), ((!fits).then_some("SlowDown"), free));
+        }
     }
 
     #[tokio::test(start_paused = true)]
