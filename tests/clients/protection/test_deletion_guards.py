@@ -117,6 +117,8 @@ def test_a_purge_over_the_quota_reports_what_object_lock_keeps(store):
     for _ in range(2):
         table.append(ROWS)
     held = keys(s3, "lake", "t/data/")[0]
+    s3.put_object(Bucket="lake", Key=held.replace("00000-0-", "00007-0-"), Body=b"of a failed commit")
+    assert len(keys(s3, "lake", "t/data/")) == 3
     s3.put_object_legal_hold(Bucket="lake", Key=held, LegalHold={"Status": "ON"})
     store.cli("admin", "quota", "set", "it/lake", "1KiB")
     with pytest.raises(ForbiddenError, match="quota"):

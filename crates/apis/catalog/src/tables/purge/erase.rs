@@ -2,7 +2,7 @@
 //!
 //! Files are deleted before those that reference them: data files, then manifests, then manifest
 //! lists, and the current metadata file last. A restarted purge therefore finds everything that is
-//! left. For the same reason, if a stage has to keep a file, the later stages delete nothing.
+//! left. For the same reason, if a stage has to keep a file, the later stages delete no metadata.
 
 use super::delay::Blockers;
 use super::{Purge, PurgedLocation};
@@ -182,8 +182,8 @@ impl Erasure<'_> {
         let eraser =
             Eraser { engine: self.site.engine, bucket: self.site.bucket, owner: self.site.owner };
         let mut n_deleted = 0;
-        // After a blocker, the later stages only count what is locked.
-        let may_delete = stage == Stage::Data || self.blockers.lock().is_empty();
+        // After a blocker, the metadata stays for the next attempt, and is only counted if it is locked.
+        let may_delete = self.blockers.lock().is_empty();
         for area in &self.areas {
             let should_delete = |object: &ObjectInfo| {
                 let Some(name) = self.folders.name_in(area.location, &object.key) else {
@@ -204,7 +204,9 @@ impl Erasure<'_> {
                 }
                 let is_data = stage == Stage::Data
                     || stage == Stage::Lists && !self.folders.is_metadata(&object.key);
-                !self.must_wait(area, object, is_data) && may_delete
+                let names_no_files =
+                    stage == Stage::Data || is_data && named.stage_of(&object.key).is_none();
+                !self.must_wait(area, object, is_data) && (may_delete || names_no_files)
             };
             let erased =
                 eraser.some_of_folder(area.location.key(), area.own.clone(), &should_delete).await;
