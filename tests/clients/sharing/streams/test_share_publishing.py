@@ -145,6 +145,17 @@ def test_branches_and_tags(store, options):
     assert reader.ids("i") == [1]
 
 
+def test_a_tag_that_lacks_a_filtered_column_is_refused(store):
+    owner = Owner(store, rows(1)).share()
+    owner.iceberg().manage_snapshots().create_tag(owner.iceberg().current_snapshot().snapshot_id, "v1").commit()
+    owner.iceberg().update_schema().add_column("region", StringType()).commit()
+    owner.update("--remove", "s/d", "--table", "s/i", "--row-filter", "region IS NULL")
+    reader, refused = owner.recipient(), store.cli("share", "update", owner.path, "--publish", "ref:v1", check=False)
+    assert "don't fit this branch or tag" in refused.stderr and reader.ids("i") == [1]
+    owner.update("--table", "s/i", "--row-filter", "id > 0", "--publish", "ref:v1")
+    assert reader.ids("i") == [1]
+
+
 def test_a_delay(store):
     owner = Owner(store, rows(1)).share("--publish", "delay:1h")
     reader = owner.recipient()

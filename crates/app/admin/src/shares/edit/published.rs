@@ -7,7 +7,7 @@ use crate::shares::rule;
 use crate::shares::terms::Terms;
 use crate::table_check::Source;
 use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView};
-use lakeport_metadata::control::{Publishing, SHARE_HISTORY, SharedTable};
+use lakeport_metadata::control::{ControlView, Publishing, SHARE_HISTORY, SharedTable};
 use lakeport_table_read::Error as TableError;
 
 impl Edit<'_> {
@@ -89,6 +89,31 @@ impl Edit<'_> {
         let why = text.split(". To open it").next().unwrap_or_default();
         Err(AdminError::invalid(format!("these options don't fit the published version, so that {why}"))
             .with_remedy("list and filter only columns that it has, and mask or exclude the others until they are published"))
+    }
+
+    /// Refuses a branch or tag whose schema would close a table that recipients can read now.
+    pub(super) async fn keep_open_at_reference(
+        &self,
+        after: &ControlView,
+    ) -> Result<(), AdminError> {
+        let (rewriter, before) =
+            (&self.admin.rewriter, self.view.tables(self.id, None, usize::MAX)?);
+        for new in after.tables(self.id, None, usize::MAX)? {
+            if let Err(error @ TableError::InvalidView { .. }) =
+                rewriter.check_published(after, &new).await
+                && let Some(old) = before.iter().find(|old| old.id == new.id)
+                && rewriter.check_published(self.view, old).await.is_ok()
+            {
+                let text = error.to_string();
+                let why = text.split(". To open it").next().unwrap_or_default();
+                return Err(AdminError::invalid(format!(
+                    "its options don't fit this branch or tag, so that {why}"
+                ))
+                .about(&format!("table '{}.{}'", new.schema, new.name))
+                .with_remedy("choose another one, or list and filter only columns that it has"));
+            }
+        }
+        Ok(())
     }
 
     /// The table and its latest version for recipients after this edit, if that is held back and exists.

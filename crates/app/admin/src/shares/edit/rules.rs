@@ -220,6 +220,9 @@ impl Edit<'_> {
         {
             self.authorize_retention(&after).await?;
         }
+        if is_reference(&Publishing::from(self.command.publishing.clone())) {
+            self.keep_open_at_reference(&after).await?;
+        }
         if self.freezes()? {
             self.freeze().await?;
         } else if self.pins() && self.existing.is_some() {
