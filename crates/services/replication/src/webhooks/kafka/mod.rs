@@ -204,6 +204,16 @@ impl<'a> Producer<'a> {
         Ok(topic.map_or(0, |topic| topic.partitions.len()))
     }
 
+    /// The library can learn of other brokers while it connects, so they are checked again before any record is sent.
+    async fn open(&self, partition: &Partition) -> Result<PartitionClient> {
+        let (client, topic) = (&partition.cluster.client, self.spec.topic.clone());
+        check_advertised_hosts(client).await?;
+        let opened =
+            client.partition_client(topic, partition.number, UnknownTopicHandling::Error).await;
+        check_advertised_hosts(client).await?;
+        opened.map_err(|error| explain(&error))
+    }
+
     /// Gives the first waiting records their results. A refused batch is halved until only the records at fault fail.
     async fn send_batch(
         &self,
@@ -212,13 +222,7 @@ impl<'a> Producer<'a> {
     ) {
         let mut client = match connection.take() {
             Some(client) => client,
-            None => {
-                let (client, topic) = (&partition.cluster.client, self.spec.topic.clone());
-                let opening =
-                    client.partition_client(topic, partition.number, UnknownTopicHandling::Error);
-                let opened = self.in_time(Box::pin(opening)).await;
-                opened.and_then(|opened| opened.map_err(|error| explain(&error)))
-            }
+            None => self.in_time(Box::pin(self.open(partition))).await.and_then(|opened| opened),
         };
         let mut batches = vec![partition.take_batch()];
         while let Some(mut batch) = batches.pop() {
