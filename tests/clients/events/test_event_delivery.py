@@ -98,6 +98,23 @@ def test_only_a_refused_key_waits_until_its_event_is_set_aside(store, receiver):
     assert state(store)["skipped"] == 0
 
 
+def test_an_erasure_deletes_skipped_events_and_names_waiting_ones(store, receiver):
+    create(s3 := store.s3(), "bucket")
+    refuse(receiver, "bucket/")
+    for key in "people/1", "people/2", "other":
+        put(s3, key, 1)
+        s3.delete_object(Bucket="bucket", Key=key)
+    wait_for(lambda: len(failing(store)) == 3, "all fail")
+    for key in "people/1", "other":
+        webhook(store, "skip", f"bucket/{key}", "--all")
+    wait_for(lambda: state(store)["skipped"] == 4, "they are set aside")
+    assert "wait for webhook jobs" in str(store.cli_json("admin", "erase", "it/bucket/people/"))
+    wait_for(lambda: state(store)["skipped"] == 2, "those of the prefix are deleted")
+    webhook(store, "skip", "bucket/people/2", "--all")
+    wait_for(lambda: "webhook" not in str(store.cli_json("admin", "erase", "it", "--list")), "no event waits")
+    wait_for(lambda: [one["key"] for one in webhook(store, "skipped")] == ["bucket/other"] * 2, "later ones are deleted too")
+
+
 def test_more_refused_events_than_the_window_holds(store, receiver):
     s3 = store.s3()
     create(s3, "bucket")

@@ -122,7 +122,7 @@ impl Replication {
                 remedy,
             ));
         }
-        let all = self.erasures().await?;
+        let all = self.erasures_in(&view)?;
         let finished = all.iter().rev().filter(|one| one.complete).skip(FINISHED_KEPT);
         let forget: Vec<u64> = finished.map(|one| one.id).collect();
         if all.len() - forget.len() >= RECORDS_MAX {
@@ -140,25 +140,35 @@ impl Replication {
 
     /// Does a recorded erasure in this store. If that fails, the result says so, and a background job goes on.
     pub async fn finish_erasure(&self, mut row: ErasureRow) -> Result<api::Erasure> {
-        let replicas = self.all_stored(&self.view().await?, REPLICA)?;
-        match self.deps.engine.apply_erasure(&row).await {
+        let view = self.view().await?;
+        let replicas = self.all_stored(&view, REPLICA)?;
+        let mut report = match self.deps.engine.apply_erasure(&row).await {
             Ok(erased) => {
                 row.applied_ms = self.now_ms();
                 let (erased_versions, erased_bytes) = (Some(erased.objects), Some(erased.bytes));
-                Ok(api::Erasure { erased_versions, erased_bytes, ..describe(&row, &replicas) })
+                api::Erasure { erased_versions, erased_bytes, ..describe(&row, &replicas) }
             }
             Err(error) => {
                 let warnings = vec![format!("the erasure goes on in the background: {error}")];
-                Ok(api::Erasure { warnings, ..describe(&row, &replicas) })
+                api::Erasure { warnings, ..describe(&row, &replicas) }
             }
-        }
+        };
+        self.add_waiting_events(&view, &[row], std::slice::from_mut(&mut report)).await?;
+        Ok(report)
     }
 
     /// The recorded erasures, oldest first.
     pub async fn erasures(&self) -> Result<Vec<api::Erasure>> {
         let view = self.view().await?;
+        let mut reports = self.erasures_in(&view)?;
+        self.add_waiting_events(&view, &view.erasures(0)?, &mut reports).await?;
+        Ok(reports)
+    }
+
+    /// The same as far as control state has them.
+    fn erasures_in(&self, view: &ControlView) -> Result<Vec<api::Erasure>> {
         let replicas =
-            if view.is_read_only() { Vec::new() } else { self.all_stored(&view, REPLICA)? };
+            if view.is_read_only() { Vec::new() } else { self.all_stored(view, REPLICA)? };
         Ok(view.erasures(0)?.iter().map(|row| describe(row, &replicas)).collect())
     }
 
@@ -206,8 +216,11 @@ impl Replication {
         }
         let shortened = tokio::time::timeout(WINDOWS_WAIT, self.shortened_windows()).await;
         let mut notes: Vec<_> = shortened.ok().and_then(Result::ok).flatten().into_iter().collect();
-        let mut pending: Vec<_> =
-            self.erasures().await?.into_iter().flat_map(|one| one.pending_replicas).collect();
+        let mut pending: Vec<_> = self
+            .erasures_in(&self.view().await?)?
+            .into_iter()
+            .flat_map(|one| one.pending_replicas)
+            .collect();
         pending.sort();
         notes.extend(pending.chunk_by(|a, b| a == b).map(|same| {
             format!(

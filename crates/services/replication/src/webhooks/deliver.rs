@@ -2,6 +2,7 @@
 //!
 //! Two loops share a [`Schedule`]: one posts, and the other reads the logs and stores the progress.
 
+use super::erase::erase_skipped;
 use super::event::{FAILING, HELD, SKIPPED, SKIPS, decode};
 use super::kafka::Producer;
 use super::schedule::{Place, Schedule};
@@ -49,6 +50,8 @@ struct Reading {
     has_begun: bool,
     at: Place,
     reader: Option<Reader>,
+    /// The last erasure that was applied to the events that are set aside.
+    last_erasure: u64,
 }
 
 impl Replication {
@@ -142,7 +145,15 @@ impl Delivery<'_> {
         }
         reading.at.control = cursors.control.and(reading.at.control.max(cursors.control));
         let has_more = self.read(&view, &heads, reading).await?;
+        let erasures = match heads.n_queued(id, SKIPPED) {
+            0 => Vec::new(),
+            _ => view.erasures(reading.last_erasure)?,
+        };
         drop(view);
+        if let Some(last) = erasures.last() {
+            erase_skipped(&queues, &erasures).await?;
+            reading.last_erasure = last.id;
+        }
         self.wake_poster.notify_one();
         if !has_more || !self.schedule.lock().has_room() {
             self.schedule.lock().sweep();
@@ -153,7 +164,7 @@ impl Delivery<'_> {
             }
         }
         let n_held = can_hold.then(|| heads.n_queued(id, HELD));
-        let has_loaded = self.store(&queues, n_held, &cursors).await?;
+        let has_loaded = self.store(&queues, n_held, &cursors, reading).await?;
         queues.drop_first(SKIPPED, heads.n_queued(id, SKIPPED).saturating_sub(SKIPPED_MAX)).await?;
         Ok(has_loaded || (has_more && self.schedule.lock().has_room()))
     }
@@ -257,7 +268,13 @@ impl Delivery<'_> {
 
     /// Stores the edits, and only then moves the cursors and reads held events. Returns whether it read any.
     /// `n_held` is `None` below the feature level that has queues.
-    async fn store(&self, queues: &Queues, n_held: Option<u64>, cursors: &Place) -> Result<bool> {
+    async fn store(
+        &self,
+        queues: &Queues,
+        n_held: Option<u64>,
+        cursors: &Place,
+        reading: &mut Reading,
+    ) -> Result<bool> {
         let (passed, (to_load, max), edits) = {
             let mut schedule = self.schedule.lock();
             match n_held {
@@ -272,6 +289,9 @@ impl Delivery<'_> {
             .iter()
             .map(|((queue, key), value)| queues.row(*queue, key.clone(), value.clone()))
             .collect();
+        if rows.iter().any(|row| row.queue == SKIPPED) {
+            reading.last_erasure = 0;
+        }
         // An event that is set aside has its new row before it loses the old one.
         rows.sort_by_key(|row| row.value.is_empty());
         queues.edit(&rows).await?;

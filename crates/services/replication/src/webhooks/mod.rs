@@ -1,6 +1,7 @@
 //! Webhooks: their configuration, and their cursors in the logs. A Kafka target is a webhook with another sender.
 
 mod deliver;
+mod erase;
 mod event;
 mod kafka;
 mod schedule;
