@@ -35,7 +35,7 @@ def test_the_top_help_starts_with_the_main_job(reader):  # noqa: F811
 
 @pytest.mark.parametrize(
     ("page", "assumed"),
-    [("users-and-policies", ""), ("sharing", ""), pytest.param("changes", SHARE, marks=NEEDS_JQ, id="changes")],
+    [("users-and-policies", ""), ("sharing", ""), pytest.param("../reference/revisions-and-plans", SHARE, marks=NEEDS_JQ, id="changes")],
 )
 def test_a_guide_works_in_page_order(reader, page, assumed):  # noqa: F811
     reader.paste("sh", "lakeport server ./data")

@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 const RENEW: &str = "renew it: replace public.crt and private.key in --certs-dir or --public-certs-dir, which needs no \
                      restart; or replace the certificate of the load balancer, and reload that";
 const PRIVATE_CA: &str = "use a certificate from a public CA, which hosted clients such as Databricks need; or send recipients \
-                          your CA certificate to trust (docs/operations/tls.md)";
+                          your CA certificate to trust (docs/operations/public-listener.md)";
 
 pub(crate) async fn check(
     check: Check<'_>,

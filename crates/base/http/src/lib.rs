@@ -1,5 +1,5 @@
 //! The set-up of every outgoing HTTP client. A caller names its [`Destination`], which decides the
-//! proxy, the allowed addresses and redirects, as docs/operations/outgoing-http.md describes.
+//! proxy, the allowed addresses and redirects, as docs/reference/network.md describes.
 //! It also has what both ends of a connection check: a certificate's expiry, and the stream probe.
 //!
 //! **Invariant:** no client is built elsewhere (see `clippy.toml`). A token of the server reaches a

@@ -56,7 +56,7 @@ enum Verb {
     #[command(
         before_help = "Examples:\n  lakeport admin kms forget here/finance --yes",
         after_help = "Only for a key that has no backup. Its objects stay listed and can be deleted, and new ones get a \
-                      new key. Replicas keep their keys, so try `kms recover` first. See docs/operations/master-keys.md."
+                      new key. Replicas keep their keys, so try `kms recover` first. See docs/guides/encryption.md."
     )]
     /// Give up the missing versions of a master key, so that keys can be created again
     Forget {
@@ -71,7 +71,7 @@ enum Verb {
     #[command(
         before_help = "Examples:\n  lakeport admin kms recover here --from standby",
         after_help = "It gives up the missing master keys and wraps the bucket keys with new ones. It also works after \
-                      `kms forget`. See docs/operations/master-keys.md."
+                      `kms forget`. See docs/guides/encryption.md."
     )]
     /// Fetch the bucket keys whose master keys are lost from a standby or a copy in S3
     Recover {

@@ -10,7 +10,7 @@ const VERSION: u8 = 1;
 
 pub(super) const SLOT_BYTES: usize = 16 * 1024;
 
-/// Groups that fit a slot. A node holds tens of groups (docs/scale.md), a few times less than this.
+/// Groups that fit a slot. A node holds tens of groups (docs/internals/scale.md), a few times less than this.
 pub(crate) const GROUPS_MAX: usize = 256;
 
 /// Magic, version, length.

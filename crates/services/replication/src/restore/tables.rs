@@ -1,4 +1,4 @@
-//! Makes the tables among restored objects appear (`docs/guides/restore-a-table.md`).
+//! Makes the tables among restored objects appear (`docs/reference/backup-and-restore.md`).
 //!
 //! **Invariants:** a log or a pointer is written only after every file of its version was found in the store. A folder never
 //! has commits of two logs. No share gets a table, a rule or a recipient that it does not have now.

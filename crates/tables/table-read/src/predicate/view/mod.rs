@@ -1,7 +1,7 @@
 //! Translates an Iceberg view into one table, its columns with their new names, and a row filter.
 //!
 //! **Invariant:** the result has the rows that the view has in its engine, in every time zone. Anything else is an
-//! error for the owner that names the construct. `docs/reference/view-sql.md` has the rules.
+//! error for the owner that names the construct. `docs/reference/restrictions.md` has the rules.
 
 mod filter;
 #[cfg(test)]
