@@ -39,7 +39,7 @@ def main() -> None:
         site = Deployment(Path(folder))
         try:
             site.set_up()
-            # The copy in S3 would compete for the CPUs.
+            # The off-site backup would compete for the CPUs.
             site.ops.run("lakeport admin replication remove here/offsite")
             result: dict[str, Any] = json.loads(site.ops.run(f"python3 {FOLDER}/on_ops.py", PRIVATE_CA, timeout=3600))
             print(result, flush=True)

@@ -1,4 +1,4 @@
-"""A simulated year on drives that are too small for the history window, with a standby and a copy in S3."""
+"""A simulated year on drives that are too small for the history window, with a standby and an off-site backup."""
 
 import contextlib
 import io

@@ -1,4 +1,4 @@
-"""`lakeport admin restore`: objects and buckets as of a time, from the store, a standby and a copy in S3."""
+"""`lakeport admin restore`: objects and buckets as of a time, from the store, a standby and an off-site backup."""
 
 import datetime
 import hashlib

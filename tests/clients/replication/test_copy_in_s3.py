@@ -1,4 +1,4 @@
-"""A copy in S3: its encryption, its recovery window, and rebuilds from a damaged one. `test_replication.py` has a real MinIO."""
+"""An off-site backup: its encryption, its recovery window, and rebuilds from a damaged one. `test_replication.py` has a real MinIO."""
 
 import datetime
 import json

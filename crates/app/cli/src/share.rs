@@ -74,7 +74,7 @@ enum Verb {
         before_help = "Examples:\n  lakeport share info here/sales"
     )]
     Info(ShareArg),
-    /// Delete the rewritten copies of a table now, and its deleted files that shares retain; the
+    /// Delete the rewritten files of a table now, and its deleted files that shares retain; the
     /// next query rewrites what it needs
     EraseCopies(copies::EraseArgs),
     /// List shares

@@ -48,7 +48,7 @@ pub struct ServerArgs {
     /// Directory for the metadata store (default: on the drives); repeat for several copies
     #[arg(long, env = "LAKEPORT_META_DIR", value_name = "DIR", value_delimiter = ',')]
     pub(crate) meta_dir: Vec<PathBuf>,
-    /// Directory on flash for local copies of shared files (default: on the drives); repeat for several devices
+    /// Directory on flash for the read cache of shared files (default: on the drives); repeat for several devices
     #[arg(long, env = "LAKEPORT_LOCAL_COPIES_DIR", value_name = "DIR", value_delimiter = ',')]
     pub(crate) local_copies_dir: Vec<PathBuf>,
     #[command(flatten)]

@@ -31,7 +31,7 @@ pub(crate) struct BudgetArgs {
     /// Cache of object data that is read repeatedly, or `off` (default: 1/8 of --memory)
     #[arg(long, env = "LAKEPORT_BLOCK_CACHE", value_name = "SIZE", value_parser = parse_budget_or_off)]
     block_cache: Option<usize>,
-    /// Cache of block hashes, and the index of local copies (default: 1/64 of --memory)
+    /// Cache of block hashes, and the index of the read cache (default: 1/64 of --memory)
     #[arg(long, env = "LAKEPORT_OBJECT_CACHE", value_name = "SIZE", value_parser = parse_budget)]
     object_cache: Option<usize>,
     /// Cache of the file lists, manifests and deletes of shared tables (default: 1/16 of --memory)

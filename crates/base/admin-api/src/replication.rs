@@ -24,7 +24,7 @@ routes! {
     SWITCH_OVER: Post "/replication/replicas/{name}/switchover", Replication, SwitchoverSpec => RoleChanged;
     /// Make this standby the primary
     PROMOTE: Post "/replication/promote", Replication, PromoteSpec => RoleChanged;
-    /// Start to fill this empty store from a copy in S3
+    /// Start to fill this empty store from an off-site backup
     REBUILD_FROM_COPY: Post "/replication/rebuild", Replication, CopyRebuildSpec => ();
     /// Make this store a standby; its primary sends this request
     ATTACH_STANDBY: Post "/replication/attach", Replication, StandbySpec => ();
@@ -40,7 +40,7 @@ pub struct ReplicaAddress {
     pub access_key: String,
     /// Its secret.
     pub secret_key: String,
-    /// `s3://BUCKET/PREFIX` for a copy in S3; absent for a standby.
+    /// `s3://BUCKET/PREFIX` for an off-site backup; absent for a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
     /// The S3 region. The default is `us-east-1`.
@@ -69,7 +69,7 @@ pub struct ReplicaSpec {
     /// Allows a former primary or replica to lose what this store lacks.
     #[serde(default)]
     pub discard_changes: bool,
-    /// For a copy in S3: encrypts all its objects with its key, also those that it has already.
+    /// For an off-site backup: encrypts all its objects with its key, also those that it has already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypt: bool,
 }
@@ -148,11 +148,11 @@ pub struct ReplicaChange {
     /// Allows that endpoint without TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_http: bool,
-    /// For a copy in S3.
+    /// For an off-site backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub credentials: Option<CopyCredentials>,
-    /// For a copy in S3: its region.
+    /// For an off-site backup: its region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Further buckets and warehouses to replicate.
@@ -161,7 +161,7 @@ pub struct ReplicaChange {
     /// Replicates all buckets from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_buckets: bool,
-    /// For a copy in S3: encrypts all its objects with its key, also those that it has already.
+    /// For an off-site backup: encrypts all its objects with its key, also those that it has already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypt: bool,
 }
@@ -283,7 +283,7 @@ pub struct ReplicaStatus {
     pub name: String,
     /// Where it is.
     pub endpoint: String,
-    /// `s3://BUCKET/PREFIX` of a copy in S3.
+    /// `s3://BUCKET/PREFIX` of an off-site backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
     /// Empty: all.
@@ -309,7 +309,7 @@ pub struct ReplicaStatus {
     /// What could not be sent, with the reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<String>,
-    /// Of a copy in S3.
+    /// Of an off-site backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub copy: Option<CopyStatus>,

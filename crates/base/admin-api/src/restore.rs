@@ -30,7 +30,7 @@ pub struct RestoreSpec {
     /// The name of the replica to read. The default is this store's recovery window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// A copy in S3 to read that is no replica of this store. It needs `admin:Replication`.
+    /// An off-site backup to read that is no replica of this store. It needs `admin:Replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<ReplicaAddress>,
     /// Another destination, as `BUCKET[/PATH]`. It needs `s3:GetObject` on the source and `s3:PutObject` there.

@@ -24,7 +24,7 @@ routes! {
     PREVIEW_SHARED_TABLE: Post "/shares/{share}/schemas/{schema}/tables/{table}/preview", DeltaSharingGetShare, PreviewRequest => TablePreview;
     /// Remove a share with its tokens
     DELETE_SHARE: Delete "/shares/{share}", DeltaSharingDeleteShare, () => ();
-    /// Delete the rewritten copies of a table's source, for all its shares
+    /// Delete the rewritten files of a table's source, for all its shares
     ERASE_COPIES: Delete "/shares/{share}/schemas/{schema}/tables/{table}/copies", DeltaSharingUpdateShare, () => ErasedCopies;
 }
 
@@ -46,7 +46,7 @@ pub struct PreviewRequest {
     pub rows: Option<usize>,
 }
 
-/// The rewritten copies of a table that were deleted.
+/// The rewritten files of a table that were deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ErasedCopies {

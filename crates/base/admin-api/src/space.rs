@@ -49,7 +49,7 @@ holders! {
     PublishedVersions = "published_versions",
     /// Deleted objects that a replica still needs
     ReplicationBacklog = "replication_backlog",
-    /// Local copies of shared files
+    /// Read cache of shared files
     LocalCopies = "local_copies",
     /// Rewrite cache
     RewriteCache = "rewrite_cache",

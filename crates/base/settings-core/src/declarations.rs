@@ -23,7 +23,7 @@ settings! {
     REPLICA_RECOVERY_WINDOW: Option<Duration> {
         name: "replication.recovery_window",
         default: "7d",
-        help: "How long a replica keeps what its primary deletes or overwrites, 1s to 365d, or off; set it on a standby, or on the primary for its copies in S3",
+        help: "How long a replica keeps what its primary deletes or overwrites, 1s to 365d, or off; set it on a standby, or on the primary for its off-site backups",
         parse: |text| parse::duration_or_off(text, "1s", "365d"),
     }
 

@@ -259,7 +259,7 @@ settings! {
     LOCAL_COPIES_SIZE: parse::SpaceLimit {
         name: "local_copies.size",
         default: "25%",
-        help: "Space on each node of a cluster for local copies of the shared files that it serves: a percentage of its \
+        help: "Space on each node of a cluster for the read cache of the shared files that it serves: a percentage of its \
                drives, a size such as 500GiB, or off",
         parse: parse::space_limit,
     }
@@ -267,7 +267,7 @@ settings! {
     LOCAL_COPIES_PREPARE: Vec<String> {
         name: "local_copies.prepare",
         default: "off",
-        help: "Shares whose local copies are filled after each commit, instead of by the first read: off, *, or a \
+        help: "Shares whose files enter the read cache after each commit, instead of at their second read: off, *, or a \
                comma-separated list of names",
         parse: parse::names,
     }

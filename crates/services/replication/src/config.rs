@@ -28,14 +28,14 @@ const BANDWIDTH_MIN: u64 = 100_000;
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ReplicaConfig {
     pub(crate) endpoint: String,
-    /// Of a copy in S3.
+    /// Of an off-site backup.
     pub(crate) location: Option<Location>,
     pub(crate) key: String,
     pub(crate) allow_http: bool,
     pub(crate) buckets: Vec<String>,
     pub(crate) bandwidth: u64,
     pub(crate) is_paused: bool,
-    /// A copy in S3 encrypts all its objects.
+    /// An off-site backup encrypts all its objects.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) encrypts: bool,
     /// When it was added, or last asked to start over.
@@ -65,7 +65,7 @@ impl ReplicaConfig {
             }
             _ => {
                 return Err(Error::invalid(
-                    "a copy in S3 needs a location s3://BUCKET/PREFIX and a key, and a standby takes neither",
+                    "an off-site backup needs a location s3://BUCKET/PREFIX and a key, and a standby takes neither",
                 ));
             }
         }

@@ -86,7 +86,7 @@ fn describe(row: &ErasureRow, replicas: &[Stored<ReplicaConfig>]) -> api::Erasur
 }
 
 impl Replication {
-    /// Whether a standby or a copy in S3 is configured.
+    /// Whether a standby or an off-site backup is configured.
     pub fn has_replicas(&self, view: &ControlView) -> Result<bool> {
         Ok(!self.all_stored::<ReplicaConfig>(view, REPLICA)?.is_empty())
     }

@@ -1,7 +1,7 @@
 //! The readers of the change log: replication to a standby or to S3, and event delivery to webhooks.
 //!
 //! The control leader runs one `sender` for each replica, and hands its transfers to all nodes. A replica is a `target`:
-//! a `standby` behind HTTP, or a copy in S3. The design is in `docs/internals/adr/0022-replication.md`.
+//! a `standby` behind HTTP, or an off-site backup. The design is in `docs/internals/adr/0022-replication.md`.
 //!
 //! **Invariants:** a pointer reaches a replica after the files that it names, and a delete after the pointer that
 //! stops naming its file. Nothing is acknowledged to the log before the replica has it.

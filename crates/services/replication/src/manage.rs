@@ -327,7 +327,7 @@ impl Replication {
                     "the replica can't be reached that way, so nothing was changed: {}",
                     error.message
                 ),
-                "check the address, the credentials, --region for a copy in S3, and the nodes' --ca-file",
+                "check the address, the credentials, --region for an off-site backup, and the nodes' --ca-file",
             )
         })
     }

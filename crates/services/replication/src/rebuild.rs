@@ -1,4 +1,4 @@
-//! Fills an empty store from a copy in S3. The store is a standby of the copy until it has everything, and the copy is
+//! Fills an empty store from an off-site backup. The store is a standby of the copy until it has everything, and the copy is
 //! only read. If something is lost, the store gets all the rest, and waits for the operator.
 
 mod losses;

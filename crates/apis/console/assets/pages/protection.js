@@ -1,4 +1,4 @@
-// Replication and backups. Restores of backups, copies in S3 and changes of a site's role stay on the command line.
+// Replication and backups. Restores of backups, off-site backups and changes of a site's role stay on the command line.
 
 import { admin, path } from "../api.js";
 import { basisOf, change } from "../changes.js";

@@ -73,7 +73,7 @@ enum Verb {
         after_help = "It gives up the missing master keys and wraps the bucket keys with new ones. It also works after \
                       `kms forget`. See docs/guides/encryption.md."
     )]
-    /// Fetch the bucket keys whose master keys are lost from a standby or a copy in S3
+    /// Fetch the bucket keys whose master keys are lost from a standby or an off-site backup
     Recover {
         /// Alias of the store
         alias: String,

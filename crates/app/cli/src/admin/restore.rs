@@ -63,7 +63,7 @@ struct RunArgs {
     /// A time such as 2026-01-31T09:00:00Z, a duration before now such as 10m, or `latest` for what a replica has now
     #[arg(long, value_name = "TIME")]
     at: String,
-    /// Name of a replica, or ALIAS/BUCKET/PREFIX of a copy in S3 with --key-file (default: the store's recovery window)
+    /// Name of a replica, or ALIAS/BUCKET/PREFIX of an off-site backup with --key-file (default: the store's recovery window)
     #[arg(long, value_name = "SOURCE")]
     from: Option<String>,
     /// Restore to another place

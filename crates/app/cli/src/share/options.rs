@@ -46,7 +46,7 @@ pub(crate) struct OptionArgs {
     #[allow(clippy::doc_markdown)] // help text
     #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
     row_filter: Option<String>,
-    /// Share only the partitions that match this condition, without rewriting files; "" removes it
+    /// Share only the partitions that match this condition, usually without rewriting files; "" removes it
     #[arg(long, value_name = "SQL", allow_hyphen_values = true)]
     partition_filter: Option<String>,
     /// Put this command's filters, masks and excluded columns into the share's own rule, which also restricts tables

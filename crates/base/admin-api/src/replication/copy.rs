@@ -1,9 +1,9 @@
-//! The state of a copy in S3, and the result of a rebuild from it.
+//! The state of an off-site backup, and the result of a rebuild from it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The encryption and the recovery window of a copy in S3.
+/// The encryption and the recovery window of an off-site backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CopyStatus {

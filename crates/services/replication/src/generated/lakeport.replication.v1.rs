@@ -26,10 +26,10 @@ pub struct Item {
     pub object: ::core::option::Option<::lakeport_proto::index::ObjectVersion>,
     #[prost(message, repeated, tag = "8")]
     pub parts: ::prost::alloc::vec::Vec<::lakeport_proto::index::Part>,
-    /// In a copy in S3: its chunks have authentication tags.
+    /// In an off-site backup: its chunks have authentication tags.
     #[prost(bool, tag = "35")]
     pub has_chunk_tags: bool,
-    /// In a copy in S3: a retained version uses the chunks in `bodies`.
+    /// In an off-site backup: a retained version uses the chunks in `bodies`.
     #[prost(bool, tag = "36")]
     pub shares_chunks: bool,
     /// When the primary removed it; of a put, the null version that it replaces. 0 if unknown.
@@ -371,7 +371,7 @@ impl Extent {
         }
     }
 }
-/// The object `site` of a copy in S3.
+/// The object `site` of an off-site backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyHead {
     #[prost(uint64, tag = "1")]
@@ -389,7 +389,7 @@ pub struct CopyHead {
     #[prost(bool, tag = "35")]
     pub encrypts: bool,
 }
-/// A lane of a copy in S3.
+/// A lane of an off-site backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyLane {
     #[prost(message, required, tag = "1")]

@@ -1,4 +1,4 @@
-//! Restores a key, prefix, table or bucket as of a time, from this store, a standby or a copy in S3.
+//! Restores a key, prefix, table or bucket as of a time, from this store, a standby or an off-site backup.
 //!
 //! A restore is a record in control state, and the control leader runs it. Its progress is the destination itself: a new
 //! leader starts again, and skips what is there.
@@ -114,9 +114,9 @@ fn check_spec(spec: &api::RestoreSpec, at_ms: u64) -> Result<()> {
     let problem = if spec.path.is_empty() {
         "name a bucket or warehouse, a prefix or a key"
     } else if n_sources > 1 {
-        "name either a replica or a copy in S3"
+        "name either a replica or an off-site backup"
     } else if spec.copy.as_ref().is_some_and(|copy| copy.location.is_none()) {
-        "a copy in S3 needs a location and a key, and a standby is named as a replica"
+        "an off-site backup needs a location and a key, and a standby is named as a replica"
     } else if at_ms == LATEST && n_sources == 0 {
         "'latest' is what a replica has now: name one with --from, or a time"
     } else if spec.delete_newer && (at_ms == LATEST || spec.to.is_some() || spec.table.is_some()) {

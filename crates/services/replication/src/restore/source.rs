@@ -1,4 +1,4 @@
-//! The one interface by which a restore reads the store, a standby or a copy in S3 as of a time.
+//! The one interface by which a restore reads the store, a standby or an off-site backup as of a time.
 
 use crate::error::{Error, Result};
 use crate::versions::Loaded;

@@ -1,4 +1,4 @@
-//! Deletes from a copy in S3 whose service refuses every write, even that of a mark.
+//! Deletes from an off-site backup whose service refuses every write, even that of a mark.
 //!
 //! **Invariant:** while the copy lacks a version whose removal no mark covers, it has no checkpoint. So a rebuild takes
 //! it for incomplete, and any other session compares listings, also that of a primary which was rolled back.

@@ -51,7 +51,7 @@ impl Session<'_> {
     }
 
     pub(super) async fn put_bucket(&self, bucket: Bucket) -> Result<()> {
-        // A copy in S3 wraps no keys, and stores the message as it is.
+        // An off-site backup wraps no keys, and stores the message as it is.
         let resends_keys =
             self.link.access.is_upgraded.load(Relaxed) && self.config().location.is_none();
         self.call(Call::PutBucket(Box::new(Bucket { resends_keys, ..bucket }))).await.map(drop)

@@ -41,7 +41,7 @@ use tokio::time::{Instant, sleep};
 const ACCESS_EVERY: Duration = Duration::from_millis(100);
 /// A standby that hears nothing stops serving recipients.
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// A copy in S3 needs no heartbeat, and its requests cost money.
+/// An off-site backup needs no heartbeat, and its requests cost money.
 const COPY_HEARTBEAT_EVERY: Duration = Duration::from_mins(5);
 /// From the start of one round to that of the next. Longer rounds have larger batches.
 const ROUND_EVERY: Duration = Duration::from_millis(500);

@@ -122,7 +122,7 @@ impl ReplicaConfig {
         if is_wanted && self.location.is_none() {
             return Err(Error::new(
                 "InvalidArgument",
-                "--encrypt is for a copy in S3",
+                "--encrypt is for an off-site backup",
                 "a standby stores objects as its primary does, so encrypt the buckets",
             ));
         }
@@ -374,7 +374,9 @@ impl Target for Archive {
             }
             // The checkpoint has the gaps.
             Call::Gap(_) => {}
-            Call::TakeOver(_) => return Err(Error::invalid("a copy in S3 can't become a primary")),
+            Call::TakeOver(_) => {
+                return Err(Error::invalid("an off-site backup can't become a primary"));
+            }
             Call::Apply(_) | Call::Past(_) => return Err(Error::malformed("the request")),
         }
         Ok(response)

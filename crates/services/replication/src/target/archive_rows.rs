@@ -1,4 +1,4 @@
-//! Control rows in a copy in S3: segments of changes, which one small object commits.
+//! Control rows in an off-site backup: segments of changes, which one small object commits.
 
 use super::archive::{Archive, damaged, if_intact};
 use crate::error::{Error, Result};

@@ -38,7 +38,7 @@ pub(crate) trait Target: Send + Sync {
 
     /// Marks a copy as incomplete without a write.
     async fn drop_checkpoint(&self) -> Result<()> {
-        Err(Error::invalid("only a copy in S3 drops its checkpoint"))
+        Err(Error::invalid("only an off-site backup drops its checkpoint"))
     }
 
     /// A bounded step of the replica's own background work, between rounds.

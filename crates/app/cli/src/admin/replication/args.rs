@@ -103,7 +103,7 @@ pub(super) enum Verb {
         #[arg(long)]
         yes: bool,
     },
-    /// Fill a new, empty store from a copy in S3
+    /// Fill a new, empty store from an off-site backup
     #[command(before_help = "Examples:
   lakeport admin replication rebuild here offsite/copies/lake --key-file copy.key")]
     Rebuild {
@@ -131,7 +131,7 @@ pub(super) struct Replica {
 pub(super) struct AddArgs {
     /// Alias of the primary
     pub(super) alias: String,
-    /// Alias of the standby, or ALIAS/BUCKET[/PREFIX] for a copy in S3
+    /// Alias of the standby, or ALIAS/BUCKET[/PREFIX] for an off-site backup
     pub(super) target: String,
     /// Name of the replica (default: its alias)
     #[arg(long)]
@@ -144,7 +144,7 @@ pub(super) struct AddArgs {
     pub(super) bandwidth: Option<String>,
     #[command(flatten)]
     pub(super) address: AddressArgs,
-    /// For a copy in S3: encrypt all its objects with its key, also those that it has already
+    /// For an off-site backup: encrypt all its objects with its key, also those that it has already
     #[arg(long)]
     pub(super) encrypt: bool,
     #[command(flatten)]
@@ -173,10 +173,10 @@ pub(super) struct UpdateArgs {
     /// Allow that endpoint without TLS
     #[arg(long, requires = "endpoint")]
     pub(super) allow_http: bool,
-    /// For a copy in S3: use the access key of this alias from now on
+    /// For an off-site backup: use the access key of this alias from now on
     #[arg(long, value_name = "ALIAS")]
     pub(super) credentials: Option<String>,
-    /// For a copy in S3: its region
+    /// For an off-site backup: its region
     #[arg(long, value_name = "NAME")]
     pub(super) region: Option<String>,
     /// Also replicate this bucket or warehouse; may be repeated
@@ -185,7 +185,7 @@ pub(super) struct UpdateArgs {
     /// Replicate all buckets, also later ones
     #[arg(long, conflicts_with = "add_buckets")]
     pub(super) all_buckets: bool,
-    /// For a copy in S3: encrypt all its objects with its key, also those that it has already
+    /// For an off-site backup: encrypt all its objects with its key, also those that it has already
     #[arg(long)]
     pub(super) encrypt: bool,
 }
@@ -195,10 +195,10 @@ pub(crate) struct AddressArgs {
     /// How the store's nodes reach the other side (default: the URL of its alias)
     #[arg(long, value_name = "URL")]
     pub(super) endpoint: Option<String>,
-    /// For a copy in S3: file with its key, or - for standard input; create one with `openssl rand -hex 32`
+    /// For an off-site backup: file with its key, or - for standard input; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE")]
     pub(super) key_file: Option<String>,
-    /// For a copy in S3: its region (default: us-east-1)
+    /// For an off-site backup: its region (default: us-east-1)
     #[arg(long, value_name = "NAME")]
     pub(super) region: Option<String>,
     /// Allow an endpoint without TLS

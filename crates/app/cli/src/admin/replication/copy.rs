@@ -1,4 +1,4 @@
-//! A copy in S3: its status, and `lakeport admin replication rebuild`.
+//! An off-site backup: its status, and `lakeport admin replication rebuild`.
 
 use crate::admin::UNREACHED_MAX;
 use crate::api::Api;

@@ -166,7 +166,7 @@ impl AddressArgs {
         let (name, path) = target.split_once('/').unwrap_or((target, ""));
         if path.is_empty() != self.key_file.is_none() {
             return Err(ClientError::usage(
-                "a copy in S3 needs ALIAS/BUCKET and --key-file, and a standby takes neither",
+                "an off-site backup needs ALIAS/BUCKET and --key-file, and a standby takes neither",
                 "create a key with `openssl rand -hex 32 > copy.key`, and keep it outside this site",
             ));
         }
