@@ -76,6 +76,11 @@ dist: ## A stripped tarball, a Debian package and an RPM, with checksums, in dis
 	@deploy/setup.sh binutils dpkg-dev rpm
 	@rm -rf dist && deploy/package/build.sh "$(BIN)" dist
 
+SITE_VENV ?= $(HOME)/.cache/lakeport-venv-site
+site: ## Build the manual as a searchable site in site/, and check its links and those in the sources
+	@deploy/venv.sh "$(SITE_VENV)" deploy/package/website.txt
+	@PYTHONDONTWRITEBYTECODE=1 "$(SITE_VENV)/bin/python" deploy/package/website.py site
+
 ##@ Develop
 
 # CI compiles our crates once, as the Rust tests need them, and runs the client tests against that binary too.
@@ -112,7 +117,7 @@ ci-demo:
 ci-tools:
 	@$(PYTEST) chaos tests/test_release_check.py deploy/test_source_times.py deploy/test_build_commit.py deploy/console-lint deploy/demo
 
-check: setup ## Formatting, house rules, lints, stale generated code
+check: setup site ## Formatting, house rules, lints, broken links, stale generated code
 	$(call say,formatting)
 	@cargo fmt --all --check
 	@cargo fmt --manifest-path benches/Cargo.toml --all --check

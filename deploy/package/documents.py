@@ -13,14 +13,14 @@ LICENCE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs
 
 
 def copy_manual(folder: Path) -> None:
-    """With every file that a page links to, such as the data of benchmarks."""
+    """With every file that a page links to, such as the data of benchmarks. `make site` reports broken links."""
     waiting = [ROOT / "README.md", ROOT / "LICENSE", ROOT / "docs"]
     while waiting:
         source = waiting.pop().resolve()
         target = folder / source.relative_to(ROOT)
         if source.is_dir():
             waiting += source.iterdir()
-        elif not target.exists():
+        elif source.exists() and not target.exists():
             target.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(source, target)
             if source.suffix == ".md":
