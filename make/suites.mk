@@ -2,7 +2,11 @@
 
 ##@ Release suites
 
-release-check: ## Every suite, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
+# Every suite tests the packages' binary, which has RocksDB compiled in.
+release-gate: dist last-release venv balancers clients spark4 ## What a release must pass in one run of at most 150 minutes after the builds (as root; Java 17)
+	@env -u MAKEFLAGS ROCKSDB=source python3 tests/release_check.py gate
+
+release-check: ## All other suites, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some
 	@env -u MAKEFLAGS python3 tests/release_check.py $(PARTS) $(if $(AGAIN),--again) $(if $(BINARY),--binary "$(BINARY)")
 
 # The demo as a new user sees it, and a share read through HAProxy while one of four nodes is killed.
@@ -30,7 +34,7 @@ UPGRADE_TESTS := test_upgrade.py test_snapshots.py
 upgrade: build venv $(if $(OLD),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
 	@$(if $(OLD),LAKEPORT_OLD_BIN="$(abspath $(OLD))") LAKEPORT_FAULTS=long $(PYTEST) $(UPGRADE_TESTS:%=tests/faults/%)
 
-advisories: ## Look up our dependencies in the RustSec database (needs the internet)
+advisories: ## Look up our dependencies in the RustSec database (needs the internet, or ADVISORY_DB=… with a clone)
 	@deploy/deny.sh advisories
 
 ##@ Faults and models

@@ -1,6 +1,7 @@
 """Runs the suites that a release must pass, and records each result in docs/test-results.md.
 
-A suite that has passed on this commit is not run again, so an interrupted run resumes where it stopped.
+A suite that has passed on this commit is not run again, so an interrupted run resumes where it stopped. The part `gate` is the
+exception: it passes only in one run.
 """
 
 import argparse
@@ -36,8 +37,11 @@ SKIP_REASON = re.compile(r"^(?:SKIPPED \[\d+\] \S+|skipped:) (.*)$", re.MULTILIN
 # What pytest, the model and a chaos run print for a failure. The table keeps the first few, since it outlives the logs.
 FAILURE = re.compile(r"^(?:FAILED|ERROR) \S*?(test_\w+\.py\S*)|^(seed \d+) FAILED|^in all: .*; ([\w, ]+) \(\d+ findings\)$", re.MULTILINE)
 FAILURES_MAX = 5
+# What else a suite wants recorded, such as the date of its data.
+NOTE = re.compile(r"^result note: (.*)$", re.MULTILINE)
 # What the binary is compiled from.
 SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
+GATE, GATE_LIMIT_S = "gate", 150 * 60
 # Four hours of faults.
 DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
 
@@ -74,12 +78,31 @@ class Row:
         return self.commit == commit and not commit.endswith("+") and self.result.startswith("passed") and "skipped" not in self.result
 
 
+def gate_suites() -> list[Suite]:
+    """The short ones come first, so that a failure shows early."""
+    return [
+        Suite("gate/advisories", ("advisories",)),
+        Suite("gate/stores", ("releases",)),
+        Suite("gate/packages", ("test-packages",), ("root",), builds=True),
+        Suite("gate/upgrade", ("upgrade",)),
+        Suite("gate/reference", ("test-reference",), ("root",)),
+        Suite("gate/model", ("model", "SEEDS=1..30")),
+        Suite("gate/model-access", ("model", "SEEDS=1..50", "MODEL=--access")),
+        Suite("gate/model-streams", ("model", "SEEDS=1..50", "MODEL=--streams")),
+        Suite("gate/spark-iceberg", ("spark-iceberg",), ("java",)),
+        Suite("gate/spark-sharing", ("spark-sharing",), ("java",)),
+        Suite("gate/spark-4.1", ("spark4-end-to-end",), ("java",)),
+        Suite("gate/day", ("chaos", "SCENARIO=day", "SEED=1", f"SECONDS={DAY_SEED_S}"), ("root",)),
+    ]
+
+
 def all_suites(root: Path) -> list[Suite]:
     faults = sorted(path.name for path in (root / "tests/faults").glob("test_*.py"))
     subjects = sorted({str(path.parent.relative_to(root / "tests/clients")) for path in (root / "tests/clients").rglob("test_*.py")})
     scenarios = sorted(path.stem for path in (root / "chaos/scenarios").glob("*.toml") if path.stem != "day")
     mutants = re.findall(r"^    (\w+),$", (root / "crates/base/env/src/mutant.rs").read_text(), re.MULTILINE)
     return [
+        *gate_suites(),
         Suite("ci", ("test",), builds=True),
         Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
         Suite("demo", ("demo-check",)),
@@ -107,9 +130,7 @@ def all_suites(root: Path) -> list[Suite]:
         *(Suite(f"day/{seed}", ("chaos", "SCENARIO=day", f"SEED={seed}", f"SECONDS={DAY_SEED_S}"), ("root",)) for seed in DAY_SEEDS),
         *(Suite(f"mutants/{name}", ("mutants", f"MUTANTS={name}"), ("root",), builds=True) for name in mutants),
         Suite("soak", ("soak",)),
-        Suite("spark/iceberg", ("spark-iceberg",), ("java",)),
         Suite("spark/pyiceberg", ("spark-pyiceberg",), ("java",)),
-        Suite("spark/sharing", ("spark-sharing",), ("java",)),
         Suite("spark/end-to-end", ("spark-end-to-end",), ("java",)),
         Suite("spark/streams", ("spark-streams",), ("java",)),
         Suite("spark/delta", ("spark-delta",), ("java",)),
@@ -117,21 +138,18 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("spark/commits", ("spark-commits",), ("java",)),
         Suite("spark/variant", ("spark-variant",), ("java",)),
         Suite("spark/views", ("spark-views",), ("java",)),
-        *(Suite(f"spark/4.1-{name}", (f"spark4-{name}",), ("java",)) for name in ("sharing", "end-to-end", "streams", "views")),
+        *(Suite(f"spark/4.1-{name}", (f"spark4-{name}",), ("java",)) for name in ("sharing", "streams", "views")),
         Suite("spark/matrix", ("sharing-matrix",), ("java",)),
         Suite("flink/v2", ("flink",), ("java", "mvn")),
         Suite("flink/v3", ("flink", "FORMAT_VERSION=3", "FLINK=--sink IcebergSink"), ("java", "mvn")),
         Suite("conformance/pyiceberg", ("pyiceberg-tests",)),
         Suite("conformance/rest-kit", ("rest-kit",), ("java", "mvn")),
         Suite("conformance/s3-tests", ("s3-tests",), ("$S3_TESTS_DIR",)),
-        Suite("advisories", ("advisories",)),
         Suite("aarch64", ("check-aarch64",), ("rustup",)),
         Suite("deployment/samba", ("test-samba",), ("root",)),
         Suite("deployment/reference", ("test-reference", "TPCH_SCALE=8"), ("root",)),
         Suite("deployment/chart", ("test-chart",), ("micromamba",)),
         Suite("deployment/image", ("test-image",), ("root", "micromamba")),
-        # Last, because it replaces the release binary with one that has RocksDB compiled in.
-        Suite("packages", ("test-packages",), ("root",), builds=True),
     ]
 
 
@@ -167,9 +185,9 @@ def read_table(path: Path) -> dict[str, Row]:
 
 def write_table(path: Path, suites: Iterable[Suite], rows: dict[str, Row]) -> None:
     lines = []
-    for suite in suites:
-        row = rows.get(suite.name, Row())
-        lines.append(f"| `{suite.name}` | {row.commit} | {row.result} | {row.duration} |\n")
+    for name in [*({GATE} & rows.keys()), *(suite.name for suite in suites)]:
+        row = rows.get(name, Row())
+        lines.append(f"| `{name}` | {row.commit} | {row.result} | {row.duration} |\n")
     path.write_text(HEADER + "".join(lines))
 
 
@@ -184,6 +202,7 @@ def result_of(status: int, output: str) -> str:
         details += f" ({'' if counts['skipped'] else 'skipped: '}{'; '.join(reasons)})"
     if status and (failures := ["".join(groups).replace("|", "/").replace("`", "") for groups in FAILURE.findall(output)]):
         details += f" (first failures: {', '.join(f'`{name}`' for name in failures[:FAILURES_MAX])})"
+    details += "".join(f" ({note})" for note in NOTE.findall(output))
     verdict = "FAILED" if status else "skipped" if counts["skipped"] and not counts["passed"] else "passed"
     return f"{verdict}: {details.strip()}" if details else verdict
 
@@ -196,8 +215,12 @@ def run(suite: Suite, root: Path, commit: str, logs: Path, binary: Path | None) 
         prebuilt = ["--old-file=build", f"BIN={binary.resolve()}"] if binary and not suite.builds else []
         command = ["make", "--no-print-directory", *prebuilt, *suite.make]
         status = subprocess.run(command, cwd=root, stdin=subprocess.DEVNULL, stdout=output, stderr=output).returncode
+    return Row(commit, result_of(status, log.read_text(errors="replace")), duration_since(started))
+
+
+def duration_since(started: float) -> str:
     minutes, seconds = divmod(round(time.monotonic() - started), 60)
-    return Row(commit, result_of(status, log.read_text(errors="replace")), f"{minutes}:{seconds:02}")
+    return f"{minutes}:{seconds:02}"
 
 
 def check(root: Path, suites: list[Suite], chosen: list[Suite], logs: Path, again: bool = False, binary: Path | None = None) -> bool:
@@ -218,11 +241,27 @@ def check(root: Path, suites: list[Suite], chosen: list[Suite], logs: Path, agai
     return not outcomes["FAILED"]
 
 
+def gate(root: Path, suites: list[Suite], logs: Path, binary: Path | None = None) -> bool:
+    """Returns whether all suites of the gate passed in this run, on one commit and within the time limit."""
+    chosen, commit, started = [suite for suite in suites if suite.is_in(GATE)], tested_commit(root), time.monotonic()
+    check(root, suites, chosen, logs, again=True, binary=binary)
+    with locked_table(root) as rows:
+        faults = [f"{suite.name} did not pass" for suite in chosen if not rows[suite.name].result.startswith("passed")]
+        if commit.endswith("+") or tested_commit(root) != commit:
+            faults.append("the checkout was modified")
+        if time.monotonic() - started > GATE_LIMIT_S:
+            faults.append(f"it took more than {GATE_LIMIT_S // 60} minutes")
+        row = Row(commit, f"FAILED: {', '.join(faults)}" if faults else "passed", duration_since(started))
+        write_table(root / TABLE, suites, rows | {GATE: row})
+    print(f"{GATE:32}{row.duration:>7}  {row.result}")
+    return not faults
+
+
 def main() -> None:
     suites = all_suites(ROOT)
     parts = list(dict.fromkeys(suite.name.partition("/")[0] for suite in suites))
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"a suite, or one of: {' '.join(parts)} (default: all)")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"a suite, or one of: {' '.join(parts)} (default: all but the gate)")
     parser.add_argument("--again", action="store_true", help="also run the suites that have passed on this commit")
     parser.add_argument("--logs", type=Path, default=Path.home() / ".cache/lakeport-release-check", help="folder for each suite's output")
     parser.add_argument("--binary", type=Path, help="test this release binary instead of building one")
@@ -231,7 +270,9 @@ def main() -> None:
         parser.error(f"{options.binary} is not a build of this checkout's sources; check out the commit in its --version, or omit it")
     if unknown := [part for part in options.parts if not any(suite.is_in(part) for suite in suites)]:
         parser.error(f"there is no part {unknown[0]}; choose a suite of {TABLE}, or one of: {' '.join(parts)}")
-    chosen = [suite for suite in suites if not options.parts or any(map(suite.is_in, options.parts))]
+    if options.parts == [GATE]:
+        sys.exit(0 if gate(ROOT, suites, options.logs, options.binary) else 1)
+    chosen = [suite for suite in suites if any(map(suite.is_in, options.parts or set(parts) - {GATE}))]
     sys.exit(0 if check(ROOT, suites, chosen, options.logs, options.again, options.binary) else 1)
 
 

@@ -87,6 +87,24 @@ def test_only_a_complete_pass_on_this_commit_is_not_repeated(root):
     assert rows["good"].commit != rows["bad"].commit
 
 
+@pytest.mark.parametrize(("target", "limit_s", "is_modified", "result"), [
+    ("partly", 3_600, False, "passed"),
+    ("bad", 3_600, False, "FAILED: gate/b did not pass"),
+    ("nothing", 3_600, False, "FAILED: gate/b did not pass"),
+    ("good", 3_600, True, "FAILED: the checkout was modified"),
+    ("good", 0, False, "FAILED: it took more than 0 minutes"),
+])
+def test_the_gate_passes_only_whole_and_in_one_run(root, monkeypatch, target, limit_s, is_modified, result):
+    suites = [Suite("gate/a", ("good",)), Suite("gate/b", (target,)), Suite("other", ("bad",))]
+    check(root, suites, suites[:1], root.parent / "logs")
+    monkeypatch.setattr(release_check, "GATE_LIMIT_S", limit_s)
+    if is_modified:
+        (root / "source").touch()
+    assert release_check.gate(root, suites, root.parent / "logs") == (result == "passed")
+    assert read_table(root / TABLE)["gate"].result == result
+    assert (root.parent / "runs").read_text().split()[:2] == ["good", "good"]
+
+
 def test_a_row_that_another_run_wrote_meanwhile_is_kept(root):
     runs_of(root, [Suite("good", ("beside",))])
     rows = read_table(root / TABLE)
