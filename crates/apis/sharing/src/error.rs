@@ -259,6 +259,7 @@ impl From<lakeport_table_read::Error> for Error {
             | Table::TooManyVersions { .. }
             | Table::Expired { .. }
             | Table::FilesDeleted { .. }
+            | Table::FilesOverwritten { .. }
             | Table::ChangesUnavailable { .. }
             | Table::NoSuchTimestamp { .. } => Self::parameter(error.to_string()),
             Table::Parameter { .. } => crate::directories::forbidden(error.to_string())

@@ -216,6 +216,14 @@ impl Rewriter {
 }
 
 impl SourceTable {
+    /// Fails with [`Error::FilesOverwritten`] if this past version would be served with other rows than it had.
+    pub async fn check_not_overwritten(&self) -> Result<(), Error> {
+        let Subject::Snapshot(snapshot) = &self.subject else {
+            return Ok(());
+        };
+        self.rewriter.reader.check_not_overwritten(snapshot, self.table.rules.head.as_deref()).await
+    }
+
     fn snapshot(&self) -> &Arc<TableSnapshot> {
         let (Subject::Snapshot(snapshot) | Subject::Commits(_, snapshot)) = &self.subject;
         snapshot

@@ -32,6 +32,10 @@ pub enum Error {
         "a data file of version {version} was deleted, usually by a vacuum: reload the table, and give a stream a new checkpoint"
     )]
     FilesDeleted { version: u64 },
+    #[error(
+        "a data file of version {version} was overwritten under its name, so its rows are lost: read the latest version, and give a stream a new checkpoint"
+    )]
+    FilesOverwritten { version: u64 },
     /// What the version was made of is gone.
     #[error(
         "version {version} is no longer available: its snapshot has expired. A stream must reload the table, with a new checkpoint"
@@ -122,6 +126,7 @@ impl HasClass for Error {
             | Self::TooManyVersions { .. }
             | Self::Expired { .. }
             | Self::FilesDeleted { .. }
+            | Self::FilesOverwritten { .. }
             | Self::ChangesUnavailable { .. }
             | Self::NoSuchTimestamp { .. }
             | Self::Unsupported { .. }

@@ -54,9 +54,24 @@ def test_published_files_hold_when_they_are_overwritten_and_the_clock_is_set_bac
     owner.iceberg().add_files([url])
     write_deltalake(owner.location, rows(3), mode="append", storage_options=store.storage_options())
     assert (reader.ids("i"), reader.ids("d")) == ([1], [1])
+    assert reader.ask("i", version=int(reader.ask("i").headers["delta-table-version"])).ok
     if modes[-1] == "manual":
         store.cli("share", "publish", owner.path)
         assert reader.ids("i") == [2]
+
+
+@pytest.mark.parametrize("options", [[], ["--mask", "note=redact"]], ids=["plain", "masked"])
+def test_time_travel_to_an_overwritten_file_is_refused(store, options):
+    owner, url = with_landing_file(store)
+    reader = owner.share("--history", "on", *options).recipient()
+    version = int(reader.ask("i").headers["delta-table-version"])
+    owner.iceberg().delete()
+    assert reader.ask("i", version=version).ok
+    put(store, url, rows(2))
+    owner.iceberg().add_files([url])
+    refused = reader.ask("i", version=version)
+    assert refused.status_code == 400 and "overwritten" in refused.text, refused.text
+    assert reader.ids("i") == [2] and reader.ask("i", version=1).ok
 
 
 @pytest.mark.ci

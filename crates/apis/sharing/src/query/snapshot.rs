@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::gate::check_files;
 use crate::ndjson::{TableFacts, head_lines};
 use lakeport_share_rewrite::SourceTable;
-use lakeport_table_read::Error as TableError;
+use lakeport_table_read::{At, Error as TableError};
 
 impl Read<'_> {
     pub(super) async fn open_snapshot(&self) -> Result<(SourceTable, Pin), Error> {
@@ -21,6 +21,9 @@ impl Read<'_> {
             }
         };
         api.check_opened(found, &snapshot, self.request.at()).await?;
+        if self.request.at() != At::Latest {
+            snapshot.check_not_overwritten().await.map_err(|error| found.explain(error))?;
+        }
         let pin = self.pin(&snapshot, pinned, None);
         Ok((snapshot, pin))
     }

@@ -1,11 +1,18 @@
-//! Finds data files of a change feed whose objects were overwritten, as a landing file is that is imported again under
-//! its name. Their rows are lost, so the changes that consist of them can't be served.
+//! Finds data files whose objects were overwritten, as a landing file is that is imported again under its name. Their rows
+//! are lost, so the changes and the past versions that consist of them can't be served.
 
 use super::file_schema::{Digest, digest};
 use super::files::{Files, explain_store};
 use super::inventory::for_each_listed;
+use super::state::manifests_of;
 use crate::error::Error;
+use crate::kernel::Cancel;
+use crate::limits::SNAPSHOT_DEADLINE;
+use crate::published::Head;
+use crate::reader::TableReader;
+use crate::snapshot::{Source, TableSnapshot};
 use crate::store::{ObjectFacts, StoreError};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_iceberg_format::{Entry, ManifestFile, TableMetadata};
 use std::collections::HashSet;
@@ -45,6 +52,50 @@ fn is_generated_name(path: &str, location: &str) -> bool {
 fn identity(entry: &Entry<'_>) -> Digest {
     let file = &entry.file;
     digest(&(file.path, file.size, file.n_records, entry.snapshot_id))
+}
+
+impl TableReader {
+    /// Refuses a past version of an Iceberg table if a file without a generated name was overwritten. Manifests that the table
+    /// still has are skipped, because their files are read as its owner reads them.
+    pub fn check_not_overwritten<'a>(
+        &'a self,
+        snapshot: &'a TableSnapshot,
+        head: Option<&'a Head>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Source::Iceberg(iceberg, state) = snapshot.source.clone() else {
+                return Ok(());
+            };
+            if !iceberg.remedies.is_past || iceberg.has_unique_names.get().is_some() {
+                return Ok(());
+            }
+            let files = self.files_in(snapshot.table.clone());
+            let served = self.files_in(
+                head.unwrap_or(&Head::default()).locate_in_bucket(snapshot.table.clone()),
+            );
+            let check = move |cancel: &Cancel| {
+                let (files, served) = (files.until(cancel), served.until(cancel));
+                let table = state.read_metadata(&files)?;
+                let current =
+                    table.current_snapshot().and_then(|current| manifests_of(&files, current).ok());
+                let current: HashSet<String> =
+                    current.into_iter().flatten().map(|manifest| manifest.path).collect();
+                let mut check = OverwriteCheck::new(&served, &table);
+                for manifest in iceberg.manifests.iter().filter(|one| !current.contains(&one.path))
+                {
+                    let adopted = check.adopted_files(&files, manifest)?;
+                    if !adopted.is_empty() && check.has_overwritten(manifest, &adopted)? {
+                        return Err(Error::FilesOverwritten { version: state.version });
+                    }
+                }
+                if check.n_lookups == 0 {
+                    iceberg.has_unique_names.get_or_init(|| ());
+                }
+                Ok(())
+            };
+            self.pool.run(SNAPSHOT_DEADLINE, check).await
+        })
+    }
 }
 
 impl<'a> OverwriteCheck<'a> {
@@ -108,9 +159,29 @@ impl<'a> OverwriteCheck<'a> {
         Ok(oldest)
     }
 
+    /// The files of a manifest whose names no engine generated, as far as lookups are left.
+    fn adopted_files(
+        &mut self,
+        files: &Files,
+        manifest: &ManifestFile,
+    ) -> Result<Vec<ListedFile>, Error> {
+        let mut adopted = Vec::new();
+        for_each_listed(files, manifest, |_, entry| {
+            if self.n_lookups < LOOKUPS_MAX
+                && !is_generated_name(entry.file.path, self.table.location())
+            {
+                self.n_lookups += 1;
+                let key = files.key(entry.file.path)?.to_owned();
+                adopted.push(ListedFile { key, size: entry.file.size, has_unique_name: false });
+            }
+            Ok(())
+        })?;
+        Ok(adopted)
+    }
+
     /// Whether one of these files was written after the manifest. Its size must differ too where that order is
     /// unreliable: in a table that was copied here, and for unique names in a split bucket, where a wrong clock would
-    /// otherwise end every stream.
+    /// otherwise end every stream. For other names there, another size is enough, so that a wrong clock does not hide it.
     fn has_overwritten(
         &self,
         manifest: &ManifestFile,
@@ -134,7 +205,9 @@ impl<'a> OverwriteCheck<'a> {
         Ok(found.iter().zip(listed).any(|(object, file)| {
             let order_suffices = is_original && (is_ordered || !file.has_unique_name);
             object.as_ref().is_some_and(|object| {
-                is_later(object, &own, is_ordered) && (order_suffices || object.size != file.size)
+                let is_resized = object.size != file.size;
+                is_later(object, &own, is_ordered) && (order_suffices || is_resized)
+                    || is_resized && !is_ordered && !file.has_unique_name
             })
         }))
     }

@@ -83,6 +83,8 @@ pub(crate) struct IcebergSnapshot {
     pub(super) facts: Option<IcebergFacts>,
     /// Why its files can't be shared, once that was seen: the next client is told so at once.
     pub(crate) refusal: OnceLock<Error>,
+    /// Set once it is known to have no file that must be checked for an overwrite.
+    pub(super) has_unique_names: OnceLock<()>,
 }
 
 impl IcebergSnapshot {
@@ -199,6 +201,7 @@ pub(super) fn load_with(
                 is_for_rewrite,
             }),
             refusal: OnceLock::new(),
+            has_unique_names: OnceLock::new(),
             may_need_delta_format,
             manifests,
             deletes,
