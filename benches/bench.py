@@ -41,6 +41,7 @@ def main():
                         "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers, idle, failover; "
                         "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older` and `selective` to compare with")
+    parser.add_argument("--default-geometry", action="store_true", help="keep 8+4 on four nodes, instead of MinIO's 12+4")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")
     saturation = parser.add_argument_group("the part `saturation`")

@@ -113,9 +113,9 @@ class Store:
         return done.stdout
 
     def match_minio(self, context: Context) -> None:
-        """Gives Lakeport the alias `it`, and MinIO's geometry."""
+        """Gives Lakeport the alias `it`, and MinIO's geometry unless it is to keep its default."""
         self.cli(context, "alias", "set", "it", self.url(), ROOT, ROOT, *(["--ca-file", str(self.ca)] if self.ca else []))
-        if len(self.ports) > 1:
+        if len(self.ports) > 1 and not context.options.default_geometry:
             self.cli(context, "admin", "config", "set", "it", "storage.standard", "12+4")
             self.cli(context, "admin", "cluster", "expand", "it", "--apply", "--force")
 
