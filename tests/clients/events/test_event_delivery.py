@@ -108,7 +108,7 @@ def test_an_erasure_deletes_skipped_events_and_names_waiting_ones(store, receive
     for key in "people/1", "other":
         webhook(store, "skip", f"bucket/{key}", "--all")
     wait_for(lambda: state(store)["skipped"] == 4, "they are set aside")
-    assert "wait for webhook jobs" in str(store.cli_json("admin", "erase", "it/bucket/people/"))
+    assert "wait for webhook jobs" in str(store.cli_json("admin", "erase", "it/bucket/people/", "--yes"))
     wait_for(lambda: state(store)["skipped"] == 2, "those of the prefix are deleted")
     webhook(store, "skip", "bucket/people/2", "--all")
     wait_for(lambda: "webhook" not in str(store.cli_json("admin", "erase", "it", "--list")), "no event waits")
