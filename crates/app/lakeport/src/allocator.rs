@@ -7,8 +7,9 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A background thread returns unused memory within a second, and there is one arena for each CPU instead of four.
+/// Huge pages are used even where the kernel gives them only on request: a cell is then one segment for a drive instead of 256.
 const OPTIONS: &[u8] =
-    b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0,narenas_ratio:1\0";
+    b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0,narenas_ratio:1,thp:always\0";
 
 /// Compiled in, so that it applies however the binary is built. The environment variable `MALLOC_CONF` overrides it.
 // SAFETY: jemalloc declares `const char *malloc_conf` as a weak symbol for the application to define. This is a pointer
