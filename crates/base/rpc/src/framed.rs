@@ -1,4 +1,4 @@
-//! Length-prefixed frames directly over TLS, one call at a time. Format: `docs/internals/formats/framed-reads.md`.
+//! Length-prefixed frames without HTTP/2, one call at a time. Format: `docs/internals/formats/framed-reads.md`.
 //!
 //! It has no error responses. Either end closes the connection instead, and the caller repeats the call over gRPC.
 
@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// How long a client keeps an unused connection. The server waits twice as long.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Framed connections that a node opens, and that it accepts, by default. An open one has about 150 KiB of buffers.
+/// Framed connections that a node opens, and that it accepts, by default. One that sends has a buffer of 256 KiB.
 pub const FRAMED_CONNECTIONS_MAX: usize = 512;
 /// Encrypted before each system call, instead of the 64 KiB of rustls.
 pub(crate) const WRITE_BYTES: usize = 256 * 1024;
@@ -54,7 +54,7 @@ impl Request {
     }
 }
 
-fn check_size(len: usize) -> io::Result<()> {
+pub(crate) fn check_size(len: usize) -> io::Result<()> {
     match len <= FRAME_BYTES_MAX {
         true => Ok(()),
         false => Err(io::Error::other("a frame exceeds the size limit")),

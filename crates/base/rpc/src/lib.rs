@@ -19,6 +19,7 @@ mod frame;
 mod framed;
 mod method;
 mod mux;
+mod sealed;
 mod server;
 mod service;
 mod streams;

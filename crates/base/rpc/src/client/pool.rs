@@ -1,15 +1,17 @@
 //! The framed connections to one peer. No call waits for one: without an idle connection, it uses gRPC.
 
 use super::connection::{CONNECT_TIMEOUT, Stream};
+use super::pulse::Heard;
 use crate::flow::Stopwatch;
 use crate::frame::{AlignedFrame, Frame};
 use crate::framed::{self, IDLE_TIMEOUT};
+use crate::sealed::Sealed;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rustls::Side;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
@@ -83,7 +85,8 @@ impl Pool {
             let accepted = async {
                 let mut stream = open.await?;
                 framed::read(&mut stream).await?;
-                Ok::<_, io::Error>(stream)
+                let (socket, tls) = stream.into_inner();
+                Sealed::after_tls(socket.into_inner(), &tls, Side::Client)
             };
             match timeout(CONNECT_TIMEOUT, accepted).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(stream) => {
@@ -110,18 +113,17 @@ impl Pool {
 }
 
 /// The task of a connection, so that a response is received even while its caller is not polled.
-async fn run(mut stream: Stream, pool: &Weak<Pool>) -> Option<()> {
+async fn run(mut stream: Sealed<Heard>, pool: &Weak<Pool>) -> Option<()> {
     let mut next = pool.upgrade()?.add_idle();
     loop {
         let (request, mut respond, progress) = tokio::select! {
             biased;
             next = timeout(IDLE_TIMEOUT, next) => next.ok()?.ok()?,
-            _closed = stream.read_u8() => return None,
+            () = stream.closed() => return None,
         };
         let exchange = async {
-            framed::write(&mut stream, request).await?;
-            framed::read_reporting(&mut stream, || progress.iter().for_each(Stopwatch::progress))
-                .await
+            stream.write(request).await?;
+            stream.read(|| progress.iter().for_each(Stopwatch::progress)).await
         };
         let response = tokio::select! {
             biased;

@@ -2,11 +2,12 @@
 
 use super::listener::{Admit, Stream};
 use crate::frame::Frame;
-use crate::framed::{self, IDLE_TIMEOUT, Request, WRITE_BYTES};
+use crate::framed::{self, IDLE_TIMEOUT, Request};
+use crate::sealed::Sealed;
 use crate::service::{Caller, Services};
 use lakeport_types::NodeId;
+use rustls::Side;
 use std::io;
-use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -20,13 +21,14 @@ pub(super) async fn serve(
     let check_member =
         || if admit(node) { Ok(()) } else { Err(io::Error::other("not a member of the cluster")) };
     check_member()?;
-    stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
     timeout(IDLE_TIMEOUT, framed::write(&mut stream, Frame::default())).await??;
+    let (socket, tls) = stream.into_inner();
+    let mut stream = Sealed::after_tls(socket.into_inner(), &tls, Side::Server)?;
     loop {
         let frame = tokio::select! {
             biased;
             _ = running.changed() => return Ok(()),
-            frame = timeout(2 * IDLE_TIMEOUT, framed::read(&mut stream)) => frame??,
+            frame = timeout(2 * IDLE_TIMEOUT, stream.read(|| ())) => frame??,
         };
         check_member()?;
         let request = Request::decode(frame.into()).ok_or(io::ErrorKind::InvalidData)?;
@@ -37,9 +39,9 @@ pub(super) async fn serve(
             let response = tokio::select! {
                 biased;
                 response = call => response.map_err(io::Error::other)?,
-                _closed = stream.read_u8() => return Err(io::ErrorKind::ConnectionAborted.into()),
+                () = stream.closed() => return Err(io::ErrorKind::ConnectionAborted.into()),
             };
-            framed::write(&mut stream, response).await
+            stream.write(response).await
         };
         timeout(request.allowed, respond).await??;
     }

@@ -43,7 +43,7 @@ const HTTP2: &[u8] = b"h2";
 /// takes no notice.
 const BULK: &[u8] = b"lakeport-bulk";
 /// Offered alone, so the handshake fails with a server that does not know it.
-const FRAMED: &[u8] = b"lakeport-framed/1";
+const FRAMED: &[u8] = b"lakeport-framed/2";
 /// Offered alone too.
 const STREAMS: &[u8] = b"lakeport-streams/1";
 /// Offered beside `h2`, which a server of an earlier release chooses.
