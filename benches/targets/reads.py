@@ -82,14 +82,18 @@ def between_nodes(report: Report) -> float:
 
 def read(context: Context, stores: Stores) -> Iterator[Figure]:
     files: dict[str, list[File]] = {}
+    unread: dict[str, list[File]] = {}
     ours, base, tables = stores[0], idle_cores(context, stores), itertools.count()
 
     def passes(store: peers.Store, seconds: float) -> Report:
         return usage.repeat(seconds, partial(cold_pass, store, files[store.name])) | {"idle_cores": base[store.name]}
 
     def first_pass(store: peers.Store) -> Report:
-        files[store.name] = upload(context, store, f"read{next(tables)}", 2 if context.quick else FILES)
-        usage.settle(store.pids)
+        # Both stores get their tables first, so that the machine's speed has little time to change between their reads.
+        if not unread:
+            unread.update({one.name: upload(context, one, f"read{next(tables)}", 2 if context.quick else FILES) for one in stores})
+        files[store.name] = unread.pop(store.name)
+        usage.settle(stores[0].pids + stores[1].pids)
         return passes(store, 0)
 
     def later_pass() -> Report:
