@@ -80,7 +80,8 @@ class Disk:
         place = self.path.with_name(f".{self.path.name}-{time.monotonic_ns()}")
         place.mkdir()
         cache = [sys.executable, CACHE, "--disk", self.image, "--at", place, "--seed", place.name]
-        self.cache = hard_disk.start(self.image, place) if self.is_modelled else subprocess.Popen(cache)
+        # At full speed, the clients and nodes on two cores keep the disks only a third busy.
+        self.cache = hard_disk.start(self.image, place, slowdown=4) if self.is_modelled else subprocess.Popen(cache)
         self.below, until = place / "disk", time.monotonic() + THERE_WITHIN_S
         while not self.below.exists():
             assert self.cache.poll() is None and time.monotonic() < until, f"{self.path} has no cache"

@@ -68,8 +68,8 @@ def run(*words: str | Path) -> str:
     return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def start(image: Path, folder: Path) -> "subprocess.Popen[bytes]":
-    return subprocess.Popen([sys.executable, "-m", "harness.hard_disk", image, folder], cwd=Path(__file__).parents[1])
+def start(image: Path, folder: Path, slowdown: float = 1) -> "subprocess.Popen[bytes]":
+    return subprocess.Popen([sys.executable, "-m", "harness.hard_disk", image, folder, str(slowdown)], cwd=Path(__file__).parents[1])
 
 
 @contextlib.contextmanager
