@@ -114,7 +114,8 @@ async fn refused_after_a_drop(choice: Choice) -> usize {
             Err(_) => refused += 1,
         }
     }
-    assert!(done >= 100, "{choice:?}: those that were started: {done}");
+    // A drive starts this many writes without waiting. Any more depend on how fast the first ones end.
+    assert!(done >= 64, "{choice:?}: those that were started: {done}");
     refused
 }
 
