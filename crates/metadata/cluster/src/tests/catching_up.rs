@@ -111,7 +111,7 @@ fn arrive(script: &Mutex<Script>, method: &str, frames: &[Frame]) -> Result<bool
     Ok(script.lost_after == Some(script.parts.len()))
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+pub(super) async fn until(what: &str, is_so: impl Fn() -> bool) {
     for _ in 0..6000 {
         if is_so() {
             return;
@@ -121,7 +121,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
     panic!("not in time: {what}");
 }
 
-fn purged(cluster: &Cluster, at: usize) -> u64 {
+pub(super) fn purged(cluster: &Cluster, at: usize) -> u64 {
     cluster.members[at].log.ends().0.map_or(0, |id| id.index)
 }
 

@@ -1,5 +1,6 @@
 //! That our log, state and snapshots do what openraft asks of them when leaders change and followers fall behind.
 
+use super::catching_up::{purged, until};
 use super::mesh::{Cluster, Mesh, Net, QUICK, cluster, cluster_over, long_timeout_cluster, member};
 use super::support::{PLANE, Room, TightKv};
 use crate::LedGroup;
@@ -101,8 +102,8 @@ async fn a_follower_behind_the_log_gets_a_snapshot() {
     }
     cluster.heal();
     cluster.settle(201).await;
-    let purged = cluster.members[behind].log.ends().0;
-    assert!(purged.is_some(), "it caught up without a snapshot");
+    // The log is purged after the snapshot's rows are installed.
+    until("a snapshot replaces the follower's log", || purged(&cluster, behind) > 0).await;
     cluster.write("after".into()).await;
     cluster.settle(202).await;
     cluster.check_alive();
