@@ -4,7 +4,7 @@ use super::leadership::{Leadership, Steward};
 use super::read_index::{ROUND_TIMEOUT, until_applied};
 use super::retention::Retention;
 use super::timers::Timers;
-use super::{RaftHandle, ReadIndex, ReadIndexError, Witnesses, metrics_of};
+use super::{RaftHandle, ReadIndex, ReadIndexError, Witnesses, has_one_member, metrics_of};
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::fatal::FatalHook;
@@ -199,10 +199,7 @@ impl RaftGroup {
     /// Whether this node leads and no other has a replica. Whatever was acknowledged or read is then applied here, so a query
     /// needs no confirmation.
     pub(crate) fn is_only_replica(&self) -> bool {
-        self.leads()
-            && self.is_alone()
-            && self.raft.learner_ids().next().is_none()
-            && self.check_alive().is_ok()
+        self.leads() && has_one_member(&self.raft) && self.check_alive().is_ok()
     }
 
     /// The nodes that vote, by the last membership known here.
