@@ -91,7 +91,7 @@ pub struct Gateway {
 /// A signature that was not checked yet, and whom it would prove.
 pub(crate) struct Claimed {
     claim: SignatureClaim,
-    key: Key,
+    key: Arc<Key>,
     principal: Principal,
 }
 

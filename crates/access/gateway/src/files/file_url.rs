@@ -68,7 +68,7 @@ pub(crate) fn scope_at(now: TimestampMs) -> Scope {
 pub struct UrlSigner {
     pub(crate) access_key: String,
     pub(crate) scope: Scope,
-    pub(crate) key: aws_lc_rs::hmac::Key,
+    pub(crate) key: std::sync::Arc<aws_lc_rs::hmac::Key>,
     pub(crate) now: lakeport_types::TimestampMs,
 }
 

@@ -114,7 +114,7 @@ mod tests {
                     region: "us-east-1".to_owned(),
                     service: "s3".to_owned(),
                 },
-                key: hmac::Key::new(hmac::HMAC_SHA256, b"key"),
+                key: hmac::Key::new(hmac::HMAC_SHA256, b"key").into(),
                 now: TimestampMs(1_795_000_000_000),
             };
             let grant = Grant {

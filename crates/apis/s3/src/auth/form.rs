@@ -52,7 +52,7 @@ impl Authenticator {
             let credential = self.form_credential(field("awsaccesskeyid")?, fields).await?;
             let key =
                 Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
-            (credential, key, signature)
+            (credential, key.into(), signature)
         } else {
             let signer = self.anonymous(target).await;
             return Ok((

@@ -15,6 +15,7 @@ use lakeport_gateway::{AuthError, PathPrefix};
 use lakeport_object::BodyError;
 use s3s::{S3Result, s3_error};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 const CONTENT_SHA256: &str = "x-amz-content-sha256";
 /// Headers that a signature covers without listing them.
@@ -73,7 +74,7 @@ pub(super) async fn verify(
     Ok(Authenticated {
         signer: Signer { principal: credential.principal, is_v2_url: false },
         chunks: is_chunked.then(|| ChunkVerifier {
-            key: Box::new(key),
+            key,
             scope: format!("{}\n{}", claim.amz_date, claim.scope.text()),
             previous: hex::encode(claim.signature()),
         }),
@@ -178,8 +179,7 @@ fn check_all_signed(
 
 /// Verifies the chain of signatures in an `aws-chunked` body.
 pub(crate) struct ChunkVerifier {
-    /// Boxed, because every request passes an `Option` of this type on, and a key has over a kilobyte.
-    key: Box<Key>,
+    key: Arc<Key>,
     /// Time and credential scope, a line each.
     scope: String,
     previous: String,

@@ -72,9 +72,14 @@ pub fn canonical_query(pairs: &[(String, String)]) -> String {
     joined.join("&")
 }
 
-/// A header value as it is signed: trimmed, inner runs of spaces as one.
-pub fn canonical_value(value: &str) -> String {
-    value.split(' ').filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+/// Appends `parts` with `separator` between them.
+fn push_joined<'a>(out: &mut String, parts: impl Iterator<Item = &'a str>, separator: char) {
+    for (n, part) in parts.enumerate() {
+        if n > 0 {
+            out.push(separator);
+        }
+        out.push_str(part);
+    }
 }
 
 /// The canonical request. `headers` are the signed ones, lower-case names, sorted.
@@ -85,24 +90,30 @@ pub fn canonical_request(
     headers: &[(String, String)],
     payload_hash: &str,
 ) -> String {
-    let mut out = format!("{method}\n{path}\n{query}\n");
+    let headers_len: usize =
+        headers.iter().map(|(name, value)| 2 * name.len() + value.len() + 3).sum();
+    let mut out = String::with_capacity(
+        method.len() + path.len() + query.len() + headers_len + payload_hash.len() + 5,
+    );
+    out.extend([method, "\n", path, "\n", query, "\n"]);
     for (name, value) in headers {
         out.push_str(name);
         out.push(':');
-        out.push_str(&canonical_value(value));
+        // A value is signed trimmed, with inner runs of spaces as one.
+        push_joined(&mut out, value.split(' ').filter(|word| !word.is_empty()), ' ');
         out.push('\n');
     }
-    let names: Vec<&str> = headers.iter().map(|(name, _)| name.as_str()).collect();
     out.push('\n');
-    out.push_str(&names.join(";"));
+    push_joined(&mut out, headers.iter().map(|(name, _)| name.as_str()), ';');
     out.push('\n');
     out.push_str(payload_hash);
     out
 }
 
 pub fn string_to_sign(amz_date: &str, scope: &str, canonical_request: &str) -> String {
-    let hash = hex::encode(digest(&SHA256, canonical_request.as_bytes()));
-    format!("{}\n{amz_date}\n{scope}\n{hash}", super::ALGORITHM)
+    let hash = digest(&SHA256, canonical_request.as_bytes());
+    let hash = hex_simd::encode_to_string(hash, hex_simd::AsciiCase::Lower);
+    [super::ALGORITHM, amz_date, scope, &hash].join("\n")
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use aws_lc_rs::hmac::{HMAC_SHA256, Key, sign};
 use lakeport_types::Secret;
 use quick_cache::sync::Cache;
+use std::sync::Arc;
 
 /// Date, region and service a key is good for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,7 +18,7 @@ pub struct Scope {
 
 impl Scope {
     pub fn text(&self) -> String {
-        format!("{}/{}/{}/aws4_request", self.date, self.region, self.service)
+        [&self.date, &self.region, &self.service, "aws4_request"].join("/")
     }
 }
 
@@ -32,7 +33,8 @@ pub fn derive(secret: &str, scope: &Scope) -> Key {
 /// Remembers derived keys, since deriving one costs more than the signature itself. The secret is
 /// part of what is looked up (as a hash), so a changed secret never meets an old key.
 pub struct KeyCache {
-    keys: Cache<(String, [u8; 32], Scope), Key>,
+    /// Keys are shared, because each has over a kilobyte.
+    keys: Cache<(String, [u8; 32], Scope), Arc<Key>>,
 }
 
 impl KeyCache {
@@ -43,7 +45,7 @@ impl KeyCache {
         Self { keys: Cache::new(Self::CAPACITY) }
     }
 
-    pub fn get(&self, access_key: &str, secret: &Secret<String>, scope: &Scope) -> Key {
+    pub fn get(&self, access_key: &str, secret: &Secret<String>, scope: &Scope) -> Arc<Key> {
         let fingerprint =
             aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, secret.expose().as_bytes());
         let fingerprint = fingerprint.as_ref().try_into().unwrap_or([0; 32]);
@@ -51,8 +53,8 @@ impl KeyCache {
         if let Some(key) = self.keys.get(&id) {
             return key;
         }
-        let key = derive(secret.expose(), scope);
-        self.keys.insert(id, key.clone());
+        let key = Arc::new(derive(secret.expose(), scope));
+        self.keys.insert(id, Arc::clone(&key));
         key
     }
 }

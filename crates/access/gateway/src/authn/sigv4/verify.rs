@@ -175,7 +175,8 @@ fn build_claim(
     let signed_at = time::PrimitiveDateTime::parse(amz_date, format)
         .map(time::PrimitiveDateTime::assume_utc)
         .map_err(|_| AuthError::Malformed("X-Amz-Date"))?;
-    let signature = hex::decode(signature).map_err(|_| AuthError::Malformed("signature"))?;
+    let signature =
+        hex_simd::decode_to_vec(signature).map_err(|_| AuthError::Malformed("signature"))?;
     let mut signed_headers: Vec<String> = signed_headers.split(';').map(str::to_owned).collect();
     signed_headers.sort_unstable();
     if !signed_headers.iter().any(|name| name == "host") {
