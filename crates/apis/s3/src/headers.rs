@@ -5,7 +5,7 @@
 
 use crate::convert::meta::{self, ObjectHeaders};
 use http::header::{
-    EXPIRES, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE,
+    AsHeaderName, EXPIRES, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use time::format_description::well_known::{Iso8601, Rfc2822};
 use time::{OffsetDateTime, UtcOffset};
 
+pub(crate) static COPY_SOURCE: HeaderName = HeaderName::from_static("x-amz-copy-source");
 const EPOCH: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 
 /// A header value as text: UTF-8, or else Latin-1, which Python and Node.js send.
@@ -24,7 +25,7 @@ fn text(value: &HeaderValue) -> Cow<'_, str> {
 }
 
 /// All values of a header, joined by commas.
-pub(crate) fn joined(headers: &HeaderMap, name: &str) -> Option<String> {
+pub(crate) fn joined(headers: &HeaderMap, name: impl AsHeaderName) -> Option<String> {
     let mut values = headers.get_all(name).iter().map(text);
     let mut all = values.next()?.trim().to_owned();
     for value in values {
@@ -51,17 +52,17 @@ pub(crate) fn normalize(headers: &mut HeaderMap) -> ObjectHeaders {
     for name in [IF_MATCH, IF_NONE_MATCH] {
         rewrite(headers, name, |value| Some(entity_tags(value)));
     }
-    if headers.contains_key("x-amz-copy-source") {
+    if headers.contains_key(&COPY_SOURCE) {
         normalize_copy(headers);
     }
-    let tagging = HeaderName::from_static("x-amz-tagging");
+    let tagging = const { HeaderName::from_static("x-amz-tagging") };
     rewrite(headers, tagging, |value| Some(ascii(value)));
 
     let names: Vec<HeaderName> =
         headers.keys().filter(|name| meta::is_stored(name.as_str())).cloned().collect();
     let mut stored = Vec::with_capacity(names.len());
     for name in names {
-        let value = joined(headers, name.as_str()).unwrap_or_default();
+        let value = joined(headers, &name).unwrap_or_default();
         headers.remove(&name);
         stored.push((name, value));
     }
@@ -71,8 +72,8 @@ pub(crate) fn normalize(headers: &mut HeaderMap) -> ObjectHeaders {
 fn normalize_copy(headers: &mut HeaderMap) {
     let name = HeaderName::from_static;
     // A repeated source stays repeated, and is refused.
-    if headers.get_all("x-amz-copy-source").iter().count() == 1 {
-        rewrite(headers, name("x-amz-copy-source"), |value| Some(ascii(value)));
+    if headers.get_all(&COPY_SOURCE).iter().count() == 1 {
+        rewrite(headers, COPY_SOURCE.clone(), |value| Some(ascii(value)));
     }
     for header in ["x-amz-copy-source-if-match", "x-amz-copy-source-if-none-match"] {
         rewrite(headers, name(header), |value| Some(entity_tags(value)));
@@ -85,7 +86,7 @@ fn normalize_copy(headers: &mut HeaderMap) {
 
 /// Replaces a header that is not empty by what `change` returns, or removes it for `None`.
 fn rewrite(headers: &mut HeaderMap, name: HeaderName, change: impl Fn(&str) -> Option<String>) {
-    let Some(value) = joined(headers, name.as_str()).filter(|value| !value.is_empty()) else {
+    let Some(value) = joined(headers, &name).filter(|value| !value.is_empty()) else {
         return;
     };
     match change(&value).and_then(|value| HeaderValue::try_from(value).ok()) {

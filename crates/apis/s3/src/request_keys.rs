@@ -2,10 +2,10 @@
 //! because the operation refuses it.
 
 use crate::convert::{lock, meta, sse};
-use crate::headers::joined;
+use crate::headers::{COPY_SOURCE, joined};
 use crate::ops::{requested_hold, requested_retention};
 use crate::xml::Document;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use lakeport_gateway::RequestKeys;
 use lakeport_gateway::sigv4::canonical::{encode, encode_path};
 use lakeport_kms::{DEFAULT_KEY, key_name};
@@ -19,15 +19,18 @@ const KMS_KEY: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
 const CUSTOMER: &str = "s3:x-amz-server-side-encryption-customer-algorithm";
 
 /// Keys with the header that gives each its value.
-const OF_HEADERS: [(&str, &str); 5] = [
-    ("aws:Referer", "referer"),
-    ("aws:UserAgent", "user-agent"),
-    ("s3:x-amz-acl", "x-amz-acl"),
-    ("s3:x-amz-metadata-directive", "x-amz-metadata-directive"),
-    ("s3:x-amz-storage-class", "x-amz-storage-class"),
+static OF_HEADERS: [(&str, HeaderName); 5] = [
+    ("aws:Referer", HeaderName::from_static("referer")),
+    ("aws:UserAgent", HeaderName::from_static("user-agent")),
+    ("s3:x-amz-acl", HeaderName::from_static("x-amz-acl")),
+    ("s3:x-amz-metadata-directive", HeaderName::from_static("x-amz-metadata-directive")),
+    ("s3:x-amz-storage-class", HeaderName::from_static("x-amz-storage-class")),
 ];
-const OF_NEW_OBJECTS: [(&str, &str); 3] =
-    [(ALGORITHM, sse::ALGORITHM), (KMS_KEY, sse::KMS_KEY), (CUSTOMER, sse::CUSTOMER[0])];
+static OF_NEW_OBJECTS: [(&str, HeaderName); 3] = [
+    (ALGORITHM, HeaderName::from_static(sse::ALGORITHM)),
+    (KMS_KEY, HeaderName::from_static(sse::KMS_KEY)),
+    (CUSTOMER, HeaderName::from_static(sse::CUSTOMER[0])),
+];
 
 /// The parts of an upload have the encryption and the tags that it was created with.
 pub(crate) fn of(
@@ -38,9 +41,9 @@ pub(crate) fn of(
     now_ms: u64,
 ) -> RequestKeys {
     let mut keys = RequestKeys::default();
-    let read = |(key, header): &(&'static str, &str)| Some((*key, joined(headers, header)?));
+    let read = |(key, header): &(&'static str, HeaderName)| Some((*key, joined(headers, header)?));
     keys.values.extend(OF_HEADERS.iter().filter_map(read));
-    let source = joined(headers, "x-amz-copy-source");
+    let source = joined(headers, &COPY_SOURCE);
     let spellings = source.iter().flat_map(|source| copy_source(source));
     keys.values.extend(spellings.map(|source| ("s3:x-amz-copy-source", source)));
     let mut wanted = None;

@@ -7,6 +7,7 @@ use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
 use lakeport_iam::Action;
 use lakeport_types::{ErrorClass, HasClass};
+use std::sync::OnceLock;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("you are not allowed to perform {requested}")]
@@ -120,12 +121,13 @@ pub(super) fn is_allowed(decision: Result<(), Denied>) -> Result<bool, Denied> {
 pub(super) fn noted(decision: Result<(), Denied>, request: Request<'_>) -> Result<(), Denied> {
     let Request { principal, action, resource, context, .. } = request;
     audit::decision(&decision, principal, action, resource);
-    let label = match &decision {
-        Ok(()) => "allow",
-        Err(denied) if denied.is_unavailable => "unavailable",
-        Err(_) => "deny",
-    };
-    metrics::counter!("lakeport_authz_decisions_total", "decision" => label).increment(1);
+    static ALLOWED: OnceLock<metrics::Counter> = OnceLock::new();
+    let counter = |label: &'static str| metrics::counter!("lakeport_authz_decisions_total", "decision" => label);
+    match &decision {
+        Ok(()) => ALLOWED.get_or_init(|| counter("allow")).increment(1),
+        Err(denied) if denied.is_unavailable => counter("unavailable").increment(1),
+        Err(_) => counter("deny").increment(1),
+    }
     decision.map_err(|denied| {
         tracing::info!(
             principal = %principal.name(),

@@ -18,7 +18,7 @@ use crate::http::trusted_proxies::{Origin, TrustedProxies, is_forwarded, told_by
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -468,8 +468,8 @@ fn without_forbidden_body(mut response: Response<Body>, is_head: bool) -> Respon
 fn with_id(mut response: Response<Body>, id: RequestId) -> Response<Body> {
     if let Ok(value) = HeaderValue::from_str(&id.to_string()) {
         let headers = response.headers_mut();
-        headers.insert("x-amz-request-id", value.clone());
-        headers.insert("x-request-id", value);
+        headers.insert(const { HeaderName::from_static("x-amz-request-id") }, value.clone());
+        headers.insert(const { HeaderName::from_static("x-request-id") }, value);
     }
     response
 }

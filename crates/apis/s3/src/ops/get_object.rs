@@ -18,6 +18,10 @@ use lakeport_object::{
 use lakeport_types::ObjectKey;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result};
+use std::sync::LazyLock;
+
+static BYTES_OUT: LazyLock<metrics::Counter> =
+    LazyLock::new(|| metrics::counter!("lakeport_s3_bytes_total", "direction" => "out"));
 
 // `s3s` has separate types with the same fields for the two operations, hence macros.
 
@@ -92,7 +96,7 @@ pub(crate) async fn get(
     {
         return Ok(S3Response::new(Box::pin(file.into_get(api)).await?));
     }
-    let answer = match joined(&req.headers, "if-range").filter(|_| request.range.is_some()) {
+    let answer = match request.range.and_then(|_| joined(&req.headers, http::header::IF_RANGE)) {
         Some(validator) => Box::pin(get_if_range(api, &s3_caller, request, &validator)).await,
         None => read(api, &s3_caller, &request).await,
     };
@@ -104,7 +108,7 @@ pub(crate) async fn get(
         is_partial: answer.is_partial,
         part: answer.part,
     };
-    metrics::counter!("lakeport_s3_bytes_total", "direction" => "out").increment(head.range.len());
+    BYTES_OUT.increment(head.range.len());
     let info = &head.info;
     let mut output = output!(GetObjectOutput, bucket, head, input);
     output.body = Some(body_for(api, &s3_caller, bucket_and_key, answer.body));
