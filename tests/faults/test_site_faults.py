@@ -145,12 +145,57 @@ def test_restarts_and_new_leaders_at_both_sites_need_no_comparison(make_cluster)
     assert n_logged("comparing listings", *nodes) == 1 and not n_logged("has lost", *nodes)
 
 
-def test_a_recovered_standby_repeats_a_deletion_that_only_its_control_state_has(make_cluster, make_store, tmp_path):
-    primary = make_store(n_drives=1, args=FEW_GROUPS).start()
+def with_one_index_group(make_cluster):
+    """A cluster, its node that has only control state, and a voter of the index group."""
     cluster = start(make_cluster(n_nodes=4, n_drives=1), ["--index-groups", "1"])
     groups = cluster.nodes[0].cli_json("admin", "cluster", "groups", "it")
     [voters] = [row["voters"] for row in groups if row["group"] != "control"]
-    standby, stale, *_ = sorted(cluster.nodes, key=lambda node: node.number() in voters)
+    current, stale, *_ = sorted(cluster.nodes, key=lambda node: node.number() in voters)
+    return cluster, current, stale
+
+
+def recover(cluster, current, stale, tmp_path):
+    left = {node: tmp_path / f"{node.port}.json" for node in (current, stale)}
+    cluster.close()
+    for node, survey in left.items():
+        survey.write_text(node.cli("recover", "show", *node.drives).stdout)
+    for node in left:
+        node.cli("recover", "apply", *node.drives, "--from", *left.values(), "--yes")
+        node.spawn()
+    current.wait_ready()
+
+
+def test_erasures_reach_deleted_buckets_that_a_recovered_index_has_again(make_cluster, tmp_path):
+    cluster, node, stale = with_one_index_group(make_cluster)
+    for bucket in "windowed", "plain":
+        node.s3().create_bucket(Bucket=bucket)
+    node.cli("admin", "recovery-window", "set", "it/windowed", "1d")
+    for bucket in "windowed", "plain":
+        put(stale, "old", bucket)
+        stale.s3().head_object(Bucket=bucket, Key="old")
+    stale.terminate()
+    for bucket in "windowed", "plain":
+        node.s3().delete_object(Bucket=bucket, Key="old")
+        node.s3().delete_bucket(Bucket=bucket)
+    assert not node.s3().list_buckets()["Buckets"]
+    recover(cluster, node, stale, tmp_path)
+
+    def erase(*args):
+        return node.cli_json("admin", "erase", *args, "--yes")[0]
+
+    wait_for(lambda: n_logged("repeated the deletion", node, stale), "the deletion is repeated")
+    assert erase("it/windowed/old")["erasedVersions"] == 1
+    wait_for(lambda: n_logged("orphaned bucket", node, stale), "the orphan is reported")
+    assert "orphaned" in str(erase("it/plain/old")["remains"])
+    for bucket in "windowed", "plain":
+        assert erase(f"it/{bucket}", "--deleted")["complete"]
+        again = node.cli("admin", "erase", f"it/{bucket}", "--deleted", "--yes", check=False)
+        assert "there is no deleted bucket" in again.stderr
+
+
+def test_a_recovered_standby_repeats_a_deletion_that_only_its_control_state_has(make_cluster, make_store, tmp_path):
+    primary = make_store(n_drives=1, args=FEW_GROUPS).start()
+    cluster, standby, stale = with_one_index_group(make_cluster)
     for bucket in "data", "gone":
         primary.s3().create_bucket(Bucket=bucket)
         put(primary, "old", bucket)
@@ -162,14 +207,7 @@ def test_a_recovered_standby_repeats_a_deletion_that_only_its_control_state_has(
     primary.s3().delete_bucket(Bucket="gone")
     assert_equal(primary, standby)
 
-    left = {node: tmp_path / f"{node.port}.json" for node in (standby, stale)}
-    cluster.close()
-    for node, survey in left.items():
-        survey.write_text(node.cli("recover", "show", *node.drives).stdout)
-    for node in left:
-        node.cli("recover", "apply", *node.drives, "--from", *left.values(), "--yes")
-        node.spawn()
-    standby.wait_ready()
+    recover(cluster, standby, stale, tmp_path)
     wait_for(lambda: n_logged("comparing listings", primary) > 1, "the primary notices the rollback")
     assert_equal(primary, standby)
 

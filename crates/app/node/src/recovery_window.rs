@@ -36,6 +36,8 @@ struct Progress {
     unfinished: Vec<u64>,
     /// The revision of shares, buckets and settings, and the number of warehouses, when all had their default window.
     defaulted: Option<(u64, u64)>,
+    /// Only a recovery leaves orphaned buckets, and it restarts all nodes.
+    has_reported_orphans: bool,
 }
 
 pub(crate) fn pause_after(began: Instant) -> Duration {
@@ -105,7 +107,7 @@ impl Windows {
             }
         }
         if !view.is_restore_pending() {
-            publish(engine.expire_windows().await?);
+            result = result.and(engine.expire_windows().await.map(publish));
         }
         let counters = view.counters();
         let state = Some((
@@ -127,6 +129,12 @@ impl Windows {
                 is_done &= engine.give_default_window(&name).await.is_ok();
             }
             last.defaulted = state.filter(|_| is_done);
+        }
+        if !last.has_reported_orphans {
+            for (group, row) in engine.orphaned_buckets().await? {
+                tracing::warn!(bucket = row.name, %group, "a recovery has left an orphaned bucket: remove it with `lakeport admin erase ALIAS/BUCKET --deleted`");
+            }
+            last.has_reported_orphans = true;
         }
         Ok(result?)
     }

@@ -7,7 +7,7 @@ use lakeport_admin_api::{self as api, Holder};
 use lakeport_backup::print_time;
 use lakeport_backup::restore::erasure_detail;
 use lakeport_gateway::audit;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, RECOVERY_WINDOW};
 use lakeport_proto::control::ErasureRow;
 use lakeport_types::TimestampMs;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const FINISHED_KEPT: usize = 1_000;
 /// Each round of a sender reads all records.
 const RECORDS_MAX: usize = 10_000;
-/// The status must come even if an index group does not respond.
+/// The status must come, and an erasure be recorded, even if an index group does not respond.
 const WINDOWS_WAIT: Duration = Duration::from_secs(2);
 
 /// Why a holder may still have bytes of an erasure.
@@ -100,7 +100,17 @@ impl Replication {
                 "erase on its primary",
             ));
         }
+        let orphans = tokio::time::timeout(WINDOWS_WAIT, self.deps.engine.orphaned_buckets()).await;
+        let has_orphan = orphans.iter().flatten().flatten().any(|(_, one)| one.name == row.bucket);
+        let takes_buckets = row.only_deleted && row.prefix.is_empty();
+        if has_orphan && !takes_buckets && view.has_level(BOUNDED_RETENTION)? {
+            row.left.push(format!(
+                "an orphaned bucket of this name, until you run `lakeport admin erase ALIAS/{} --deleted`",
+                row.bucket
+            ));
+        }
         let is_known = view.bucket(&row.bucket)?.is_some() && !row.only_deleted
+            || has_orphan
             || view
                 .deleted_buckets()?
                 .iter()

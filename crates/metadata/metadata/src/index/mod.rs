@@ -43,5 +43,8 @@ const NAME: &str = "index";
 /// The bucket document with the notification configuration, as the S3 API wrote it.
 pub const NOTIFICATION_DOCUMENT: &str = "notification";
 
+/// As the bucket of `MeasureWindows`, asks for the ids of all buckets in the group. Versions before 0.3.0 answer with none.
+pub const EVERY_BUCKET: u64 = u64::MAX;
+
 /// No group commits so many changes in a millisecond. After a loss of commits, the orders go on from the time in this unit.
 pub const ORDERS_PER_MS: u64 = 1_000;

@@ -1,7 +1,6 @@
 //! This store as a replica. Any node takes any request: sessions are checked where the change is committed.
 
 mod buckets;
-mod deleted;
 mod http;
 mod objects;
 mod resume;
@@ -174,13 +173,7 @@ impl Target for Standby<'_> {
                 self.check_session(session)?;
                 node.drop_unfinished().await?;
             }
-            Call::Gap(gap) => {
-                // A comparison of all buckets, which follows every rollback, lists no deleted one.
-                if gap.bucket.is_none() {
-                    Box::pin(self.repeat_deletions(session)).await?;
-                }
-                self.note_gap(gap).await?;
-            }
+            Call::Gap(gap) => self.note_gap(gap).await?,
             Call::RowValues(wanted) => {
                 response.rows =
                     SiteRows::new(node, &node.view().await?, None)?.values(wanted.keys)?

@@ -26,8 +26,8 @@ pub(super) struct Write<'a> {
     pub(super) node: &'a Replication,
     pub(super) bucket: BucketHandle,
     pub(super) key: String,
-    pub(super) origin: Option<Origin>,
-    pub(super) resume_at: Option<u64>,
+    origin: Option<Origin>,
+    resume_at: Option<u64>,
 }
 
 /// The body of an object, or of one of its parts.
@@ -146,7 +146,7 @@ impl Write<'_> {
         self.node.deps.engine.commit_replica(&self.bucket, command).await.map_err(refusal)
     }
 
-    pub(super) async fn change(&self, change: Change) -> Result<()> {
+    async fn change(&self, change: Change) -> Result<()> {
         let command = ReplicateChange {
             bucket_id: self.bucket.id.0,
             range_epoch: INITIAL_RANGE_EPOCH,

@@ -9,7 +9,23 @@ use lakeport_metadata::control::Bucket;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{self, ErasureRow, PutErasure};
 use lakeport_proto::index::window_command::Kind;
-use lakeport_proto::index::{self, EraseRemoved, Retained, answer, query};
+use lakeport_proto::index::{EraseRemoved, Retained};
+
+/// What an erasure asks of the groups of a bucket that has or had its name; `None` if it spares the bucket.
+pub(super) fn erase_command(row: &ErasureRow, bucket: &Bucket, offset: u64) -> Option<Kind> {
+    let was_live = bucket.id.0.wrapping_sub(offset) == row.live_bucket_id;
+    let is_spared = if was_live { row.only_deleted } else { bucket.created.0 > row.at_ms };
+    // A deletion that was repeated after a rollback has dated its removals too late.
+    let was_deleted = !was_live && bucket.deleted.iter().any(|end| end.deleted_ms <= row.at_ms);
+    (!is_spared).then(|| {
+        Kind::Erase(EraseRemoved {
+            prefix: row.prefix.clone(),
+            is_key: row.is_key,
+            at_ms: if was_deleted { u64::MAX } else { row.at_ms },
+            ..EraseRemoved::default()
+        })
+    })
+}
 
 impl Engine {
     /// Dates a new erasure so that it covers every removal that has been acknowledged, whichever node's clock stamped it.
@@ -24,14 +40,7 @@ impl Engine {
             }
             let map = view.range_map(&bucket).map_err(MetadataError::from)?;
             for group in map.hosts() {
-                let kind = Some(index::range_query::Kind::State(bucket.id.0));
-                let ask = query::Kind::Range(index::RangeQuery { kind });
-                match self.metadata().query_index(*group, ask).await? {
-                    answer::Kind::RangeState(state) => {
-                        row.at_ms = row.at_ms.max(state.last_stamp_ms)
-                    }
-                    other => return Err(Error::unexpected("RangeState", &other)),
-                }
+                row.at_ms = row.at_ms.max(self.range_state(bucket.id, *group).await?.last_stamp_ms);
             }
         }
         Ok(())
@@ -57,20 +66,17 @@ impl Engine {
             let view = self.metadata().control(Freshness::Linearizable).await?;
             let offset = view.site().map_err(MetadataError::from)?.bucket_offset;
             let mut erased = Retained::default();
+            let takes_buckets = row.only_deleted && row.prefix.is_empty();
             for bucket in buckets_named(&view, &row.bucket)? {
                 let was_live = bucket.id.0.wrapping_sub(offset) == row.live_bucket_id;
-                let is_spared =
-                    if was_live { row.only_deleted } else { bucket.created.0 > row.at_ms };
-                if is_spared {
-                    continue;
-                }
+                let Some(erase) = erase_command(row, &bucket, offset) else { continue };
                 let map = view.range_map(&bucket).map_err(MetadataError::from)?;
-                let erase = Kind::Erase(EraseRemoved {
-                    prefix: row.prefix.clone(),
-                    is_key: row.is_key,
-                    at_ms: row.at_ms,
-                    ..EraseRemoved::default()
-                });
+                let repeated = self.repeat_deletion(&bucket, &map, takes_buckets).await;
+                // It was written to after its deletion, so its versions count as live.
+                let is_in_use = matches!(repeated, Err(Error::BucketNotEmpty { .. }));
+                if !is_in_use {
+                    erased += repeated?;
+                }
                 for group in map.hosts() {
                     erased += self.change_window(bucket.id, *group, erase.clone()).await?;
                 }
@@ -87,9 +93,12 @@ impl Engine {
                 if bucket.deleted.is_none() && !row.spares_promised && !view.is_read_only() {
                     erased += self.erase_promised(&bucket, row).await?;
                 }
-                if !was_live && row.prefix.is_empty() {
+                if !was_live && !is_in_use && row.prefix.is_empty() {
                     self.drop_deleted(&bucket, &map).await?;
                 }
+            }
+            if takes_buckets {
+                Box::pin(self.erase_orphans(row, offset)).await?;
             }
             let applied_ms = self.clock().wall().0.max(1);
             self.record_erasure(ErasureRow { applied_ms, ..row.clone() }, Vec::new()).await?;

@@ -7,6 +7,7 @@
 
 mod erase;
 mod release;
+mod rollback;
 
 use crate::bucket::{BucketHandle, SettingsChange};
 use crate::engine::Engine;
@@ -263,6 +264,19 @@ impl Engine {
             answer::Kind::Bucket(row) => Ok(Some(row)),
             answer::Kind::Missing(_) => Ok(None),
             other => Err(Error::unexpected("Bucket", &other)),
+        }
+    }
+
+    async fn range_state(
+        &self,
+        id: BucketId,
+        group: IndexGroupId,
+    ) -> Result<index::RangeState, Error> {
+        let kind = Some(index::range_query::Kind::State(id.0));
+        let ask = query::Kind::Range(index::RangeQuery { kind });
+        match self.metadata().query_index(group, ask).await? {
+            answer::Kind::RangeState(state) => Ok(state),
+            other => Err(Error::unexpected("RangeState", &other)),
         }
     }
 

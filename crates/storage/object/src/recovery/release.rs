@@ -22,7 +22,7 @@ type Buckets = BTreeMap<u64, (Bucket, RangeMap)>;
 type Holdings = Vec<(IndexGroupId, WindowHolding)>;
 
 impl Engine {
-    async fn buckets_by_id(&self) -> Result<Buckets, MetadataError> {
+    pub(super) async fn buckets_by_id(&self) -> Result<Buckets, MetadataError> {
         let (view, mut all) =
             (self.metadata().control(Freshness::Linearizable).await?, Buckets::new());
         for bucket in view.buckets("", None, usize::MAX)? {
@@ -127,6 +127,7 @@ impl Engine {
         holdings: Holdings,
         now: TimestampMs,
     ) -> Result<(), Error> {
+        self.repeat_deletion(bucket, map, false).await?;
         let row = self.home_row(bucket.id, bucket.index_group).await?;
         let through_ms = now.0.saturating_sub(row.map_or(0, |row| row.recovery_period_ms()));
         if bucket.deleted.as_ref().is_some_and(|deleted| deleted.deleted_ms <= through_ms) {

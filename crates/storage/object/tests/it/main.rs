@@ -25,6 +25,7 @@ mod multipart;
 mod ranges;
 mod read_ahead;
 mod retained;
+mod rollbacks;
 mod round_trip;
 mod small_cells;
 mod torn_bodies;

@@ -1,6 +1,7 @@
 //! What the recovery windows hold in this group, and which of it is oldest.
 
 use crate::ApplyError;
+use crate::index::EVERY_BUCKET;
 use crate::index::keys::{self, table};
 use crate::index::limits::MAX_PAGE;
 use crate::index::rows::scan_prefix;
@@ -13,12 +14,17 @@ pub(super) fn measure(rows: &dyn Rows, q: MeasureWindows) -> Result<AnswerKind, 
     let corrupt = |key: &[u8]| ApplyError::corrupt_row("recovery window row", key);
     let prefix = match q.bucket_id {
         0 => vec![table::RECOVERABLE_USAGE],
+        EVERY_BUCKET => vec![table::BUCKET],
         id => keys::of_bucket(table::RECOVERABLE_USAGE, id),
     };
     let (n_oldest, mut usage) = (MAX_PAGE.min(q.n_oldest as usize), WindowUsage::default());
     for row in scan_prefix(rows, &prefix) {
         let (key, value) = row?;
         let bucket_id = u64::from_be_bytes(*key.last_chunk::<8>().ok_or_else(|| corrupt(&key))?);
+        if q.bucket_id == EVERY_BUCKET {
+            usage.buckets.push(WindowHolding { bucket_id, ..WindowHolding::default() });
+            continue;
+        }
         let mut sum = Some(Retained::decode(value).map_err(|_| corrupt(&key))?);
         for row in scan_prefix(rows, &keys::of_bucket(table::REMOVAL, bucket_id)) {
             let (key, value) = row?;
