@@ -45,6 +45,8 @@ def test_the_feed_tells_a_clock_jump_from_an_overwrite(make_store):
     table.add_files([put(generated, 2, ahead_s=30)])
     assert (feed(2), feed(3)) == ([1], [2])
 
+    put("landing.parquet", 6, ahead_s=-60)
+    assert_refused(2)
     put("landing.parquet", 3, ahead_s=60)
     assert_refused(2)
     put(generated, 4, 5, ahead_s=60)

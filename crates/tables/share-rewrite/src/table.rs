@@ -269,6 +269,8 @@ impl SourceTable {
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             let commits = self.read_commits(versions, wanted, client).await?;
+            let head = self.table.rules.head.as_deref();
+            self.rewriter.reader.check_changes_not_overwritten(&commits, wanted, head).await?;
             let latest = self.snapshot().with_files_of(&commits.first.table);
             Ok(self.with_subject(Subject::Commits(commits, latest)))
         })

@@ -36,6 +36,7 @@ mod log_files;
 pub mod low_level;
 pub mod matching;
 mod numbering;
+mod overwritten;
 mod predicate;
 mod published;
 mod reader;

@@ -1,6 +1,6 @@
 use crate::error::Error;
 use crate::file_stream::{FileStream, Order, files_of};
-use crate::iceberg::DeleteCaches;
+use crate::iceberg::{CurrentManifests, DeleteCaches};
 use crate::index::{self, ByMemory, FileIndexes};
 use crate::kernel::{
     Executor, KernelEngine, KernelPool, build_engine, load, load_newer, version_as_of, version_from,
@@ -24,6 +24,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
+
+/// Iceberg snapshots whose manifests are remembered, at 16 bytes each.
+const CURRENT_SNAPSHOTS_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
@@ -67,6 +70,8 @@ pub struct TableReader {
     pub(crate) cache: Cache<Name, Arc<TableSnapshot>, ByMemory>,
     /// What was read of the delete files of Iceberg tables.
     pub(crate) deletes: Arc<DeleteCaches>,
+    /// By table and snapshot.
+    pub(crate) current_manifests: Cache<(Uuid, Option<i64>), Arc<CurrentManifests>>,
     pub(crate) listings: Arc<Listings>,
     pub(crate) indexes: Arc<FileIndexes>,
 }
@@ -97,6 +102,7 @@ impl TableReader {
             cache: index::cache(CACHED_TABLES, eighth),
             indexes: FileIndexes::new(2 * eighth, eighth),
             deletes: Arc::new(DeleteCaches::new(eighth)),
+            current_manifests: Cache::new(CURRENT_SNAPSHOTS_MAX),
             listings: Listings::new(settings.cache_bytes / 2),
             handle,
             store: ReadOnlyStore::new(store),

@@ -74,6 +74,54 @@ def test_time_travel_to_an_overwritten_file_is_refused(store, options):
     assert reader.ids("i") == [2] and reader.ask("i", version=1).ok
 
 
+def upload_again(store, url, old=b"", new=b""):
+    where = {"Bucket": url.split("/")[2], "Key": url.split("/", 3)[3]}
+    store.s3().put_object(**where, Body=store.s3().get_object(**where)["Body"].read().replace(old, new))
+
+
+@pytest.mark.parametrize("table", ["d", "i"])
+@pytest.mark.parametrize("keeps_size", [False, True], ids=["resized", "same-size"])
+def test_an_engines_file_is_refused_only_if_its_content_changed(store, table, keeps_size):
+    first = 0x1122334455
+    owner = Owner(store, rows(first))
+    reader = owner.share("--history", "on").recipient()
+    version = int(reader.ask(table).headers["delta-table-version"])
+    (url,) = owner.delta().file_uris() if table == "d" else data_files(owner.iceberg())
+    owner.delete(f"id = {first}")
+    owner.append(rows(3))
+    upload_again(store, url)
+    assert reader.pandas(table, version=version) == rows(first).to_pylist()
+    assert table == "i" or reader.ask(table, startingVersion=version).ok
+
+    if keeps_size:
+        upload_again(store, url, first.to_bytes(8, "little"), (first + 1).to_bytes(8, "little"))
+    else:
+        put(store, url, rows(2))
+    with pytest.raises(requests.HTTPError, match="overwritten"):
+        reader.pandas(table, version=version)
+    refused = reader.ask(table, startingVersion=version)
+    assert refused.status_code == 400 and "overwritten" in refused.text, refused.text
+    assert reader.ids(table) == [3] and reader.ask(table, startingVersion=version + 2).ok
+
+
+def test_the_iceberg_endpoint_refuses_a_snapshot_with_an_overwritten_file(store):
+    owner, url = with_landing_file(store)
+    reader = owner.share("--history", "on").recipient()
+    past = owner.iceberg().current_snapshot()
+    owner.iceberg().delete()
+    upload_again(store, url)
+    assert reader.iceberg("i").scan(snapshot_id=past.snapshot_id).to_arrow()["id"].to_pylist() == [1]
+    put(store, url, rows(2))
+    owner.iceberg().add_files([url])
+    assert reader.ids("i") == [2]
+    loaded = reader.iceberg("i")
+    with pytest.raises(OSError):
+        loaded.scan(snapshot_id=past.snapshot_id).to_arrow()
+    s3, manifest = vended(loaded), past.manifests(loaded.io)[0].manifest_path
+    with pytest.raises(s3.exceptions.ClientError, match="overwritten"):
+        s3.get_object(Bucket=owner.name, Key=manifest.split("/", 3)[3])
+
+
 @pytest.mark.ci
 def test_a_column_list_holds_for_an_overwritten_file(store):
     owner, url = with_landing_file(store)

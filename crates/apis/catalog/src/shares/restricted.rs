@@ -37,6 +37,9 @@ pub(super) fn explain(error: TableError) -> Error {
         (TableError::NotPublished { .. }, _) => {
             return Error::new(Kind::NoSuchTable, error.to_string());
         }
+        (TableError::FilesOverwritten { .. } | TableError::ChangesUnavailable { .. }, _) => {
+            return Error::new(Kind::Invalid, error.to_string());
+        }
         (TableError::Deadline, _) => {
             (Kind::NotNow, "this large table is still being prepared: try again in a minute")
         }

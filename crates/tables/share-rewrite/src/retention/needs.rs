@@ -303,6 +303,7 @@ impl RetainedFiles for Rewriter {
         if let Err(error) = self.note_download((view, table), grant, object.1).await {
             tracing::warn!(%error, "failed to record a stream of a shared table");
         }
+        self.check_manifest((view, table), object.1).await?;
         let find = async {
             if let Some(live) = live
                 && !self.may_be_unpublished((view, table), object, live).await?

@@ -1,5 +1,6 @@
 //! What a recipient's grant and its downloads mean for retention.
 
+use super::not_now;
 use crate::iceberg::SnapshotChain;
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
@@ -9,8 +10,8 @@ use lakeport_metadata::control::{
     BOUNDED_RETENTION, ControlView, ReadError, SharedTable, TableSource,
 };
 use lakeport_object::ReadView;
-use lakeport_table_read::{CatalogTable, Error};
-use lakeport_types::TimestampMs;
+use lakeport_table_read::{At, CatalogTable, Error};
+use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 
 /// A scan reads the manifest list of the current snapshot within this time after its load.
 const SCAN_PLANNED_WITHIN_MS: i64 = 60_000;
@@ -66,6 +67,43 @@ impl Rewriter {
             self.drop_erased_links(table, reader).await?;
         }
         Ok(())
+    }
+
+    /// Refuses the download of a past manifest that lists an overwritten file. The download of that file itself does not
+    /// tell which snapshot is read.
+    pub(super) async fn check_manifest(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        key: &str,
+    ) -> Result<(), lakeport_object::Error> {
+        let is_manifest =
+            key.ends_with(".avro") && key.contains("/metadata/") && !key.contains("/snap-");
+        let (TableSource::Uniform(source), true) = (&table.source, is_manifest) else {
+            return Ok(());
+        };
+        if table.is_held_back() || !SnapshotChain::has_own_snapshots(view, table) {
+            return Ok(());
+        }
+        let latest = match CatalogTable::find(view, source).map_err(not_now)? {
+            Some(found) => found.state(At::Latest).map_err(not_now)?,
+            None => return Ok(()),
+        };
+        match self.reader.lists_overwritten(latest, key.to_owned()).await {
+            Ok(true) => {
+                tracing::warn!(table = %table.name, key, "refused a manifest whose data file was overwritten");
+                Err(lakeport_object::Error::InvalidRequest {
+                    what: "a data file of this snapshot was overwritten under its name, so its rows are lost: read the \
+                           current snapshot, and start streams after it",
+                })
+            }
+            Err(error)
+                if matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled) =>
+            {
+                Err(not_now(error))
+            }
+            // Whether a manifest is valid is for its client to decide.
+            _ => Ok(()),
+        }
     }
 
     /// Records that a recipient follows an Iceberg table, if it downloads the manifest list of an earlier snapshot.

@@ -38,6 +38,12 @@ pub struct Commits {
 }
 
 impl Commits {
+    /// The versions of a Delta table that list files, and which files each lists.
+    pub(crate) fn with_files(&self) -> (Vec<u64>, Vec<&'static [FileAction]>) {
+        let listing = self.told.iter().filter(|commit| !commit.files.is_empty());
+        listing.map(|commit| (commit.version, commit.files)).unzip()
+    }
+
     pub(crate) fn of_iceberg(
         first: Arc<TableSnapshot>,
         features: Vec<Feature>,

@@ -43,6 +43,7 @@ pub(crate) use file_schema::{Digest, digest};
 pub use for_view::IcebergUse;
 pub(crate) use gather::DeleteCaches;
 pub use open::VectorObject;
+pub(crate) use overwritten::CurrentManifests;
 pub(crate) use scan::scan;
 pub use state::IcebergState;
 pub(crate) use state::{IcebergSnapshot, LoadedIceberg};

@@ -1,51 +1,38 @@
-//! Finds data files whose objects were overwritten, as a landing file is that is imported again under its name. Their rows
-//! are lost, so the changes and the past versions that consist of them can't be served.
+//! Applies [`crate::overwritten`] to the versions, changes and manifests of Iceberg tables.
 
 use super::file_schema::{Digest, digest};
 use super::files::{Files, explain_store};
 use super::inventory::for_each_listed;
-use super::state::manifests_of;
+use super::state::{IcebergState, manifests_of};
 use crate::error::Error;
 use crate::kernel::Cancel;
 use crate::limits::SNAPSHOT_DEADLINE;
-use crate::published::Head;
+use crate::overwritten::{
+    BOUNDS_MAX, COPIED_AFTER_MS, LOOKUPS_MAX, ListedFile, Lookups, UNIQUE_LOOKUPS_MAX,
+    changes_overwritten, head, is_generated_name,
+};
 use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
-use crate::store::{ObjectFacts, StoreError};
 use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_iceberg_format::{Entry, ManifestFile, TableMetadata};
-use std::collections::HashSet;
-use uuid::Uuid;
-use uuid::fmt::Hyphenated;
+use lakeport_iceberg_format::{ColumnType, Entry, ManifestFile, TableMetadata};
+use lakeport_object::ReadView;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
-/// Files of one request that are looked up. Beyond them, only those that one step both removes and adds.
-const LOOKUPS_MAX: usize = 10_000;
-const LOOKUPS_AT_ONCE: usize = 16;
-/// A manifest whose object is younger than its snapshot by more than this was copied here.
-const COPIED_AFTER_MS: i64 = 2_000;
+/// Files with generated names that the download of one manifest looks up. A scan downloads many manifests.
+const UNIQUE_LOOKUPS_PER_MANIFEST: usize = 32;
 
 /// Checks the steps of one request.
 pub(super) struct OverwriteCheck<'a> {
-    files: &'a Files,
+    lookups: Lookups<'a>,
     table: &'a TableMetadata,
-    n_lookups: usize,
+    columns: Vec<(i32, String)>,
 }
 
-/// A data file that a step adds or removes, as its manifest lists it.
-struct ListedFile {
-    key: String,
-    size: u64,
-    /// Whether an engine generated its name, and the step does not use that name twice.
-    has_unique_name: bool,
-}
-
-/// Whether a file is in the table's location and has a UUID in its name, as the files that engines write do.
-fn is_generated_name(path: &str, location: &str) -> bool {
-    let inside = path.strip_prefix(location.trim_end_matches('/'));
-    let name = inside.filter(|rest| rest.starts_with('/')).and_then(|rest| rest.rsplit('/').next());
-    let mut parts = name.unwrap_or_default().as_bytes().windows(Hyphenated::LENGTH);
-    parts.any(|part| Uuid::try_parse_ascii(part).is_ok())
+/// What downloads of manifests need to know of a table's current snapshot.
+pub(crate) struct CurrentManifests {
+    keys: HashSet<Digest>,
+    columns: Vec<(i32, String)>,
 }
 
 /// Equal for the entries of a file that stayed in the table while its manifest was rewritten.
@@ -54,44 +41,157 @@ fn identity(entry: &Entry<'_>) -> Digest {
     digest(&(file.path, file.size, file.n_records, entry.snapshot_id))
 }
 
+/// The top-level integer columns whose names identify them in every file, because no schema pairs them with other ids.
+fn integer_columns(table: &TableMetadata) -> Vec<(i32, String)> {
+    let all = table.schemas().iter().flat_map(|schema| schema.columns());
+    let all: BTreeSet<(i32, &str, bool)> = all
+        .filter(|column| column.parent.is_none())
+        .map(|column| {
+            (column.id, column.name, matches!(column.kind, ColumnType::Simple("int" | "long")))
+        })
+        .collect();
+    let integers = all.iter().filter(|one| one.2).take(BOUNDS_MAX);
+    let stable =
+        integers.filter(|one| all.iter().all(|other| (other.0 == one.0) == (other.1 == one.1)));
+    stable.map(|one| (one.0, one.1.to_owned())).collect()
+}
+
+fn integer_bound(bounds: &[(i32, &[u8])], id: i32) -> Option<i64> {
+    match *bounds.iter().find(|bound| bound.0 == id)?.1 {
+        [a, b, c, d] => Some(i64::from(i32::from_le_bytes([a, b, c, d]))),
+        [a, b, c, d, e, f, g, h] => Some(i64::from_le_bytes([a, b, c, d, e, f, g, h])),
+        _ => None,
+    }
+}
+
+fn listed_file(
+    files: &Files,
+    entry: &Entry<'_>,
+    columns: &[(i32, String)],
+    has_unique_name: bool,
+) -> Result<ListedFile, Error> {
+    let file = &entry.file;
+    let bounds = columns.iter().filter_map(|(id, name)| {
+        Some((
+            name.clone(),
+            integer_bound(&file.lower_bounds, *id)?..=integer_bound(&file.upper_bounds, *id)?,
+        ))
+    });
+    Ok(ListedFile {
+        key: files.key(file.path)?.to_owned(),
+        size: file.size,
+        has_unique_name,
+        n_rows: Some(file.n_records),
+        bounds: bounds.collect(),
+    })
+}
+
+/// The files of a manifest, as far as lookups are left.
+fn files_to_check(
+    files: &Files,
+    manifest: &ManifestFile,
+    location: &str,
+    columns: &[(i32, String)],
+    lookups: &mut Lookups<'_>,
+) -> Result<Vec<ListedFile>, Error> {
+    let mut listed = Vec::new();
+    for_each_listed(files, manifest, |_, entry| {
+        let is_unique = is_generated_name(entry.file.path, location);
+        if lookups.reserve(is_unique) {
+            listed.push(listed_file(files, entry, columns, is_unique)?);
+        }
+        Ok(())
+    })?;
+    Ok(listed)
+}
+
+fn current_keys(files: &Files, table: &TableMetadata) -> HashSet<Digest> {
+    let current = table.current_snapshot().and_then(|current| manifests_of(files, current).ok());
+    current.iter().flatten().map(|manifest| digest(&files.key(&manifest.path).ok())).collect()
+}
+
 impl TableReader {
-    /// Refuses a past version of an Iceberg table if a file without a generated name was overwritten. Manifests that the table
-    /// still has are skipped, because their files are read as its owner reads them.
-    pub fn check_not_overwritten<'a>(
-        &'a self,
-        snapshot: &'a TableSnapshot,
-        head: Option<&'a Head>,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let Source::Iceberg(iceberg, state) = snapshot.source.clone() else {
-                return Ok(());
-            };
-            if !iceberg.remedies.is_past || iceberg.has_unique_names.get().is_some() {
-                return Ok(());
-            }
-            let files = self.files_in(snapshot.table.clone());
-            let served = self.files_in(
-                head.unwrap_or(&Head::default()).locate_in_bucket(snapshot.table.clone()),
-            );
-            let check = move |cancel: &Cancel| {
-                let (files, served) = (files.until(cancel), served.until(cancel));
-                let table = state.read_metadata(&files)?;
-                let current =
-                    table.current_snapshot().and_then(|current| manifests_of(&files, current).ok());
-                let current: HashSet<String> =
-                    current.into_iter().flatten().map(|manifest| manifest.path).collect();
-                let mut check = OverwriteCheck::new(&served, &table);
-                for manifest in iceberg.manifests.iter().filter(|one| !current.contains(&one.path))
+    /// Manifests that the table still has are skipped, because their files are read as its owner reads them.
+    pub(crate) async fn check_iceberg_version(
+        &self,
+        snapshot: &TableSnapshot,
+        served: Files,
+    ) -> Result<(), Error> {
+        let Source::Iceberg(iceberg, state) = snapshot.source.clone() else {
+            return Ok(());
+        };
+        if !iceberg.remedies.is_past {
+            return Ok(());
+        }
+        let files = self.files_in(snapshot.table.clone());
+        let check = move |cancel: &Cancel| {
+            let (files, served) = (files.until(cancel), served.until(cancel));
+            let table = state.read_metadata(&files)?;
+            let current = current_keys(&files, &table);
+            let mut check = OverwriteCheck::new(&served, &table);
+            for manifest in &iceberg.manifests {
+                if check.lookups.n_unique_left == 0 && iceberg.has_unique_names.get().is_some()
+                    || current.contains(&digest(&files.key(&manifest.path).ok()))
                 {
-                    let adopted = check.adopted_files(&files, manifest)?;
-                    if !adopted.is_empty() && check.has_overwritten(manifest, &adopted)? {
-                        return Err(Error::FilesOverwritten { version: state.version });
-                    }
+                    continue;
                 }
-                if check.n_lookups == 0 {
-                    iceberg.has_unique_names.get_or_init(|| ());
+                let listed = files_to_check(
+                    &files,
+                    manifest,
+                    table.location(),
+                    &check.columns,
+                    &mut check.lookups,
+                )?;
+                let (unique, adopted): (Vec<_>, Vec<_>) =
+                    listed.into_iter().partition(|file| file.has_unique_name);
+                if check.has_overwritten(manifest, &adopted, true)?
+                    || check.has_overwritten(manifest, &unique, false)?
+                {
+                    return Err(Error::FilesOverwritten { version: state.version });
                 }
-                Ok(())
+            }
+            if check.lookups.n_left == LOOKUPS_MAX {
+                iceberg.has_unique_names.get_or_init(|| ());
+            }
+            Ok(())
+        };
+        self.pool.run(SNAPSHOT_DEADLINE, check).await
+    }
+
+    /// Whether the manifest at `key` lists a file that was overwritten. One that the table still has is not read.
+    pub fn lists_overwritten(
+        &self,
+        latest: IcebergState,
+        key: String,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let table = latest.table_ref()?.with_views(ReadView::Live, ReadView::WITH_RETAINED);
+            let (name, location) = ((latest.uuid, latest.snapshot_id), latest.location.clone());
+            let files = self.files_in(table.clone());
+            let read = self.pool.run(SNAPSHOT_DEADLINE, move |cancel: &Cancel| {
+                let files = files.until(cancel);
+                let table = latest.read_metadata(&files)?;
+                Ok(Arc::new(CurrentManifests {
+                    keys: current_keys(&files, &table),
+                    columns: integer_columns(&table),
+                }))
+            });
+            let current = self.current_manifests.get_or_insert_async(&name, read).await?;
+            if current.keys.contains(&digest(&Some(key.as_str()))) {
+                return Ok(false);
+            }
+            let files = self.files_in(table);
+            let check = move |cancel: &Cancel| {
+                let files = files.until(cancel);
+                let Some(own) = files.wait(head(&files, &key))? else {
+                    return Ok(false);
+                };
+                let manifest =
+                    ManifestFile::without_list(format!("s3://{}/{key}", files.table.bucket));
+                let mut lookups = Lookups::new(&files, UNIQUE_LOOKUPS_PER_MANIFEST);
+                let listed =
+                    files_to_check(&files, &manifest, &location, &current.columns, &mut lookups)?;
+                lookups.has_overwritten(&own, &listed, false)
             };
             self.pool.run(SNAPSHOT_DEADLINE, check).await
         })
@@ -100,7 +200,11 @@ impl TableReader {
 
 impl<'a> OverwriteCheck<'a> {
     pub(super) fn new(files: &'a Files, table: &'a TableMetadata) -> Self {
-        Self { files, table, n_lookups: 0 }
+        Self {
+            lookups: Lookups::new(files, UNIQUE_LOOKUPS_MAX),
+            table,
+            columns: integer_columns(table),
+        }
     }
 
     /// Checks the files that a step removes and adds: `sides` are the data manifests that only its earlier and only its
@@ -110,7 +214,7 @@ impl<'a> OverwriteCheck<'a> {
         version: u64,
         sides: &[Vec<ManifestFile>; 2],
     ) -> Result<i64, Error> {
-        let (files, mut oldest) = (self.files, i64::MAX);
+        let (files, mut oldest) = (self.lookups.files, i64::MAX);
         let (mut removed, mut added) = (HashSet::new(), HashSet::new());
         for manifest in &sides[0] {
             for_each_listed(files, manifest, |_, entry| {
@@ -135,59 +239,32 @@ impl<'a> OverwriteCheck<'a> {
                         added.insert(path);
                     }
                     let is_added_again = !is_later && added.contains(&path);
-                    if self.n_lookups < LOOKUPS_MAX || is_added_again {
-                        self.n_lookups += 1;
-                        changed.push(ListedFile {
-                            key: files.key(entry.file.path)?.to_owned(),
-                            size: entry.file.size,
-                            has_unique_name: !is_added_again
-                                && is_generated_name(entry.file.path, self.table.location()),
-                        });
+                    if self.lookups.reserve(false) || is_added_again {
+                        let is_unique = !is_added_again
+                            && is_generated_name(entry.file.path, self.table.location());
+                        changed.push(listed_file(files, entry, &self.columns, is_unique)?);
                     }
                     Ok(())
                 })?;
-                if !changed.is_empty() && self.has_overwritten(manifest, &changed)? {
-                    return Err(Error::ChangesUnavailable {
-                        version,
-                        why: "a data file that it adds or removes was overwritten under its name, so its rows are \
-                              lost; read the latest version as a snapshot, and follow the changes after it"
-                            .to_owned(),
-                    });
+                if self.has_overwritten(manifest, &changed, true)? {
+                    return Err(changes_overwritten(version));
                 }
             }
         }
         Ok(oldest)
     }
 
-    /// The files of a manifest whose names no engine generated, as far as lookups are left.
-    fn adopted_files(
-        &mut self,
-        files: &Files,
-        manifest: &ManifestFile,
-    ) -> Result<Vec<ListedFile>, Error> {
-        let mut adopted = Vec::new();
-        for_each_listed(files, manifest, |_, entry| {
-            if self.n_lookups < LOOKUPS_MAX
-                && !is_generated_name(entry.file.path, self.table.location())
-            {
-                self.n_lookups += 1;
-                let key = files.key(entry.file.path)?.to_owned();
-                adopted.push(ListedFile { key, size: entry.file.size, has_unique_name: false });
-            }
-            Ok(())
-        })?;
-        Ok(adopted)
-    }
-
-    /// Whether one of these files was written after the manifest. Its size must differ too where that order is
-    /// unreliable: in a table that was copied here, and for unique names in a split bucket, where a wrong clock would
-    /// otherwise end every stream. For other names there, another size is enough, so that a wrong clock does not hide it.
+    /// As [`Lookups::has_overwritten`]. The order is never trusted in a table that was copied here.
     fn has_overwritten(
-        &self,
+        &mut self,
         manifest: &ManifestFile,
         listed: &[ListedFile],
+        trusts_order: bool,
     ) -> Result<bool, Error> {
-        let files = self.files;
+        if listed.is_empty() {
+            return Ok(false);
+        }
+        let files = self.lookups.files;
         let own = files.wait(head(files, files.key(&manifest.path)?));
         let Some(own) = own.map_err(explain_store)? else {
             return Ok(false);
@@ -197,75 +274,6 @@ impl<'a> OverwriteCheck<'a> {
         let added_ms =
             added_ms.map(|snapshot| snapshot.timestamp_ms.saturating_add(COPIED_AFTER_MS));
         let is_original = added_ms.is_some_and(|ms| own.modified.0.cast_signed() <= ms);
-        let heads = stream::iter(listed).map(|file| head(files, &file.key));
-        let found: Result<Vec<_>, _> = files.wait(heads.buffered(LOOKUPS_AT_ONCE).try_collect());
-        let found = found.map_err(explain_store)?;
-        let is_ordered = files.wait(files.store.has_write_order(&files.table.bucket));
-        let is_ordered = is_ordered.map_err(explain_store)?;
-        Ok(found.iter().zip(listed).any(|(object, file)| {
-            let order_suffices = is_original && (is_ordered || !file.has_unique_name);
-            object.as_ref().is_some_and(|object| {
-                let is_resized = object.size != file.size;
-                is_later(object, &own, is_ordered) && (order_suffices || is_resized)
-                    || is_resized && !is_ordered && !file.has_unique_name
-            })
-        }))
-    }
-}
-
-/// Key ranges count their commits separately, so there the times decide. Close ones count only if the counters agree.
-fn is_later(object: &ObjectFacts, than: &ObjectFacts, is_ordered: bool) -> bool {
-    let counts_later = object.identity > than.identity;
-    match object.modified.0.saturating_sub(than.modified.0) {
-        _ if is_ordered => counts_later,
-        0 => false,
-        ms => counts_later || ms > COPIED_AFTER_MS.cast_unsigned(),
-    }
-}
-
-/// `None` for a missing object: whoever reads it reports that.
-async fn head(files: &Files, key: &str) -> Result<Option<ObjectFacts>, StoreError> {
-    match files.store.head(&files.table.bucket, key).await {
-        Err(StoreError::NotFound { .. }) => Ok(None),
-        found => found.map(Some),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use lakeport_types::TimestampMs;
-
-    #[test]
-    fn generated_names_have_a_uuid_and_are_in_the_location() {
-        let id = "3f2b8c1e-7a4d-4e59-9b60-0c5d1e2f3a4b";
-        for (path, expected) in [
-            (format!("t/data/day=1/00000-0-{id}.parquet"), true),
-            (format!("t/{id}-00001.parquet"), true),
-            (format!("t/data/device={id}/größe.parquet"), false),
-            (format!("t-landing/{id}.parquet"), false),
-            ("t/data/orders-of-2026-01-01-until-2026-01-31.parquet".to_owned(), false),
-        ] {
-            for location in ["s3://lake/t", "s3://lake/t/"] {
-                let found = is_generated_name(&format!("s3://lake/{path}"), location);
-                assert_eq!(found, expected, "{path}");
-            }
-        }
-    }
-
-    #[test]
-    fn times_order_the_objects_of_different_key_ranges() {
-        let object = |identity, ms| ObjectFacts {
-            key: String::new(),
-            size: 0,
-            modified: TimestampMs(ms),
-            identity,
-        };
-        let manifest = object(50, 10_000);
-        assert!(is_later(&object(90, 9_000), &manifest, true));
-        assert!(!is_later(&object(90, 9_000), &manifest, false));
-        assert!(is_later(&object(51, 10_001), &manifest, false));
-        assert!(!is_later(&object(7, 10_500), &manifest, false));
-        assert!(is_later(&object(7, 20_000), &manifest, false));
+        self.lookups.has_overwritten(&own, listed, trusts_order && is_original)
     }
 }
