@@ -74,9 +74,9 @@ def test_time_travel_to_an_overwritten_file_is_refused(store, options):
     assert reader.ids("i") == [2] and reader.ask("i", version=1).ok
 
 
-def upload_again(store, url, old=b"", new=b""):
+def upload_again(s3, url, edit=bytes):
     where = {"Bucket": url.split("/")[2], "Key": url.split("/", 3)[3]}
-    store.s3().put_object(**where, Body=store.s3().get_object(**where)["Body"].read().replace(old, new))
+    s3.put_object(**where, Body=edit(s3.get_object(**where)["Body"].read()))
 
 
 @pytest.mark.parametrize("table", ["d", "i"])
@@ -89,14 +89,16 @@ def test_an_engines_file_is_refused_only_if_its_content_changed(store, table, ke
     (url,) = owner.delta().file_uris() if table == "d" else data_files(owner.iceberg())
     owner.delete(f"id = {first}")
     owner.append(rows(3))
-    upload_again(store, url)
+    s3 = store.s3() if table == "d" else vended(owner.iceberg())
+    upload_again(s3, url)
     assert reader.pandas(table, version=version) == rows(first).to_pylist()
     assert table == "i" or reader.ask(table, startingVersion=version).ok
 
     if keeps_size:
-        upload_again(store, url, first.to_bytes(8, "little"), (first + 1).to_bytes(8, "little"))
+        upload_again(s3, url, lambda body: body.replace(first.to_bytes(8, "little"), (first + 1).to_bytes(8, "little")))
     else:
-        put(store, url, rows(2))
+        pq.write_table(rows(2), file := io.BytesIO())
+        upload_again(s3, url, lambda _: file.getvalue())
     with pytest.raises(requests.HTTPError, match="overwritten"):
         reader.pandas(table, version=version)
     refused = reader.ask(table, startingVersion=version)
@@ -109,7 +111,7 @@ def test_the_iceberg_endpoint_refuses_a_snapshot_with_an_overwritten_file(store)
     reader = owner.share("--history", "on").recipient()
     past = owner.iceberg().current_snapshot()
     owner.iceberg().delete()
-    upload_again(store, url)
+    upload_again(store.s3(), url)
     assert reader.iceberg("i").scan(snapshot_id=past.snapshot_id).to_arrow()["id"].to_pylist() == [1]
     put(store, url, rows(2))
     owner.iceberg().add_files([url])
