@@ -31,6 +31,8 @@ COMMIT_S = 60
 # FS_IOC_SHUTDOWN of ext4 and xfs, and its flag.
 SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 FILLER = "filler"
+# At full speed, the clients and nodes on two cores keep modelled disks only a third busy.
+SLOWDOWN = 4
 
 
 class Disk:
@@ -80,8 +82,7 @@ class Disk:
         place = self.path.with_name(f".{self.path.name}-{time.monotonic_ns()}")
         place.mkdir()
         cache = [sys.executable, CACHE, "--disk", self.image, "--at", place, "--seed", place.name]
-        # At full speed, the clients and nodes on two cores keep the disks only a third busy.
-        self.cache = hard_disk.start(self.image, place, slowdown=4) if self.is_modelled else subprocess.Popen(cache)
+        self.cache = hard_disk.start(self.image, place, slowdown=SLOWDOWN) if self.is_modelled else subprocess.Popen(cache)
         self.below, until = place / "disk", time.monotonic() + THERE_WITHIN_S
         while not self.below.exists():
             assert self.cache.poll() is None and time.monotonic() < until, f"{self.path} has no cache"

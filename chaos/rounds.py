@@ -14,7 +14,7 @@ import losses
 import schedule
 import topology
 from bars.stalls import Stalls
-from checks import witness
+from checks import overload, witness
 from cluster import Cluster, trim, wait_for
 from faults import throttles
 from harness import last_release
@@ -166,6 +166,9 @@ class Run:
             self.judge()
             self.n_rounds += 1
             print(f"round {self.number}: {names}: clean after {took:.1f} s, {self.owed} shards owed, {self.history.count} operations", flush=True)
+            if self.schedule.scenario.hard_disks:
+                for line in overload.describe_busy_disks(self.history.operations()):
+                    print(f"  {line}", flush=True)
             if not self.findings:
                 self.begin()
 

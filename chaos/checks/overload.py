@@ -22,3 +22,11 @@ def check(history: list[Operation]) -> Iterator[tuple[str, list[Operation]]]:
             yield f"{name}: {fault['failed_probes']} readiness probes failed", [fault]
         if is_alone and fault["elections"] > 0:
             yield f"{name}: leaders changed {fault['elections']} times", [fault]
+
+
+def describe_busy_disks(history: list[Operation]) -> Iterator[str]:
+    """Shows whether the disks were saturated, and how long revocations took meanwhile."""
+    revocations = [o for o in history if o["op"] == "revoke" and o["result"] == "ok"]
+    for fault in (o for o in history if "busy_share" in o):
+        took = [o["end"] - o["start"] for o in revocations if fault["start"] < o["start"] < fault["end"]]
+        yield f"disks {fault['busy_share']:.0%} busy; the slowest of {len(took)} revocations took {max(took, default=0):.2f} s"

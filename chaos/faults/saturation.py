@@ -30,9 +30,13 @@ def flood(cluster: Cluster, chance: random.Random) -> Fault:
 def busy_disks(cluster: Cluster, chance: random.Random) -> Fault:
     """Enough clients read and write to keep modelled hard disks seeking."""
     images = [disk.image for node in cluster.nodes for disk in node.disks]
+    clients = overload(cluster, chance, n_clients=96, size=200_000, write_share=0.2)
+    hit = next(clients)
+    # Only while all clients run: they take seconds to start and to finish.
     began, before = time.monotonic(), hard_disk.charged(images)["disk_seconds"]
-    seen = yield from overload(cluster, chance, n_clients=96, size=200_000, write_share=0.2)
-    return seen | {"busy_share": (hard_disk.charged(images)["disk_seconds"] - before) / (time.monotonic() - began) / len(images)}
+    yield hit
+    busy_share = (hard_disk.charged(images)["disk_seconds"] - before) / (time.monotonic() - began) / len(images)
+    return (yield from clients) | {"busy_share": busy_share}
 
 
 def throttled_links(cluster: Cluster, chance: random.Random) -> Fault:
