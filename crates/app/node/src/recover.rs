@@ -14,8 +14,8 @@ use lakeport_cluster::{
 use lakeport_env::{Clock, SystemClock, SystemRandom};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::PROMOTION_GAP;
+use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView};
 use lakeport_metadata::index::ORDERS_PER_MS;
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{HistoryCommand, command, history_command, outcome};
@@ -111,7 +111,7 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
 }
 
 /// A recovery can lose commits that recipients have read, whose version numbers are then used again. Each surviving node
-/// reports it before it serves, so that they are told to reload.
+/// reports it before it serves, so that they are told to reload, and so that no bucket ID is used again.
 pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<()> {
     let RecoveryMark(Some(at_ms)) = RecoveryMark::read(kv)? else {
         return Ok(());
@@ -119,7 +119,8 @@ pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<(
     let failed =
         "could not record the recovery\n  fix: start all surviving nodes, and this one again";
     let view = node.client().control(Freshness::Linearizable).await.context(failed)?;
-    if view.share_history().is_some() && !view.is_read_only() {
+    let has_effect = view.share_history().is_some() || view.has_level(BOUNDED_RETENTION)?;
+    if has_effect && !view.is_read_only() {
         let kind = Some(history_command::Kind::RecoveredMs(at_ms));
         let command = command::Kind::History(HistoryCommand { kind });
         let outcome = node.client().propose_control(command).await.context(failed)?;

@@ -190,3 +190,16 @@ fn a_deleted_bucket_counts_toward_the_limit_while_a_window_keeps_it() {
     world.done(finish_delete(&hidden.name, bucket_id));
     create(&mut world, "next");
 }
+
+#[test]
+fn a_recovery_skips_the_ids_of_buckets_that_it_may_have_lost() {
+    use lakeport_metadata::control::BOUNDED_RETENTION;
+    use lakeport_proto::control::{HistoryCommand, history_command};
+    for (level, n_skipped) in [(BOUNDED_RETENTION - 1, 0), (BOUNDED_RETENTION, 1 << 20)] {
+        let mut world = crate::publishing::world_at(level);
+        let before = create(&mut world, "before");
+        let kind = Some(history_command::Kind::RecoveredMs(1));
+        world.done(Kind::History(HistoryCommand { kind }));
+        assert_eq!(create(&mut world, "after"), before + 1 + n_skipped);
+    }
+}

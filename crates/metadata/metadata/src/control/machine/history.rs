@@ -24,6 +24,9 @@ const LINKED_AT_ONCE_MAX: usize = 500_000;
 /// The longest history window. A reader may have been away during all forks within it.
 const FORKS_MS: u64 = 366 * 86_400_000;
 
+/// Bucket IDs that a recovery skips. A new bucket with the ID of one whose creation was lost would serve that one's objects.
+const LOST_BUCKETS_MAX: u64 = 1 << 20;
+
 /// A stream may be one history window behind, and then pause for another.
 const READ_WINDOWS_MAX: u64 = 2;
 
@@ -159,6 +162,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied
         Kind::Forget(expired) => forget(change, expired)?,
         // Every surviving node reports the same recovery.
         Kind::RecoveredMs(at_ms) => {
+            if feature_level(change)? >= BOUNDED_RETENTION {
+                change.counters.last_bucket_id += LOST_BUCKETS_MAX;
+            }
             if change.counters.share_history.is_some_and(|history| history.fork_ms < at_ms) {
                 let now_ms = change.now_ms();
                 change.revise_no_area();
