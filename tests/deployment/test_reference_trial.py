@@ -7,6 +7,7 @@ import pytest
 import test_reference
 from harness import hard_disk
 from harness.reference import HERE, OFFSITE
+from harness.store import wait_for
 from test_reference import reader
 
 pytestmark = [pytest.mark.release_only, *test_reference.pytestmark]
@@ -67,6 +68,8 @@ def test_the_speed_test_names_a_throttled_drive(site):
                 mount $device slow && losetup --detach $device && mount --bind slow /mnt/d4""")
     try:
         site.restart(node)
+        wait_for(lambda: all(one["state"] == "ok" for one in json.loads(site.ops.run("lakeport admin info here --json"))["nodes"]),
+                 "the other nodes see it")
         print(text := site.ops.run("lakeport admin speedtest here --size 16MiB --max-space 512MiB --concurrency 8 2>&1"))
         assert "Slowest drive: /mnt/d4 of node 3" in text and "Check it" in text and "warning" not in text
     finally:

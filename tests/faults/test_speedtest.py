@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from harness import hard_disk
 from harness.gauges import metric
-from harness.store import BINARY, ROOT
+from harness.store import BINARY, ROOT, wait_for
 
 SMALL = "admin", "speedtest", "it", "--size=256KiB", "--duration=1s", "--concurrency=4"
 
@@ -61,3 +61,11 @@ def test_it_reads_at_the_holders_and_names_a_slow_drive(make_cluster):
             assert all(metric(node, 'lakeport_local_copy_read_bytes_total{result="hit"}') for node in cluster.nodes)
         finally:
             cluster.close()
+
+
+def test_it_names_a_node_that_it_leaves_out(make_cluster):
+    first, *_, last = make_cluster(n_nodes=4, n_drives=2).start().nodes
+    number = last.number()
+    last.terminate()
+    wait_for(lambda: any(node["state"] == "down" for node in first.cli_json("admin", "node", "list", "it")), "it is marked as down")
+    assert f"node {number} is not up" in first.cli(*SMALL, "--max-space=2MiB").stderr

@@ -66,6 +66,14 @@ impl Nodes {
     ) -> Result<Self, ClientError> {
         let info = api.get(&GET_INFO, []).await?;
         let listed = info.nodes.as_deref().unwrap_or_default();
+        for node in listed {
+            if !node.witness && !matches!(node.state, NodeState::Ok | NodeState::Removed) {
+                let id = node.id;
+                context.out.warning(&format!(
+                    "node {id} is not up, so it and its drives are not measured"
+                ));
+            }
+        }
         let at = |url: &str| {
             Store::new(Alias { url: url.to_owned(), ..own.alias().clone() }, &context.trust)
                 .map(Arc::new)
