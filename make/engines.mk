@@ -29,8 +29,8 @@ SPARK4_PYTEST = LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK
 spark4: spark-venv
 	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
 
-# The sharing suites on Spark 4.1.
-ON_SPARK4 = SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) $(@:spark4-%=spark-%) PYTHONPATH="$(SPARK4):$$PYTHONPATH" SPARK_JARS="$(SPARK4_JARS)" SPARK_VIEWS_JARS="$(SPARK4_JARS)"
+# The sharing suites on Spark 4.1. Make does not pass `--old-file` on, and a binary that BIN=… names needs no build.
+ON_SPARK4 = SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) $(if $(findstring command,$(origin BIN)),--old-file=build) $(@:spark4-%=spark-%) PYTHONPATH="$(SPARK4):$$PYTHONPATH" SPARK_JARS="$(SPARK4_JARS)" SPARK_VIEWS_JARS="$(SPARK4_JARS)"
 spark4-sharing: spark4 ## `spark-sharing` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)
 spark4-end-to-end: spark4 ## `spark-end-to-end` on Spark 4.1; SPARK4_JARS=… names local jars
