@@ -91,9 +91,14 @@ class Grant:
     # The step of its last change, and that since which history has been as it is.
     changed_at: int = 0
     history_set_at: int = 0
+    # Of a discovered table with its own options: the source, with which it leaves the share.
+    source: "Grant | None" = None
 
     def __str__(self) -> str:
         return f"{self.schema}.{self.name}"
+
+    def is_excluded(self) -> bool:
+        return bool(self.source and self.table and self.table.name in self.source.excluded)
 
     def alter(self, change: dict[str, Any], step: int, tables: list[Table]) -> None:
         before, self.terms, self.changed_at = self.terms, replace(self.terms, **change), step
@@ -204,7 +209,7 @@ class Share:
 
     def candidates(self, tables: list[Table]) -> Iterator[tuple[str, Grant, Table, bool]]:
         for grant in self.of_kind("table"):
-            for table in grant.targets(tables):
+            for table in [] if grant.is_excluded() else grant.targets(tables):
                 is_renumbered = table is not grant.table or table.registered_at > grant.terms.start
                 yield grant.name, grant, table, not (grant.terms.start and is_renumbered)
         for source in self.of_kind("source"):

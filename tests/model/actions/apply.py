@@ -56,6 +56,9 @@ def apply_edit(world: World) -> None:
     with editing(world, share, description, {"config": {"shares": [config]}}, doubt) as is_accepted:
         if is_accepted:
             share.grants = grants
+            # The file lists each table by name.
+            for one in grants:
+                one.source = None
             if change:
                 grant.alter({name: value for name, value in change.items() if value != getattr(grant.terms, name)}, world.now, world.tables)
 

@@ -102,7 +102,7 @@ def editing(world: World, share: Share, description: str, request: Any, *terms: 
 
 
 def pick_grant(world: World, kind: str) -> tuple[Share, Grant]:
-    return tuple(world.pick((share, grant) for share in world.shares for grant in share.of_kind(kind)))
+    return tuple(world.pick((share, grant) for share in world.shares for grant in share.of_kind(kind) if not grant.is_excluded()))
 
 
 def issue_token(world: World, share: Share) -> None:
@@ -210,12 +210,12 @@ def add_volume(world: World) -> None:
 @action(1)
 def remove_grant(world: World) -> None:
     share = world.pick(world.shares)
-    grant = world.pick(share.grants)
+    grant = world.pick(grant for grant in share.grants if not grant.is_excluded())
     request = {"removeSources": [grant.schema]} if grant.kind == "source" else {"remove": [f"{grant.schema}/{grant.name}"]}
     with editing(world, share, f"remove {grant}", request) as is_accepted:
         if not is_accepted:
             return
-        share.grants.remove(grant)
+        share.grants = [one for one in share.grants if grant not in (one, one.source)]
         if grant.kind == "table":
             paths = [grant.path] if grant.schema == DELTA else [table.path for table in grant.targets(world.tables)]
             for source in share.of_kind("source", grant.schema):
@@ -247,7 +247,7 @@ def alter_schema(world: World) -> None:
 
 @action(4)
 def restrict_discovered(world: World) -> None:
-    """The table then has options of its own, as if it had been added by name."""
+    """The table then has options of its own, and still belongs to its source."""
     share, offer = world.pick((share, offer) for share in world.shares for offer in share.offers(world.tables)
                               if offer.grant.kind == "source" and offer.is_certain)
     source, table = offer.grant, offer.table
@@ -258,7 +258,7 @@ def restrict_discovered(world: World) -> None:
         if is_accepted:
             terms = replace(source.terms, **change)
             share.grants.append(Grant("table", source.schema, offer.name, table.bucket, table.path, terms, table,
-                                      changed_at=world.now, history_set_at=source.history_set_at))
+                                      changed_at=world.now, history_set_at=source.history_set_at, source=source))
 
 
 @action(1.5)
