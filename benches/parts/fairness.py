@@ -16,12 +16,12 @@ from urllib.parse import urlsplit
 from runner.context import Fault
 from runner.results import table
 
-SAYS = "a recipient's query latency beside a flood of another's queries (about 2 minutes)"
+SAYS = "a recipient's query latency beside a flood of another's queries (about a minute)"
 SCRIPT = Path(__file__).resolve().parents[1] / "sharing" / "sharing.py"
 FILES, CONNECTIONS, RATIO_TARGET = 1_000, 64, 2.0
 QUERY = f"/_delta-sharing/v1/shares/bench/schemas/s/tables/t{FILES}/query"
-# Between two queries of the quiet recipient.
-PAUSE_S = 0.01
+# Between two queries of the quiet recipient. Other responses give way for 4% of the time, which covers only occasional queries.
+PAUSE_S, OCCASIONAL_PAUSE_S = 0.01, 0.3
 
 
 def run(context: Any) -> dict[str, Any] | None:
@@ -39,20 +39,21 @@ def run(context: Any) -> dict[str, Any] | None:
 
     quiet = json.loads(path.read_text())["bearerToken"]
     loud = json.loads(lakeport("table", "share", "token", "create", "bench/bench", "--json"))["token"]
-    seconds = 5 if context.options.quick else 30
+    seconds = 5 if context.options.quick else 15
     latencies(server.address, quiet, 1)
     results = [summary("alone", latencies(server.address, quiet, seconds))]
-    for mode in ("on", "off"):
+    for mode, pause_s in (("on", PAUSE_S), ("on", OCCASIONAL_PAUSE_S), ("off", PAUSE_S)):
         lakeport("admin", "config", "set", "bench", "delta_sharing.fair_scheduling", mode)
         flooding = Process(target=flood, args=(server.address, loud))
         flooding.start()
         try:
-            latencies(server.address, quiet, 1)
+            latencies(server.address, quiet, 1, pause_s)
             before = queries(server)
-            measured = latencies(server.address, quiet, seconds)
+            measured = latencies(server.address, quiet, seconds, pause_s)
             if not flooding.is_alive():
                 raise Fault("the flood ended early")
-            results.append(summary(f"flood, fair scheduling {mode}", measured, (queries(server) - before - len(measured)) / seconds))
+            case = f"flood, fair scheduling {mode}, pauses of {pause_s} s"
+            results.append(summary(case, measured, (queries(server) - before - len(measured)) / seconds))
         finally:
             flooding.terminate()
             flooding.join()
@@ -76,7 +77,7 @@ def queries(server: Any) -> float:
     return sum(float(line.split()[-1]) for line in lines if line.startswith("lakeport_sharing_requests_total{") and '"query"' in line)
 
 
-def latencies(address: str, token: str, seconds: float) -> list[float]:
+def latencies(address: str, token: str, seconds: float, pause_s: float = PAUSE_S) -> list[float]:
     connection, found, end = http.client.HTTPConnection(address), [], time.monotonic() + seconds
     while time.monotonic() < end:
         began = time.perf_counter()
@@ -85,7 +86,7 @@ def latencies(address: str, token: str, seconds: float) -> list[float]:
         if response.read().count(b"\n") < FILES:
             raise Fault(f"a query of the quiet recipient returned {response.status} without all files")
         found.append(time.perf_counter() - began)
-        time.sleep(PAUSE_S)
+        time.sleep(pause_s)
     connection.close()
     return found
 
