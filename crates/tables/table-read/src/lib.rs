@@ -73,9 +73,9 @@ pub use retained::{EarlierVersions, IcebergFiles, LogLife};
 pub use schema::{Column, ColumnMapping, TableSchema};
 pub use snapshot::{TableMetadata, TableProtocol, TableSnapshot};
 pub use store::{
-    Body, Content, DELETE_KEYS_MAX, EngineTableStore, ListFrom, ListPage, LocalFile, LocalReader,
-    MemoryTableStore, OTHER_THAN_TABLE_KEY, ObjectFacts, Payload, ReadOnlyStore, StoreError,
-    TableStore, WriteMode,
+    Body, Content, DELETE_KEYS_MAX, EngineTableStore, Fingerprint, ListFrom, ListPage, LocalFile,
+    LocalReader, MemoryTableStore, OTHER_THAN_TABLE_KEY, ObjectFacts, Payload, ReadOnlyStore,
+    StoreError, TableStore, WriteMode,
 };
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorLocation, needs_view, rewrites_files};

@@ -10,9 +10,11 @@ use crate::log_files::commit_path;
 use crate::published::Head;
 use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
-use crate::store::{ObjectFacts, StoreError};
+use crate::store::{Fingerprint, ObjectFacts, StoreError};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_object::ReadView;
+use lakeport_types::TimestampMs;
 use parquet::basic::ConvertedType;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaDataReader};
 use parquet::file::statistics::Statistics;
@@ -44,6 +46,15 @@ pub(crate) struct ListedFile {
     pub(crate) n_rows: Option<u64>,
     /// Of top-level integer columns, by name. Writers round or truncate the bounds of other types.
     pub(crate) bounds: Vec<(String, RangeInclusive<i64>)>,
+}
+
+/// What the index tells about a listed file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Unchanged,
+    Overwritten,
+    /// It may have been copied or restored, so its footer decides.
+    Unknown,
 }
 
 /// Compares listed files with their objects, within the limits of one request.
@@ -193,10 +204,7 @@ impl<'a> Lookups<'a> {
         Some(ListedFile { key, size: row.size(), has_unique_name, n_rows, bounds })
     }
 
-    /// Whether one of these files was written after the commit or manifest that lists it, and differs from its entry.
-    ///
-    /// With `trusts_order` it need not differ, except for unique names in a split bucket, where a wrong clock would end
-    /// every stream. Other names there need only differ, so that a wrong clock does not hide it.
+    /// Whether one of these files has other bytes than when the commit or manifest that lists it was written.
     pub(crate) fn has_overwritten(
         &mut self,
         lister: &ObjectFacts,
@@ -204,19 +212,19 @@ impl<'a> Lookups<'a> {
         trusts_order: bool,
     ) -> Result<bool, Error> {
         let (files, mut candidates) = (self.files, Vec::new());
-        let heads = stream::iter(listed).map(|file| head(files, &file.key));
-        let found: Result<Vec<_>, _> = files.wait(heads.buffered(LOOKUPS_AT_ONCE).try_collect());
         let is_ordered = files.wait(files.store.has_write_order(&files.table.bucket));
-        let is_ordered = is_ordered.map_err(explain_store)?;
-        for (object, file) in found.map_err(explain_store)?.into_iter().zip(listed) {
-            let Some(object) = object else { continue };
-            let is_newer = is_later(&object, lister, is_ordered);
-            if is_newer || !is_ordered && !file.has_unique_name {
-                let order_suffices = trusts_order && (is_ordered || !file.has_unique_name);
-                if is_newer && order_suffices || object.size != file.size {
-                    return Ok(true);
-                }
-                candidates.push(file);
+        let order = WriteOrder {
+            lister,
+            is_exact: is_ordered.map_err(explain_store)?,
+            is_trusted: trusts_order,
+        };
+        let verdicts = stream::iter(listed).map(|file| order.look_up(files, file));
+        let found: Result<Vec<_>, _> = files.wait(verdicts.buffered(LOOKUPS_AT_ONCE).try_collect());
+        for (verdict, file) in found.map_err(explain_store)?.into_iter().zip(listed) {
+            match verdict {
+                Verdict::Unchanged => {}
+                Verdict::Overwritten => return Ok(true),
+                Verdict::Unknown => candidates.push(file),
             }
         }
         candidates.truncate(self.n_footers_left);
@@ -225,6 +233,66 @@ impl<'a> Lookups<'a> {
         let differ: Result<Vec<bool>, _> =
             files.wait(footers.buffered(LOOKUPS_AT_ONCE).try_collect());
         Ok(differ.map_err(explain_store)?.contains(&true))
+    }
+}
+
+/// Orders data files against the commit or manifest that lists them.
+struct WriteOrder<'a> {
+    lister: &'a ObjectFacts,
+    /// False in a split bucket, where clocks decide.
+    is_exact: bool,
+    /// Whether a later write is an overwrite unless checksums show otherwise.
+    is_trusted: bool,
+}
+
+impl WriteOrder<'_> {
+    async fn look_up(&self, files: &Files, file: &ListedFile) -> Result<Verdict, StoreError> {
+        let Some(object) = head(files, &file.key).await? else {
+            return Ok(Verdict::Unchanged);
+        };
+        let fingerprint = |view| files.store.fingerprint_in(view, &files.table.bucket, &file.key);
+        let mut fingerprints = None;
+        if is_later(&object, self.lister, self.is_exact)
+            && let Some(original) = fingerprint(self.view_of_originals()).await?
+            && let Some(served) = fingerprint(ReadView::CommitOrder(object.identity)).await?
+        {
+            fingerprints = Some((original, served));
+        }
+        Ok(self.verdict(file, &object, fingerprints))
+    }
+
+    /// The objects as they were when the lister was written, as far as a share retains them.
+    fn view_of_originals(&self) -> ReadView {
+        let removed_after = TimestampMs(0);
+        if self.is_exact {
+            ReadView::UpTo { order: self.lister.identity, removed_after }
+        } else {
+            ReadView::AsOf { at: self.lister.modified, removed_after }
+        }
+    }
+
+    /// `fingerprints` are those of the original and of `object`.
+    ///
+    /// In a split bucket, the order alone never counts against a unique name, because a wrong clock would end every stream.
+    /// Other names are compared there whatever their time, so that a wrong clock does not hide an overwrite.
+    fn verdict(
+        &self,
+        file: &ListedFile,
+        object: &ObjectFacts,
+        fingerprints: Option<(Fingerprint, Fingerprint)>,
+    ) -> Verdict {
+        let is_newer = is_later(object, self.lister, self.is_exact);
+        if !is_newer && (self.is_exact || file.has_unique_name) {
+            return Verdict::Unchanged;
+        }
+        let order_suffices = self.is_trusted && (self.is_exact || !file.has_unique_name);
+        // An earlier object of another size is not the original: a table was copied over it, log first.
+        match fingerprints.filter(|(original, _)| original.size == file.size) {
+            Some((original, served)) if original == served => Verdict::Unchanged,
+            Some(_) => Verdict::Overwritten,
+            None if is_newer && order_suffices || object.size != file.size => Verdict::Overwritten,
+            None => Verdict::Unknown,
+        }
     }
 }
 
@@ -292,7 +360,6 @@ mod tests {
     use crate::store::MemoryTableStore;
     use crate::table_ref::TableRef;
     use arrow::array::{ArrayRef, Int64Array, RecordBatch};
-    use lakeport_types::TimestampMs;
     use parquet::arrow::ArrowWriter;
 
     fn file_with(ids: &[i64]) -> Vec<u8> {
@@ -324,6 +391,36 @@ mod tests {
         for (ids, expected) in [(vec![1, 2], false), (vec![1, 3], true), (vec![1], true)] {
             store.put("lake", "t/a", file_with(&ids), TimestampMs(1));
             assert_eq!(check(), expected, "{ids:?}");
+        }
+    }
+
+    #[test]
+    fn checksums_decide_if_the_store_has_the_original() {
+        let object = |identity| ObjectFacts {
+            key: String::new(),
+            size: 9,
+            modified: TimestampMs(identity),
+            identity,
+        };
+        let file = ListedFile {
+            key: String::new(),
+            size: 9,
+            has_unique_name: false,
+            n_rows: None,
+            bounds: Vec::new(),
+        };
+        let (lister, served) = (object(1), Fingerprint { size: 9, crc64nvme: 1 });
+        for (is_trusted, without_original) in
+            [(false, Verdict::Unknown), (true, Verdict::Overwritten)]
+        {
+            for is_exact in [false, true] {
+                let order = WriteOrder { lister: &lister, is_exact, is_trusted };
+                let with = |original| order.verdict(&file, &object(2), Some((original, served)));
+                assert_eq!(with(served), Verdict::Unchanged);
+                assert_eq!(with(Fingerprint { size: 9, crc64nvme: 2 }), Verdict::Overwritten);
+                assert_eq!(with(Fingerprint { size: 8, crc64nvme: 2 }), without_original);
+                assert_eq!(order.verdict(&file, &object(2), None), without_original);
+            }
         }
     }
 

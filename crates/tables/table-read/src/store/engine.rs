@@ -1,4 +1,6 @@
-use super::{Body, ListFrom, ListPage, ObjectFacts, Payload, StoreError, TableStore, WriteMode};
+use super::{
+    Body, Fingerprint, ListFrom, ListPage, ObjectFacts, Payload, StoreError, TableStore, WriteMode,
+};
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_object::{
@@ -51,6 +53,12 @@ impl EngineTableStore {
         let found = self.engine.bucket(&bucket).await.map_err(|error| explain(error, name))?;
         Ok(BucketHandle { view: self.view, ..found })
     }
+
+    async fn info(&self, bucket: &str, key: &str) -> Result<ObjectInfo, StoreError> {
+        let bucket = self.bucket(bucket).await?;
+        let request = GetRequest::new(&bucket, key_of(key)?);
+        Ok(self.engine.head(&request).await.map_err(|error| explain(error, key))?.info)
+    }
 }
 
 fn key_of(key: &str) -> Result<ObjectKey, StoreError> {
@@ -101,10 +109,16 @@ impl TableStore for EngineTableStore {
     }
 
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
-        let bucket = self.bucket(bucket).await?;
-        let request = GetRequest::new(&bucket, key_of(key)?);
-        let answer = self.engine.head(&request).await.map_err(|error| explain(error, key))?;
-        Ok(facts(answer.info))
+        self.info(bucket, key).await.map(facts)
+    }
+
+    async fn fingerprint(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Option<Fingerprint>, StoreError> {
+        let info = self.info(bucket, key).await?;
+        Ok(info.crc64nvme.map(|crc64nvme| Fingerprint { size: info.size, crc64nvme }))
     }
 
     async fn read(
@@ -144,10 +158,7 @@ impl TableStore for EngineTableStore {
     }
 
     async fn encryption(&self, bucket: &str, key: &str) -> Result<SourceEncryption, StoreError> {
-        let bucket = self.bucket(bucket).await?;
-        let request = GetRequest::new(&bucket, key_of(key)?);
-        let found = self.engine.head(&request).await;
-        let info = found.map_err(|error| explain(error, key))?.info;
+        let info = self.info(bucket, key).await?;
         Ok(SourceEncryption::of(info.encryption.as_ref()))
     }
 

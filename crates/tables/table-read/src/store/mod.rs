@@ -47,6 +47,13 @@ pub struct ObjectFacts {
     pub identity: u64,
 }
 
+/// Equal for objects with the same bytes, however they were uploaded or encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    pub size: u64,
+    pub crc64nvme: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct ListFrom<'a> {
     pub bucket: &'a str,
@@ -93,6 +100,15 @@ pub trait TableStore: Send + Sync + 'static {
     }
 
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError>;
+
+    /// `None` if the store has no checksum of the object.
+    async fn fingerprint(
+        &self,
+        _bucket: &str,
+        _key: &str,
+    ) -> Result<Option<Fingerprint>, StoreError> {
+        Ok(None)
+    }
 
     /// An object and the bytes of `range` of it, which is cut at its end; all when there is none.
     async fn read(
@@ -241,6 +257,22 @@ impl ReadOnlyStore {
         match (self.store.head(bucket, key).await, &self.later) {
             (Err(StoreError::NotFound { .. }), Some(later)) => later.head(bucket, key).await,
             (found, _) => found,
+        }
+    }
+
+    /// Of the object that a key has in a view; `None` if there is none, or it has no checksum.
+    pub(crate) async fn fingerprint_in(
+        &self,
+        view: ReadView,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Option<Fingerprint>, StoreError> {
+        let Some(store) = self.store.with_view(view) else {
+            return Ok(None);
+        };
+        match store.fingerprint(bucket, key).await {
+            Err(StoreError::NotFound { .. }) => Ok(None),
+            found => found,
         }
     }
 
