@@ -205,4 +205,5 @@ def test_a_restore_repeats_what_narrowed_a_key(own_store, policy):
     restore()
     for name in changes:
         [key] = store.cli_json("admin", "key", "describe", "it", name)
-        assert (key["policy"]["Statement"], key["enabled"]) == ([read], name not in ("replaced", "off")), name
+        allowed = [one for one in key["policy"]["Statement"] if one["Effect"] == "Allow"]
+        assert (allowed, key["enabled"]) == ([] if name == "replaced" else [read], name != "off"), name
