@@ -36,9 +36,10 @@ def test_files_are_written_once_and_come_back_after_an_eviction(cluster):
     for n in range(N_FILES):
         rows = pa.table({"id": range(n * ROWS, (n + 1) * ROWS), "text": [body_of(f"{n}/{i}", 24).hex() for i in range(ROWS)]})
         write_deltalake("s3://lake/t", rows, mode="append", storage_options=first.storage_options())
-    headers = {}
+    # One row of each file, because a file that loses no row is not rewritten.
+    headers, withheld = {}, tuple(range(5, N_FILES * ROWS, ROWS))
     for share in "a", "b":
-        first.cli("table", "share", "create", f"it/{share}", "s", "t:delta:lake:t", "--row-filter", "id <> 5 AND text <> ''")
+        first.cli("table", "share", "create", f"it/{share}", "s", "t:delta:lake:t", "--row-filter", f"id NOT IN {withheld}")
         token = first.cli_json("table", "share", "token", "create", f"it/{share}")[0]["profile"]["bearerToken"]
         headers[share] = {"Authorization": f"Bearer {token}"}
 
@@ -62,7 +63,7 @@ def test_files_are_written_once_and_come_back_after_an_eviction(cluster):
     assert total("rewrites_total") == N_FILES
     contents = [get(file).content for file in listed[0]]
     ids = [id_ for content in contents for id_ in pq.read_table(io.BytesIO(content))["id"].to_pylist()]
-    assert sorted(ids) == [id_ for id_ in range(N_FILES * ROWS) if id_ != 5]
+    assert sorted(ids) == [id_ for id_ in range(N_FILES * ROWS) if id_ not in withheld]
 
     n_fit = SMALL // min(map(len, contents))
     assert n_fit < N_FILES
