@@ -12,6 +12,7 @@ from deltalake import write_deltalake
 from harness.gauges import metric
 from harness.store import wait_for
 from harness.volumes import volumes
+from model.server import RootClient
 from pyiceberg.catalog import load_catalog
 
 pytestmark = pytest.mark.release_only("clients/operations/test_audit.py covers the feature")
@@ -82,7 +83,8 @@ def test_a_change_that_a_crash_interrupts_has_an_unknown_outcome(make_cluster):
     for node in others:
         node.process.send_signal(signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
-        pool.submit(first.cli, "admin", "config", "set", "it", "rebalance", "off", check=False)
+        # The CLI would first wait for a plan of the change.
+        pool.submit(RootClient(first).admin, "PUT", "/config/rebalance", {"value": "off"})
         intents = "d*/lakeport/audit/intent-*"
         wait_for(lambda: any(b"rebalance=off" in path.read_bytes() for path in first.home.glob(intents)), "the intent is stored")
         first.kill()

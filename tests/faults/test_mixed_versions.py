@@ -9,23 +9,17 @@ from datetime import UTC, datetime, timedelta
 import pyarrow as pa
 import pytest
 import requests
-import urllib3
 from harness.cluster import Cluster
 from harness.last_release import OLD, RELEASE_566F0A91, needs_566f0a91, needs_old
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, wait_current
 from harness.store import wait_for
-from model.server import Client, Credentials, checked
+from model.server import RootClient, checked
 
 pytestmark = [needs_old, pytest.mark.release_only("it needs the binary of the last release")]
 
 PAGES_MAX = 200
 ROWS = pa.table({"id": range(12), "part": [n % 4 for n in range(12)], "secret": ["s"] * 12})
-
-
-class Api(Client):
-    def __init__(self, node):
-        self.pool, self.root = urllib3.connection_from_url(node.endpoint, timeout=90), Credentials(node.user, node.password)
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +62,7 @@ def test_a_replica_is_verified(versions, make_store):
     wait_current(old)
 
     def read_page(node, cursor):
-        page = checked(Api(node).admin("POST", "/replication/replicas/other/verify", {"data": True, "cursor": cursor})).json()
+        page = checked(RootClient(node).admin("POST", "/replication/replicas/other/verify", {"data": True, "cursor": cursor})).json()
         return ["verified"] * page["versions"] + page["differences"], page.get("next")
 
     assert paged(versions, read_page) == ["verified"] * 3
@@ -111,7 +105,7 @@ def test_the_catalog_is_listed(versions):
 
     def read_page(node, token):
         query = {"pageSize": "1", "pageToken": token or ""}
-        page = checked(Api(node).catalog("GET", f"/{owner.name}/namespaces/n/tables", query=query)).json()
+        page = checked(RootClient(node).catalog("GET", f"/{owner.name}/namespaces/n/tables", query=query)).json()
         return [item["name"] for item in page["identifiers"]], page.get("next-page-token")
 
     assert paged(versions, read_page) == list("abci")
@@ -124,8 +118,9 @@ def test_a_job_that_polls_by_time_gets_each_version_once(versions, publish):
     token = owner.store.cli_json("share", "token", "create", owner.path)[0]["profile"]["bearerToken"]
     for _ in range(2):
         owner.append(ROWS)
-    if publish == "manual":
-        owner.store.cli("share", "publish", owner.path)
+        # Versions of one publication have the same time.
+        if publish == "manual":
+            owner.store.cli("share", "publish", owner.path)
 
     def get(node, route, **query):
         url = f"{node.endpoint}/_delta-sharing/v1/shares/{owner.name}/schemas/s/tables/i/{route}"

@@ -108,6 +108,13 @@ class Client:
         return self.signed(method, f"/_iceberg/v1{path}", body, query)
 
 
+class RootClient(Client):
+    """The root user of a node that a test has started."""
+
+    def __init__(self, node: Store) -> None:
+        self.pool, self.root = urllib3.connection_from_url(node.endpoint, timeout=90), Credentials(node.user, node.password)
+
+
 class Server(Store, Client):
     """It has one drive, so that no marker is split between shards. In a cluster, it starts and stops its `peers` too."""
 
