@@ -43,6 +43,8 @@ impl Loaded {
             return Ok(Bytes::new());
         };
         object.body = object.body.filter(|_| with_data);
+        // A standby that received the version below feature level 20 has stored it without these.
+        object.contents.clear();
         let mut hasher = blake3::Hasher::new();
         hasher.update(&object.encode_to_vec());
         if with_data {

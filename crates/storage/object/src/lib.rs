@@ -37,6 +37,7 @@ mod multipart;
 mod object_info;
 mod object_lock;
 mod object_meta;
+mod overwritten;
 pub mod progress;
 mod put;
 mod ranges;

@@ -32,6 +32,8 @@ pub struct ObjectInfo {
     pub checksums: Vec<ObjectChecksum>,
     /// CRC64NVME of the plain bytes, when known.
     pub crc64nvme: Option<u64>,
+    /// What its key has held, oldest first, and ending with its own bytes. Empty if it replaced no object that the store knew.
+    pub contents: Vec<index::Content>,
     /// The principal that wrote it.
     pub owner: String,
     /// Empty: STANDARD.
@@ -74,6 +76,7 @@ impl ObjectInfo {
             tags: from_tags(record.tags),
             checksums: from_checksums(record.checksums),
             crc64nvme: record.has_crc64nvme.then_some(record.crc64nvme),
+            contents: record.contents,
             owner: record.owner,
             storage_class: record.storage_class,
             commit_order: record.commit_order,

@@ -95,16 +95,15 @@ fn removal_of(command: &mut command::Kind) -> Option<(&str, &mut Option<Precondi
 }
 
 /// The key of a command that may remove a version.
-pub(crate) fn removing_key(mut command: command::Kind) -> Option<String> {
-    removal_of(&mut command).map(|(key, _)| key.to_owned())
+pub(crate) fn removing_key(command: &mut command::Kind) -> Option<String> {
+    removal_of(command).map(|(key, _)| key.to_owned())
 }
 
 /// Makes a command retain what it removes.
-pub(crate) fn retaining(mut command: command::Kind) -> command::Kind {
-    if let Some((_, precondition)) = removal_of(&mut command) {
+pub(crate) fn retain(command: &mut command::Kind) {
+    if let Some((_, precondition)) = removal_of(command) {
         precondition.get_or_insert_default().retain = true;
     }
-    command
 }
 
 impl Engine {
@@ -167,11 +166,22 @@ impl Engine {
         prefix: &'a str,
         after: Option<&'a RetainedName>,
     ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
+        self.list_by_version((SHARE_HISTORY, query::Kind::ListRetained), bucket, prefix, after)
+    }
+
+    /// One page of a query that lists versions by name. It is empty below the query's feature level.
+    pub(crate) fn list_by_version<'a>(
+        &'a self,
+        (level, kind): (u32, fn(index::ListRetained) -> query::Kind),
+        bucket: &'a BucketHandle,
+        prefix: &'a str,
+        after: Option<&'a RetainedName>,
+    ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
         Box::pin(async move {
-            if !self.can_retain().await? {
+            if !self.has_level(level).await? {
                 return Ok(RetainedPage::default());
             }
-            let ask = query::Kind::ListRetained(index::ListRetained {
+            let ask = kind(index::ListRetained {
                 bucket_id: bucket.id.0,
                 prefix: prefix.to_owned(),
                 from: after.map(|name| index::VersionName {

@@ -217,6 +217,7 @@ mod tests {
             storage_class: String::new(),
             n_parts: None,
             commit_order,
+            contents: Vec::new(),
             encryption: None,
             lock: None,
         }

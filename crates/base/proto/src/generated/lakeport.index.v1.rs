@@ -252,6 +252,22 @@ pub struct ObjectVersion {
     /// the primary may have removed it earlier
     #[prost(bool, tag = "40")]
     pub is_removal_estimated: bool,
+    /// What its key has held, oldest first; the last is its own content. Empty if it replaced nothing. Feature level 20
+    #[prost(message, repeated, tag = "41")]
+    pub contents: ::prost::alloc::vec::Vec<Content>,
+}
+/// Bytes that a key has held, from the write that first stored them until the next entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Content {
+    #[prost(uint64, tag = "1")]
+    pub since_order: u64,
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    /// absent: the entry stands for several contents
+    #[prost(uint64, optional, tag = "3")]
+    pub size: ::core::option::Option<u64>,
+    #[prost(fixed64, optional, tag = "4")]
+    pub crc64nvme: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BucketSettings {
@@ -661,6 +677,9 @@ pub struct Precondition {
     /// no condition: with the content of the current version, the new one gets its time. Feature level 20
     #[prost(bool, tag = "461")]
     pub keeps_time: bool,
+    /// no condition: the new version gets `ObjectVersion.contents`. Feature level 20
+    #[prost(bool, tag = "42")]
+    pub records_contents: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1090,7 +1109,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 461, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 461, 462, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1161,6 +1180,9 @@ pub mod query {
         /// feature level 20
         #[prost(message, tag = "461")]
         MeasureSpace(super::MeasureSpace),
+        /// a RetainedPage of versions with only `contents`; feature level 20
+        #[prost(message, tag = "462")]
+        ListOverwritten(super::ListRetained),
         /// a bucket id, or 0 for all buckets; Retained
         #[prost(uint64, tag = "342")]
         RetainedUsage(u64),

@@ -80,6 +80,8 @@ pub const SHARED_VIEWS: u32 = 18;
 pub const ACCESS_INTENT: u32 = 19;
 /// Promises name their recipient, index groups measure their space by holder, and erasures are purged from the drives.
 pub const BOUNDED_RETENTION: u32 = 20;
+/// Versions record the contents that their key has held.
+pub const CONTENT_HISTORY: u32 = 20;
 
 /// Returns the feature level that the cluster must have reached before `command` may be proposed.
 /// Below that level, a node of an older version could stop at the command, or ignore fields that it

@@ -25,6 +25,7 @@ pub(super) mod table {
     pub(crate) const NULL_AMONG_OLDER: u8 = 0x22;
     pub(crate) const RETAINED: u8 = 0x23;
     pub(crate) const RECOVERABLE: u8 = 0x24;
+    pub(crate) const OVERWRITTEN: u8 = 0x25;
     pub(crate) const UPLOAD: u8 = 0x28;
     pub(crate) const PART: u8 = 0x29;
     pub(crate) const ADOPTED: u8 = 0x2a;
@@ -97,7 +98,18 @@ pub(super) fn current(bucket_id: u64, key: &str) -> Vec<u8> {
 }
 
 pub(super) fn older_of(bucket_id: u64, key: &str) -> Vec<u8> {
-    build(table::OLDER, &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0]])
+    versions_in(table::OLDER, bucket_id, key)
+}
+
+/// The prefix of a key's rows in a table that has one for each version.
+pub(super) fn versions_in(table: u8, bucket_id: u64, key: &str) -> Vec<u8> {
+    build(table, &[&bucket_id.to_be_bytes(), key.as_bytes(), &[0]])
+}
+
+/// From the key of a current or retained row. A current version is filed under the highest commit order.
+pub(super) fn overwritten(row: &[u8]) -> Vec<u8> {
+    let order: &[u8] = if row.first() == Some(&table::CURRENT) { &[0; 9] } else { &[] };
+    build(table::OVERWRITTEN, &[&row[1..], order])
 }
 
 /// Newest first: the commit order is inverted.

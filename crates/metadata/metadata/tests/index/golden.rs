@@ -336,6 +336,11 @@ fn a_recovery_window_leaves_the_recorded_rows() {
     assert!([0x17, 0x18, 0x24].iter().all(|table| tables.contains(table)));
 }
 
+#[test]
+fn overwrites_leave_the_recorded_rows() {
+    assert!(assert_history("index-contents.txt", script::contents()).contains(&0x25));
+}
+
 /// Compares commands, and the rows that they leave, with a file. Returns the tables of these rows.
 fn assert_history(file: &str, commands: Vec<command::Kind>) -> BTreeSet<u8> {
     let commands: Vec<_> =

@@ -367,6 +367,18 @@ pub(super) fn level_14() -> Vec<Kind> {
     script
 }
 
+/// A key with three contents in turn, the second of which is retained.
+pub(super) fn contents() -> Vec<Kind> {
+    let mut script = incarnations_and_buckets();
+    script.extend((1..=3).map(|n| {
+        let mut commit = put(PLAIN, "k", body::Kind::Inline(vec![0; n].into()));
+        let asked = commit.precondition.get_or_insert_default();
+        (asked.records_contents, asked.retain) = (true, n == 3);
+        Kind::CommitVersion(commit)
+    }));
+    script
+}
+
 /// Two overwrites in a bucket with a recovery window, which has a gap.
 pub(super) fn recovery_window() -> Vec<Kind> {
     let mut script = incarnations_and_buckets();

@@ -2,8 +2,9 @@ use super::hold::{Hold, Settled};
 use crate::bucket::BucketHandle;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::overwritten::precondition_of_write;
 use crate::ranges::Via;
-use crate::retained::{removing_key, retaining};
+use crate::retained::{removing_key, retain};
 use crate::stripes::Stripes;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{
@@ -30,12 +31,25 @@ impl Engine {
         mut hold: Option<Hold>,
         make: impl Fn(u64) -> command::Kind,
     ) -> Result<outcome::Kind, Error> {
-        let key = removing_key(make(bucket.range_epoch));
+        let (key, is_write) = {
+            let mut command = make(bucket.range_epoch);
+            (removing_key(&mut command), precondition_of_write(&mut command).is_some())
+        };
+        let records = is_write && self.records_contents(bucket).await?;
         let retains = match key {
             Some(key) => self.retains(bucket, &key).await?,
             None => false,
         };
-        let make = move |epoch| if retains { retaining(make(epoch)) } else { make(epoch) };
+        let make = move |epoch| {
+            let mut command = make(epoch);
+            if retains {
+                retain(&mut command);
+            }
+            if records && let Some(precondition) = precondition_of_write(&mut command) {
+                precondition.get_or_insert_default().records_contents = true;
+            }
+            command
+        };
         let settled = hold.as_mut().map(|h| (h.write(), h.settle()));
         let mut is_handed_over = false;
         let proposed = self.propose_routed(bucket, via, make, &mut is_handed_over).await;

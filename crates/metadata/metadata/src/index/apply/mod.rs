@@ -9,6 +9,7 @@ mod change_log;
 mod checksums;
 mod commit_version;
 mod complete_upload;
+mod contents;
 mod copy_version;
 mod damage;
 mod delete_object;
@@ -54,8 +55,8 @@ use lakeport_proto::index::outcome::Kind as Outcome;
 
 pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
     tx.cause = change_log::Cause::of(&command);
-    (tx.retains, tx.keeps_time) = precondition::of(&command)
-        .map(|asked| (asked.retain, asked.keeps_time))
+    (tx.retains, tx.keeps_time, tx.records_contents) = precondition::of(&command)
+        .map(|asked| (asked.retain, asked.keeps_time, asked.records_contents))
         .unwrap_or_default();
     tx.origin = origin::of(tx, &command)?;
     match command {

@@ -1,6 +1,6 @@
 //! The rows of a range that this group does not own: those that a move brings, and those that it leaves behind.
 
-use super::{Step, Stop, Tx, holds, range_move, ranges, releasing, remembered, retained};
+use super::{Step, Stop, Tx, contents, holds, range_move, ranges, releasing, remembered, retained};
 use crate::ApplyError;
 use crate::index::keys::{self, table};
 use crate::index::limits::MOVE_PAGE_ROWS;
@@ -98,6 +98,7 @@ fn replace(tx: &mut Tx<'_, '_>, row: &MovedRow, transfer: &mut Transfer) -> Step
         }
         _ => count(tx, &before, row, transfer)?,
     }
+    contents::update_index(tx, &row.key, before.value.as_ref(), row.value.as_ref())?;
     match &row.value {
         Some(value) => tx.put_raw(stored_key, value.clone()),
         None => tx.delete(stored_key),

@@ -2,12 +2,13 @@
 //! more than once.
 
 use super::buckets::{self, Bucket};
-use super::{Step, Stop, Tx, object_lock, quota, retained, validate, versions, window};
+use super::{Step, Stop, Tx, contents, object_lock, quota, retained, validate, versions, window};
 use crate::index::hosted;
 use crate::index::keys::{self, table};
 use crate::index::limits::INITIAL_RANGE_EPOCH;
 use crate::index::rows::{self, VersionSlot};
 use crate::index::version_id::VersionId;
+use crate::index::version_row::VersionRow;
 use lakeport_proto::index::outcome::Kind as Outcome;
 use lakeport_proto::index::replicate_change::Kind;
 use lakeport_proto::index::{
@@ -148,6 +149,11 @@ pub(super) fn put(
                 modified_ms: there.modified_ms,
                 ..object.clone()
             };
+            if slot == VersionSlot::Current {
+                let (before, after) = (row.raw(), VersionRow::encode(there.clone()));
+                let row_key = keys::current(bucket.id, key);
+                contents::update_index(tx, &row_key, Some(&before), Some(&after))?;
+            }
         } else {
             versions::release_body(tx, object.body.take())?;
         }

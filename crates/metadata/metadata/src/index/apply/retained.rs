@@ -6,7 +6,7 @@
 //! Recovery windows (`window`) keep rows of the same kind in a table of their own, which the views of shares never read.
 
 use super::buckets::{self, Bucket};
-use super::{Step, Tx, change_log, validate, versions};
+use super::{Step, Tx, change_log, contents, validate, versions};
 use crate::index::keys::{self, table};
 use crate::index::limits::MAX_PAGE;
 use crate::index::rows::{self, scan_prefix};
@@ -108,6 +108,7 @@ pub(super) fn replace(
 ) -> Step<Option<ObjectVersion>> {
     let (before, after) = (tx.value(row_key)?, version.map(VersionRow::encode));
     count(tx, row_key, before.as_ref(), after.as_ref())?;
+    contents::update_index(tx, row_key, before.as_ref(), after.as_ref())?;
     match after {
         Some(value) => tx.put_raw(row_key, value),
         None => tx.delete(row_key),

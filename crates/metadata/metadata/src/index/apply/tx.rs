@@ -75,6 +75,8 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) retains: bool,
     /// Whether an overwrite with the same content keeps the time.
     pub(super) keeps_time: bool,
+    /// Whether a new version records the contents that its key has held.
+    pub(super) records_contents: bool,
     /// On a standby, the time of the version that replaces the null version.
     pub(super) replaced_ms: Option<u64>,
     before: GroupRow,
@@ -112,6 +114,7 @@ impl<'t, 'o> Tx<'t, 'o> {
             origin: None,
             retains: false,
             keeps_time: false,
+            records_contents: false,
             replaced_ms: None,
         })
     }

@@ -7,8 +7,8 @@
 use super::buckets::Bucket;
 use super::change_log::{self, Removal};
 use super::{
-    Step, Stop, Tx, contradiction, holds, object_lock, origin, part_sets, quota, references,
-    replica, retained, window,
+    Step, Stop, Tx, contents, contradiction, holds, object_lock, origin, part_sets, quota,
+    references, replica, retained, window,
 };
 use crate::ApplyError;
 use crate::index::delta_logs;
@@ -70,6 +70,9 @@ pub(super) fn put(
     mut object: ObjectVersion,
     current: Option<VersionRow>,
 ) -> Step<Committed> {
+    if !tx.records_contents {
+        object.contents.clear();
+    }
     if tx.is_replica() {
         return replica::put(tx, bucket, key, object);
     }
@@ -100,6 +103,9 @@ pub(super) fn put(
         object.sequence = 0;
         object.nonce = Bytes::new();
     }
+    if tx.records_contents && !object.delete_marker {
+        object.contents = contents::of_new(tx, bucket, key, &object, current.as_ref())?;
+    }
     change_log::record_new(tx, bucket, key, &object);
     put_newest(tx, bucket, key, object, current.as_ref())
 }
@@ -127,8 +133,25 @@ pub(super) fn put_newest(
     count_new(tx, bucket, key, &object)?;
     quota::count_current(tx, bucket, key, was_live, !object.delete_marker)?;
     let committed = committed(bucket, &object);
-    tx.put_raw(keys::current(bucket.id, key), VersionRow::encode(object));
+    set_current(tx, bucket.id, key, current, Some(VersionRow::encode(object)))?;
     Ok(committed)
+}
+
+/// Writes or removes the current row of a key, which was `before`.
+fn set_current(
+    tx: &mut Tx<'_, '_>,
+    bucket_id: u64,
+    key: &str,
+    before: Option<&VersionRow>,
+    after: Option<Bytes>,
+) -> Step<()> {
+    let row_key = keys::current(bucket_id, key);
+    contents::update_index(tx, &row_key, before.map(VersionRow::raw).as_ref(), after.as_ref())?;
+    match after {
+        Some(value) => tx.put_raw(row_key, value),
+        None => tx.delete(row_key),
+    }
+    Ok(())
 }
 
 /// Stores a complete record behind the newest version of the key. If it is the null version, the key has no other.
@@ -239,7 +262,7 @@ pub(super) fn remove(
         VersionSlot::Older(order) => remove_older(tx, bucket, key, order, row),
         VersionSlot::Current => {
             retained::retain(tx, bucket, key, row)?;
-            let is_live = promote(tx, bucket.id, key)?;
+            let is_live = promote(tx, bucket.id, key, row)?;
             tx.cause.is_undelete = is_live && row.is_delete_marker();
             quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
             release(tx, bucket, key, row)
@@ -256,7 +279,7 @@ pub(super) fn remove_only(
 ) -> Step<()> {
     retained::retain(tx, bucket, key, row)?;
     count_log_change(tx, bucket.id, key, true)?;
-    tx.delete(keys::current(bucket.id, key));
+    set_current(tx, bucket.id, key, Some(row), None)?;
     quota::count_current(tx, bucket, key, !row.is_delete_marker(), false)?;
     release(tx, bucket, key, row)
 }
@@ -276,11 +299,11 @@ fn remove_older(
 }
 
 /// Replaces the current row by the newest of the older ones. Returns whether that is an object.
-fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<bool> {
+fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str, current: &VersionRow) -> Step<bool> {
     let next = scan_prefix(tx.rows(), &keys::older_of(bucket_id, key)).next().transpose()?;
     count_log_change(tx, bucket_id, key, next.is_none())?;
     let Some((row_key, raw)) = next else {
-        tx.delete(keys::current(bucket_id, key));
+        set_current(tx, bucket_id, key, Some(current), None)?;
         return Ok(false);
     };
     let row = VersionRow::parse(raw, &row_key)?;
@@ -288,7 +311,7 @@ fn promote(tx: &mut Tx<'_, '_>, bucket_id: u64, key: &str) -> Step<bool> {
         tx.delete(keys::null_among_older(bucket_id, key));
     }
     tx.delete(row_key.to_vec());
-    tx.put_raw(keys::current(bucket_id, key), row.raw());
+    set_current(tx, bucket_id, key, Some(current), Some(row.raw()))?;
     Ok(!row.is_delete_marker())
 }
 

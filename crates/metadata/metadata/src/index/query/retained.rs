@@ -1,4 +1,4 @@
-//! The retained versions of a bucket, and their sum.
+//! The retained versions of a bucket and their sum, and the versions whose keys were overwritten.
 
 use super::cursor::Cursor;
 use super::missing;
@@ -14,8 +14,16 @@ use lakeport_proto::index::{
 };
 use prost::Message;
 
-/// One page, within the owned span that contains its first key.
 pub(super) fn list(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, ApplyError> {
+    page_of(rows, table::RETAINED, q)
+}
+
+pub(super) fn overwritten(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, ApplyError> {
+    page_of(rows, table::OVERWRITTEN, q)
+}
+
+/// One page, within the owned span that contains its first key.
+fn page_of(rows: &dyn Rows, table: u8, q: &ListRetained) -> Result<AnswerKind, ApplyError> {
     let start_of = |key: &str| VersionName { key: key.to_owned(), commit_order: 0 };
     let from = q.from.clone().filter(|from| from.key >= q.prefix);
     let from = from.unwrap_or_else(|| start_of(&q.prefix));
@@ -26,7 +34,7 @@ pub(super) fn list(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, Appl
     let mut page = RetainedPage { versions: Vec::new(), next };
     let first = keys::retained(q.bucket_id, &from.key, from.commit_order.wrapping_sub(1));
     let (prefix, first) = (q.prefix.as_bytes(), &first[BUCKET_HEAD_LEN..]);
-    let mut cursor = Cursor::open(rows, table::RETAINED, q.bucket_id, prefix, first)?;
+    let mut cursor = Cursor::open(rows, table, q.bucket_id, prefix, first)?;
     while let Some((rest, raw)) = cursor.next()? {
         let corrupt = || ApplyError::corrupt_row("version row", &rest);
         let (key, commit_order) = keys::parse_older(&rest).ok_or_else(corrupt)?;

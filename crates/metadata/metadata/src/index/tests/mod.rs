@@ -2,6 +2,7 @@
 
 mod buckets;
 mod clock;
+mod contents;
 mod delta_logs;
 mod events;
 mod fence;

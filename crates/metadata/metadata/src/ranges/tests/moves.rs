@@ -195,3 +195,26 @@ fn a_scan_of_bodies_finds_each_version_once_while_ranges_move() {
     }
     assert!(n_stale > 0);
 }
+
+#[test]
+fn an_overwritten_key_is_listed_only_by_the_group_that_owns_it() {
+    let world = World::new();
+    for etag in ["first", "second"] {
+        let mut commit = world.commit(HOME, "t/a");
+        commit.precondition.get_or_insert_default().records_contents = true;
+        commit.object.as_mut().unwrap().etag = etag.to_owned();
+        world.ok(HOME, command::Kind::CommitVersion(commit));
+    }
+    let n_listed = |group| {
+        let ask = ListRetained { bucket_id: BUCKET, prefix: "t/".to_owned(), from: None };
+        match world.ask(group, query::Kind::ListOverwritten(ask)) {
+            answer::Kind::RetainedPage(page) => Some(page.versions.len()),
+            _ => None,
+        }
+    };
+    world.move_range("t/", "t0", OTHER);
+    assert_eq!([HOME, OTHER].map(n_listed), [None, Some(1)]);
+    world.delete(OTHER, "t/a", "").unwrap();
+    world.move_range("t/", "t0", HOME);
+    assert_eq!([HOME, OTHER].map(n_listed), [Some(0), None]);
+}
