@@ -101,11 +101,17 @@ impl Replication {
             ));
         }
         let orphans = tokio::time::timeout(WINDOWS_WAIT, self.deps.engine.orphaned_buckets()).await;
-        let has_orphan = orphans.iter().flatten().flatten().any(|(_, one)| one.name == row.bucket);
+        let orphans = orphans.ok().and_then(|found| found.ok());
+        let has_orphan = orphans.iter().flatten().any(|(_, one)| one.name == row.bucket);
         let takes_buckets = row.only_deleted && row.prefix.is_empty();
-        if has_orphan && !takes_buckets && view.has_level(BOUNDED_RETENTION)? {
+        if (has_orphan || orphans.is_none())
+            && !takes_buckets
+            && view.has_level(BOUNDED_RETENTION)?
+        {
+            let doubt =
+                if has_orphan { "" } else { " if there is one (that could not be checked)" };
             row.left.push(format!(
-                "an orphaned bucket of this name, until you run `lakeport admin erase ALIAS/{} --deleted`",
+                "an orphaned bucket of this name{doubt}, until you run `lakeport admin erase ALIAS/{} --deleted`",
                 row.bucket
             ));
         }
