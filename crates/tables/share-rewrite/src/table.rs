@@ -217,11 +217,12 @@ impl Rewriter {
 
 impl SourceTable {
     /// Fails with [`Error::FilesOverwritten`] if this past version would be served with other rows than it had.
-    pub async fn check_not_overwritten(&self) -> Result<(), Error> {
+    pub async fn check_not_overwritten(&self, client: Uuid) -> Result<(), Error> {
         let Subject::Snapshot(snapshot) = &self.subject else {
             return Ok(());
         };
-        self.rewriter.reader.check_not_overwritten(snapshot, self.table.rules.head.as_deref()).await
+        let head = self.table.rules.head.as_deref();
+        self.rewriter.reader.check_not_overwritten(snapshot, head, client).await
     }
 
     fn snapshot(&self) -> &Arc<TableSnapshot> {
@@ -270,7 +271,10 @@ impl SourceTable {
         Box::pin(async move {
             let commits = self.read_commits(versions, wanted, client).await?;
             let head = self.table.rules.head.as_deref();
-            self.rewriter.reader.check_changes_not_overwritten(&commits, wanted, head).await?;
+            self.rewriter
+                .reader
+                .check_changes_not_overwritten(&commits, wanted, head, client)
+                .await?;
             let latest = self.snapshot().with_files_of(&commits.first.table);
             Ok(self.with_subject(Subject::Commits(commits, latest)))
         })

@@ -73,7 +73,7 @@ pub use retained::{EarlierVersions, IcebergFiles, LogLife};
 pub use schema::{Column, ColumnMapping, TableSchema};
 pub use snapshot::{TableMetadata, TableProtocol, TableSnapshot};
 pub use store::{
-    Body, Content, DELETE_KEYS_MAX, EngineTableStore, Fingerprint, ListFrom, ListPage, LocalFile,
+    Body, Content, DELETE_KEYS_MAX, EngineTableStore, KeyContent, ListFrom, ListPage, LocalFile,
     LocalReader, MemoryTableStore, OTHER_THAN_TABLE_KEY, ObjectFacts, Payload, ReadOnlyStore,
     StoreError, TableStore, WriteMode,
 };

@@ -72,6 +72,8 @@ pub struct TableReader {
     pub(crate) deletes: Arc<DeleteCaches>,
     /// By table and snapshot.
     pub(crate) current_manifests: Cache<(Uuid, Option<i64>), Arc<CurrentManifests>>,
+    /// Past Delta versions all of whose files have a UUID in their name: by table id, version and the order of the commit.
+    pub(crate) uniquely_named: Arc<Cache<(String, u64, u64), ()>>,
     pub(crate) listings: Arc<Listings>,
     pub(crate) indexes: Arc<FileIndexes>,
 }
@@ -103,6 +105,7 @@ impl TableReader {
             indexes: FileIndexes::new(2 * eighth, eighth),
             deletes: Arc::new(DeleteCaches::new(eighth)),
             current_manifests: Cache::new(CURRENT_SNAPSHOTS_MAX),
+            uniquely_named: Arc::new(Cache::new(CACHED_TABLES)),
             listings: Listings::new(settings.cache_bytes / 2),
             handle,
             store: ReadOnlyStore::new(store),

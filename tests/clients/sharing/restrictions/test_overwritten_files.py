@@ -106,27 +106,6 @@ def test_an_engines_file_is_refused_only_if_its_content_changed(store, table, ke
     assert reader.ids(table) == [3] and reader.ask(table, startingVersion=version + 2).ok
 
 
-@pytest.mark.parametrize("table", [pytest.param("d", marks=pytest.mark.ci), "i"])
-def test_an_overwrite_that_keeps_size_and_statistics_is_found_by_its_checksum(store, table):
-    owner = Owner(store, rows(1))
-    reader = owner.share("--history", "on").recipient()
-    version = int(reader.ask(table).headers["delta-table-version"])
-    assert reader.ask(table, startingVersion=version).ok
-    (url,) = owner.delta().file_uris() if table == "d" else data_files(owner.iceberg())
-    owner.delete("id = 1")
-    s3 = store.s3() if table == "d" else vended(owner.iceberg())
-
-    upload_again(s3, url, lambda body: body.replace(b"note 1", b"note 2"))
-    with pytest.raises(requests.HTTPError, match="overwritten"):
-        reader.pandas(table, version=version)
-    refused = reader.ask(table, startingVersion=version, endingVersion=version)
-    assert refused.status_code == 400 and "overwritten" in refused.text, refused.text
-
-    upload_again(s3, url, lambda body: body.replace(b"note 2", b"note 1"))
-    assert reader.pandas(table, version=version) == rows(1).to_pylist()
-    assert reader.ask(table, startingVersion=version, endingVersion=version).ok
-
-
 def test_the_iceberg_endpoint_refuses_a_snapshot_with_an_overwritten_file(store):
     owner, url = with_landing_file(store)
     reader = owner.share("--history", "on").recipient()

@@ -22,7 +22,8 @@ impl Read<'_> {
         };
         api.check_opened(found, &snapshot, self.request.at()).await?;
         if self.request.at() != At::Latest {
-            snapshot.check_not_overwritten().await.map_err(|error| found.explain(error))?;
+            let checked = snapshot.check_not_overwritten(self.client).await;
+            checked.map_err(|error| found.explain(error))?;
         }
         let pin = self.pin(&snapshot, pinned, None);
         Ok((snapshot, pin))

@@ -104,7 +104,7 @@ impl SnapshotChain {
         if let Some(after) = append.after {
             source = source.commits((after + 1, append.version), wanted, client).await?;
         }
-        source.check_not_overwritten().await?;
+        source.check_not_overwritten(client).await?;
         let view = source.view(Some(ChangesView { wanted, with_metadata: false, client })).await?;
         let (mut files, scope) = (source.files(client, false).await?, self.scope(view.source())?);
         let (mut slots, mut bytes, mut skipped) = (Vec::<Slot>::new(), 0, HashSet::new());

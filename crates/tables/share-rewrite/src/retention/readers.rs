@@ -69,26 +69,30 @@ impl Rewriter {
         Ok(())
     }
 
-    /// Refuses the download of a past manifest that lists an overwritten file. The download of that file itself does not
+    /// Refuses the download of a past manifest or manifest list that has an overwritten file. The download of that file itself does not
     /// tell which snapshot is read.
     pub(super) async fn check_manifest(
         &self,
         (view, table): (&ControlView, &SharedTable),
         key: &str,
     ) -> Result<(), lakeport_object::Error> {
-        let is_manifest =
-            key.ends_with(".avro") && key.contains("/metadata/") && !key.contains("/snap-");
+        let is_manifest = key.ends_with(".avro") && key.contains("/metadata/");
         let (TableSource::Uniform(source), true) = (&table.source, is_manifest) else {
             return Ok(());
         };
-        if table.is_held_back() || !SnapshotChain::has_own_snapshots(view, table) {
+        if !SnapshotChain::has_own_snapshots(view, table) {
             return Ok(());
         }
-        let latest = match CatalogTable::find(view, source).map_err(not_now)? {
-            Some(found) => found.state(At::Latest).map_err(not_now)?,
-            None => return Ok(()),
+        let check = async {
+            let Some(found) = CatalogTable::find_published(view, source)? else {
+                return Ok(false);
+            };
+            let head = self.head(view, table).await?;
+            let latest = found.with_head(head.as_ref()).state(At::Latest)?;
+            let file = (key.to_owned(), key.contains("/snap-"));
+            self.reader.lists_overwritten(latest, head.as_deref(), file).await
         };
-        match self.reader.lists_overwritten(latest, key.to_owned()).await {
+        match check.await {
             Ok(true) => {
                 tracing::warn!(table = %table.name, key, "refused a manifest whose data file was overwritten");
                 Err(lakeport_object::Error::InvalidRequest {

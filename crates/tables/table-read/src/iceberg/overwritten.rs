@@ -1,36 +1,38 @@
 //! Applies [`crate::overwritten`] to the versions, changes and manifests of Iceberg tables.
 
 use super::file_schema::{Digest, digest};
-use super::files::{Files, explain_store};
+use super::files::{Files, explain};
 use super::inventory::for_each_listed;
 use super::state::{IcebergState, manifests_of};
 use crate::error::Error;
 use crate::kernel::Cancel;
-use crate::limits::SNAPSHOT_DEADLINE;
+use crate::limits::{COMMITS_DEADLINE, MANIFESTS_MAX, SNAPSHOT_DEADLINE};
 use crate::overwritten::{
-    BOUNDS_MAX, COPIED_AFTER_MS, LOOKUPS_MAX, ListedFile, Lookups, UNIQUE_LOOKUPS_MAX,
-    changes_overwritten, head, is_generated_name,
+    BOUNDS_MAX, COPIED_AFTER_MS, ListedFile, Lookups, changes_overwritten, has_uuid_in_name,
+    is_generated_name, written,
 };
+use crate::published::Head;
 use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
 use futures::future::BoxFuture;
-use lakeport_iceberg_format::{ColumnType, Entry, ManifestFile, TableMetadata};
+use lakeport_iceberg_format::{ColumnType, Entry, ManifestFile, TableMetadata, read_manifest_list};
 use lakeport_object::ReadView;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
+use uuid::Uuid;
 
-/// Files with generated names that the download of one manifest looks up. A scan downloads many manifests.
-const UNIQUE_LOOKUPS_PER_MANIFEST: usize = 32;
+const METADATA_FOLDER: &str = "metadata/";
 
 /// Checks the steps of one request.
 pub(super) struct OverwriteCheck<'a> {
-    lookups: Lookups<'a>,
+    lookups: Lookups,
     table: &'a TableMetadata,
     columns: Vec<(i32, String)>,
 }
 
-/// What downloads of manifests need to know of a table's current snapshot.
+/// What downloads of manifests need to know of the latest snapshot that recipients see.
 pub(crate) struct CurrentManifests {
+    /// Of its manifests and its manifest list.
     keys: HashSet<Digest>,
     columns: Vec<(i32, String)>,
 }
@@ -86,18 +88,17 @@ fn listed_file(
     })
 }
 
-/// The files of a manifest, as far as lookups are left.
+/// The files of a manifest whose keys are wanted.
 fn files_to_check(
     files: &Files,
     manifest: &ManifestFile,
-    location: &str,
-    columns: &[(i32, String)],
-    lookups: &mut Lookups<'_>,
+    (location, columns): (&str, &[(i32, String)]),
+    mut is_wanted: impl FnMut(&str) -> bool,
 ) -> Result<Vec<ListedFile>, Error> {
     let mut listed = Vec::new();
     for_each_listed(files, manifest, |_, entry| {
-        let is_unique = is_generated_name(entry.file.path, location);
-        if lookups.reserve(is_unique) {
+        if files.key(entry.file.path).is_ok_and(&mut is_wanted) {
+            let is_unique = is_generated_name(entry.file.path, location);
             listed.push(listed_file(files, entry, columns, is_unique)?);
         }
         Ok(())
@@ -105,17 +106,29 @@ fn files_to_check(
     Ok(listed)
 }
 
-fn current_keys(files: &Files, table: &TableMetadata) -> HashSet<Digest> {
-    let current = table.current_snapshot().and_then(|current| manifests_of(files, current).ok());
-    current.iter().flatten().map(|manifest| digest(&files.key(&manifest.path).ok())).collect()
+impl CurrentManifests {
+    fn read(files: &Files, latest: &IcebergState) -> Result<Self, Error> {
+        let (table, mut keys) = (latest.read_metadata(files)?, HashSet::new());
+        if let Some(snapshot) = latest.snapshot_id.and_then(|id| table.snapshot(id)) {
+            let manifests = manifests_of(files, snapshot)?;
+            let paths = manifests.iter().map(|one| &*one.path).chain(snapshot.manifest_list());
+            keys.extend(paths.map(|path| digest(&files.key(path).ok())));
+        }
+        Ok(Self { keys, columns: integer_columns(&table) })
+    }
+
+    fn contains(&self, key: Option<&str>) -> bool {
+        self.keys.contains(&digest(&key))
+    }
 }
 
 impl TableReader {
-    /// Manifests that the table still has are skipped, because their files are read as its owner reads them.
+    /// A version had the bytes that its files had when its manifest list was written.
     pub(crate) async fn check_iceberg_version(
         &self,
         snapshot: &TableSnapshot,
-        served: Files,
+        head: Option<&Head>,
+        client: Uuid,
     ) -> Result<(), Error> {
         let Source::Iceberg(iceberg, state) = snapshot.source.clone() else {
             return Ok(());
@@ -124,74 +137,92 @@ impl TableReader {
             return Ok(());
         }
         let files = self.files_in(snapshot.table.clone());
+        let served = self.served_files(&snapshot.table, head);
         let check = move |cancel: &Cancel| {
-            let (files, served) = (files.until(cancel), served.until(cancel));
+            let (files, mut lookups) = (files.until(cancel), Lookups::new(served.until(cancel)));
+            if !lookups.find_changed((&files.table, METADATA_FOLDER), None)?
+                && iceberg.has_unique_names.get().is_some()
+            {
+                return Ok(());
+            }
             let table = state.read_metadata(&files)?;
-            let current = current_keys(&files, &table);
-            let mut check = OverwriteCheck::new(&served, &table);
+            let list = state.snapshot_id.and_then(|id| table.snapshot(id)?.manifest_list());
+            let mut check = OverwriteCheck { lookups, ..OverwriteCheck::new(&files, &table) };
+            let mut has_reusable_names = false;
             for manifest in &iceberg.manifests {
-                if check.lookups.n_unique_left == 0 && iceberg.has_unique_names.get().is_some()
-                    || current.contains(&digest(&files.key(&manifest.path).ok()))
-                {
-                    continue;
-                }
-                let listed = files_to_check(
-                    &files,
-                    manifest,
-                    table.location(),
-                    &check.columns,
-                    &mut check.lookups,
-                )?;
+                let described = (table.location(), &check.columns[..]);
+                let listed = files_to_check(&files, manifest, described, |key| {
+                    let is_reusable = !has_uuid_in_name(key);
+                    has_reusable_names |= is_reusable;
+                    is_reusable || check.lookups.has_changed(key)
+                })?;
                 let (unique, adopted): (Vec<_>, Vec<_>) =
                     listed.into_iter().partition(|file| file.has_unique_name);
-                if check.has_overwritten(manifest, &adopted, true)?
-                    || check.has_overwritten(manifest, &unique, false)?
+                let lister = (list.unwrap_or(&manifest.path), state.snapshot_id);
+                if check.has_overwritten(lister, &adopted, true)?
+                    || check.has_overwritten(lister, &unique, false)?
                 {
                     return Err(Error::FilesOverwritten { version: state.version });
                 }
             }
-            if check.lookups.n_left == LOOKUPS_MAX {
+            if !has_reusable_names {
                 iceberg.has_unique_names.get_or_init(|| ());
             }
             Ok(())
         };
-        self.pool.run(SNAPSHOT_DEADLINE, check).await
+        let _permit = self.scan_limits.take(client).await?;
+        self.pool.run(COMMITS_DEADLINE, check).await
     }
 
-    /// Whether the manifest at `key` lists a file that was overwritten. One that the table still has is not read.
-    pub fn lists_overwritten(
-        &self,
+    /// Whether the manifest or manifest list at `key` belongs to a past snapshot, and lists a file that was overwritten.
+    ///
+    /// A manifest that the latest snapshot has too can't be refused, so its files are checked with each past list. Other
+    /// manifests are checked when they are downloaded, since a stream reads only those that a snapshot adds.
+    pub fn lists_overwritten<'a>(
+        &'a self,
         latest: IcebergState,
-        key: String,
-    ) -> BoxFuture<'_, Result<bool, Error>> {
+        head: Option<&'a Head>,
+        (key, is_list): (String, bool),
+    ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let table = latest.table_ref()?.with_views(ReadView::Live, ReadView::WITH_RETAINED);
             let (name, location) = ((latest.uuid, latest.snapshot_id), latest.location.clone());
             let files = self.files_in(table.clone());
             let read = self.pool.run(SNAPSHOT_DEADLINE, move |cancel: &Cancel| {
-                let files = files.until(cancel);
-                let table = latest.read_metadata(&files)?;
-                Ok(Arc::new(CurrentManifests {
-                    keys: current_keys(&files, &table),
-                    columns: integer_columns(&table),
-                }))
+                CurrentManifests::read(&files.until(cancel), &latest).map(Arc::new)
             });
             let current = self.current_manifests.get_or_insert_async(&name, read).await?;
-            if current.keys.contains(&digest(&Some(key.as_str()))) {
+            if current.contains(Some(&key)) {
                 return Ok(false);
             }
-            let files = self.files_in(table);
+            let (served, files) = (self.served_files(&table, head), self.files_in(table));
             let check = move |cancel: &Cancel| {
-                let files = files.until(cancel);
-                let Some(own) = files.wait(head(&files, &key))? else {
+                let (files, mut lookups) =
+                    (files.until(cancel), Lookups::new(served.until(cancel)));
+                let Some(lister) = written(&files, &key)? else {
                     return Ok(false);
                 };
-                let manifest =
-                    ManifestFile::without_list(format!("s3://{}/{key}", files.table.bucket));
-                let mut lookups = Lookups::new(&files, UNIQUE_LOOKUPS_PER_MANIFEST);
-                let listed =
-                    files_to_check(&files, &manifest, &location, &current.columns, &mut lookups)?;
-                lookups.has_overwritten(&own, &listed, false)
+                let has_changed =
+                    lookups.find_changed((&files.table, METADATA_FOLDER), Some(&lister))?;
+                let uri = format!("s3://{}/{key}", files.table.bucket);
+                let mut manifests = vec![ManifestFile::without_list(uri.clone())];
+                if is_list && !has_changed {
+                    return Ok(false);
+                } else if is_list {
+                    let list = read_manifest_list(files.open(&uri)?, MANIFESTS_MAX);
+                    manifests = list.map_err(|error| explain(&uri, error))?;
+                    manifests.retain(|manifest| current.contains(files.key(&manifest.path).ok()));
+                }
+                for manifest in &manifests {
+                    let listed =
+                        files_to_check(&files, manifest, (&location, &current.columns), |key| {
+                            lookups.has_changed(key) || !is_list && !has_uuid_in_name(key)
+                        })?;
+                    if !listed.is_empty() && lookups.has_overwritten(&lister, &listed, false)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
             };
             self.pool.run(SNAPSHOT_DEADLINE, check).await
         })
@@ -199,12 +230,8 @@ impl TableReader {
 }
 
 impl<'a> OverwriteCheck<'a> {
-    pub(super) fn new(files: &'a Files, table: &'a TableMetadata) -> Self {
-        Self {
-            lookups: Lookups::new(files, UNIQUE_LOOKUPS_MAX),
-            table,
-            columns: integer_columns(table),
-        }
+    pub(super) fn new(files: &Files, table: &'a TableMetadata) -> Self {
+        Self { lookups: Lookups::new(files.clone()), table, columns: integer_columns(table) }
     }
 
     /// Checks the files that a step removes and adds: `sides` are the data manifests that only its earlier and only its
@@ -214,7 +241,7 @@ impl<'a> OverwriteCheck<'a> {
         version: u64,
         sides: &[Vec<ManifestFile>; 2],
     ) -> Result<i64, Error> {
-        let (files, mut oldest) = (self.lookups.files, i64::MAX);
+        let (files, mut oldest) = (&self.lookups.files.clone(), i64::MAX);
         let (mut removed, mut added) = (HashSet::new(), HashSet::new());
         for manifest in &sides[0] {
             for_each_listed(files, manifest, |_, entry| {
@@ -239,14 +266,16 @@ impl<'a> OverwriteCheck<'a> {
                         added.insert(path);
                     }
                     let is_added_again = !is_later && added.contains(&path);
-                    if self.lookups.reserve(false) || is_added_again {
-                        let is_unique = !is_added_again
-                            && is_generated_name(entry.file.path, self.table.location());
-                        changed.push(listed_file(files, entry, &self.columns, is_unique)?);
-                    }
+                    let is_unique = !is_added_again
+                        && is_generated_name(entry.file.path, self.table.location());
+                    changed.push(listed_file(files, entry, &self.columns, is_unique)?);
                     Ok(())
                 })?;
-                if self.has_overwritten(manifest, &changed, true)? {
+                if self.has_overwritten(
+                    (&manifest.path, manifest.added_snapshot_id),
+                    &changed,
+                    true,
+                )? {
                     return Err(changes_overwritten(version));
                 }
             }
@@ -254,26 +283,24 @@ impl<'a> OverwriteCheck<'a> {
         Ok(oldest)
     }
 
-    /// As [`Lookups::has_overwritten`]. The order is never trusted in a table that was copied here.
+    /// As [`Lookups::has_overwritten`], for the path of a manifest or manifest list and the snapshot that wrote it. The
+    /// order is never trusted in a table that was copied here.
     fn has_overwritten(
         &mut self,
-        manifest: &ManifestFile,
+        (path, snapshot_id): (&str, Option<i64>),
         listed: &[ListedFile],
         trusts_order: bool,
     ) -> Result<bool, Error> {
         if listed.is_empty() {
             return Ok(false);
         }
-        let files = self.lookups.files;
-        let own = files.wait(head(files, files.key(&manifest.path)?));
-        let Some(own) = own.map_err(explain_store)? else {
+        let files = &self.lookups.files;
+        let Some(lister) = written(files, files.key(path)?)? else {
             return Ok(false);
         };
-        let adder = manifest.added_snapshot_id;
-        let added_ms = adder.and_then(|id| self.table.snapshot(id));
-        let added_ms =
-            added_ms.map(|snapshot| snapshot.timestamp_ms.saturating_add(COPIED_AFTER_MS));
-        let is_original = added_ms.is_some_and(|ms| own.modified.0.cast_signed() <= ms);
-        self.lookups.has_overwritten(&own, listed, trusts_order && is_original)
+        let snapshot = snapshot_id.and_then(|id| self.table.snapshot(id));
+        let last_ms = snapshot.map(|one| one.timestamp_ms.saturating_add(COPIED_AFTER_MS));
+        let is_original = last_ms.is_some_and(|ms| lister.since_ms.cast_signed() <= ms);
+        self.lookups.has_overwritten(&lister, listed, trusts_order && is_original)
     }
 }

@@ -83,7 +83,7 @@ pub(crate) struct IcebergSnapshot {
     pub(super) facts: Option<IcebergFacts>,
     /// Why its files can't be shared, once that was seen: the next client is told so at once.
     pub(crate) refusal: OnceLock<Error>,
-    /// Set once it is known that engines named all files that are checked for an overwrite.
+    /// Set once it is known that all its data files have a UUID in their name.
     pub(super) has_unique_names: OnceLock<()>,
 }
 

@@ -1,5 +1,5 @@
 use super::{
-    Body, Fingerprint, ListFrom, ListPage, ObjectFacts, Payload, StoreError, TableStore, WriteMode,
+    Body, KeyContent, ListFrom, ListPage, ObjectFacts, Payload, StoreError, TableStore, WriteMode,
 };
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
@@ -112,13 +112,34 @@ impl TableStore for EngineTableStore {
         self.info(bucket, key).await.map(facts)
     }
 
-    async fn fingerprint(
+    async fn contents(&self, bucket: &str, key: &str) -> Result<Vec<KeyContent>, StoreError> {
+        let info = self.info(bucket, key).await?;
+        let crc64nvme = info.crc64nvme;
+        Ok(if info.contents.is_empty() {
+            vec![facts(info).content(crc64nvme)]
+        } else {
+            info.contents
+        })
+    }
+
+    async fn list_overwritten(
         &self,
         bucket: &str,
-        key: &str,
-    ) -> Result<Option<Fingerprint>, StoreError> {
-        let info = self.info(bucket, key).await?;
-        Ok(info.crc64nvme.map(|crc64nvme| Fingerprint { size: info.size, crc64nvme }))
+        prefix: &str,
+        each: &mut (dyn FnMut(String, KeyContent) + Send),
+    ) -> Result<(), StoreError> {
+        let (bucket, mut after) = (self.bucket(bucket).await?, None);
+        loop {
+            let page = self.engine.list_overwritten(&bucket, prefix, after.as_ref()).await;
+            let page = page.map_err(|error| explain(error, prefix))?;
+            for mut object in page.objects {
+                each(object.key, object.contents.pop().unwrap_or_default());
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     async fn read(

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
 use lakeport_object::{EncryptionConflict, EncryptionTarget, ReadView, SourceEncryption};
+pub use lakeport_proto::index::Content as KeyContent;
 use lakeport_proto::index::LogRevision;
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use std::ops::Range;
@@ -47,11 +48,12 @@ pub struct ObjectFacts {
     pub identity: u64,
 }
 
-/// Equal for objects with the same bytes, however they were uploaded or encrypted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint {
-    pub size: u64,
-    pub crc64nvme: u64,
+impl ObjectFacts {
+    /// The only content that its key is known to have held.
+    fn content(&self, crc64nvme: Option<u64>) -> KeyContent {
+        let (since_order, since_ms) = (self.identity, self.modified.0);
+        KeyContent { since_order, since_ms, size: Some(self.size), crc64nvme }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -101,13 +103,19 @@ pub trait TableStore: Send + Sync + 'static {
 
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError>;
 
-    /// `None` if the store has no checksum of the object.
-    async fn fingerprint(
+    /// What the key of an object has held, oldest first. The last entry is the object's own content.
+    async fn contents(&self, bucket: &str, key: &str) -> Result<Vec<KeyContent>, StoreError> {
+        Ok(vec![self.head(bucket, key).await?.content(None)])
+    }
+
+    /// Reports the current and retained objects under a prefix whose keys have held other bytes, each with its content.
+    async fn list_overwritten(
         &self,
         _bucket: &str,
-        _key: &str,
-    ) -> Result<Option<Fingerprint>, StoreError> {
-        Ok(None)
+        _prefix: &str,
+        _each: &mut (dyn FnMut(String, KeyContent) + Send),
+    ) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// An object and the bytes of `range` of it, which is cut at its end; all when there is none.
@@ -260,20 +268,24 @@ impl ReadOnlyStore {
         }
     }
 
-    /// Of the object that a key has in a view; `None` if there is none, or it has no checksum.
-    pub(crate) async fn fingerprint_in(
+    pub(crate) async fn contents(
         &self,
-        view: ReadView,
         bucket: &str,
         key: &str,
-    ) -> Result<Option<Fingerprint>, StoreError> {
-        let Some(store) = self.store.with_view(view) else {
-            return Ok(None);
-        };
-        match store.fingerprint(bucket, key).await {
-            Err(StoreError::NotFound { .. }) => Ok(None),
-            found => found,
+    ) -> Result<Vec<KeyContent>, StoreError> {
+        match (self.store.contents(bucket, key).await, &self.later) {
+            (Err(StoreError::NotFound { .. }), Some(later)) => later.contents(bucket, key).await,
+            (found, _) => found,
         }
+    }
+
+    pub(crate) async fn list_overwritten(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        each: &mut (dyn FnMut(String, KeyContent) + Send),
+    ) -> Result<(), StoreError> {
+        self.store.list_overwritten(bucket, prefix, each).await
     }
 
     pub async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {
