@@ -135,6 +135,24 @@ def engine_cleanup(line: Pipeline) -> None:
                 world.report("command-refused", f"the cleanup of {table}: {error}")
 
 
+@event(0)
+def overwrite_and_restore(line: Pipeline) -> None:
+    """A data file gets other bytes of the same size by mistake, and then its own again."""
+    world = line.world
+    table = world.pick(line.tables.values())
+    with world.step(f"overwrite a data file of the {table.format} table, and upload the original again"):
+        if table.format == DELTA:
+            uris, credentials = world.engines.delta(table).file_uris(), None
+        else:
+            loaded = world.engines.iceberg(table)
+            uris, credentials = [task.file.file_path for task in loaded.scan().plan_files()], Credentials.vended({"config": loaded.config})
+        path = world.pick(sorted(uris)).removeprefix("s3:/")
+        original = checked(world.server.signed("GET", path, credentials=credentials))
+        headers = {name: value for name, value in original.headers.items() if name.startswith("x-amz-server-side-encryption")}
+        for body in original.data[::-1], original.data:
+            world.accepted(world.server.signed("PUT", path, body, headers=headers, credentials=credentials))
+
+
 @event(0.3)
 def store_cleanup(line: Pipeline) -> None:
     world = line.world
