@@ -163,7 +163,7 @@ def test_a_version_whose_commit_was_cleaned_up_is_checked_against_its_checkpoint
 
 
 def test_a_shallow_clone_is_checked_in_the_bucket_of_its_source(new_store):
-    file = DataFile(store := new_store(), "d")
+    file = DataFile(new_store(), "d")
     first = file.s3.get_object(Bucket=file.owner.name, Key=f"d/_delta_log/{0:020}.json")["Body"].read()
     actions = [json.loads(line) for line in first.splitlines()]
     for add in (action["add"] for action in actions if "add" in action):
