@@ -40,6 +40,7 @@ advisories: ## Look up our dependencies in the RustSec database (needs the inter
 ##@ Faults and models
 
 faults: build venv balancers clients ## The long form of all fault tests, or of some: FAULTS="test_growth.py test_recover.py"
+	@deploy/setup.sh xfsprogs
 	@LAKEPORT_FAULTS=long $(PYTHON) -m pytest -q -rsfE -p no:cacheprovider --durations=0 --durations-min=10 \
 	  $(if $(FAULTS),$(FAULTS:%='tests/faults/%'),tests/faults)
 
@@ -53,7 +54,7 @@ SECONDS ?= 60
 SEED ?= 1
 SCENARIO ?= mixed
 chaos: build venv $(if $(filter day,$(SCENARIO)),balancers last-release) ## A topology, a load, and faults chosen by SEED for SECONDS (as root; docs/testing.md)
-	@deploy/setup.sh iproute2 e2fsprogs iptables
+	@deploy/setup.sh iproute2 e2fsprogs iptables xfsprogs
 	@LAKEPORT_BIN="$(BIN)" "$(VENV)/bin/python" chaos/run.py --seconds "$(SECONDS)" --seed "$(SEED)" --scenario "$(SCENARIO)" $(if $(ENCRYPT),--encrypt) $(if $(TOPOLOGY),--topology "$(TOPOLOGY)") --pause "$(PAUSE)"
 
 day: ## The production day: 24 seeds, four hours in all; resumes (as root)
@@ -103,6 +104,7 @@ test-packages: dist last-release ## Install the packages in a namespace; run the
 	@PATH="$$PATH:$(CLIENTS)/helm/bin" LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(PACKAGES_VENV)/bin/python" -m pytest -q -rsfE -p no:cacheprovider tests/packages
 
 test-reference: build venv balancers clients $(if $(SPARK4_JARS),spark4) ## The reference deployment in namespaces; SPARK4_JARS=… adds Spark, and TPCH_SCALE=8 large tables (as root)
+	@deploy/setup.sh xfsprogs
 	@LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" $(PYTEST) --timeout=3600 tests/deployment/test_reference*.py
 
 test-samba: build venv ## LDAP sign-in with Debian's Samba as a domain controller, in a network namespace (as root)
