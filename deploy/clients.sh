@@ -45,9 +45,12 @@ for program in mc:minio-client=2025.08.13.08.35.41 vault:vault=1.21.4 minio:mini
   [ -x "$to/bin/$name" ] || unavailable "$name" "install micromamba or conda, or put the program at $to/bin/$name"
 done
 
-# An OpenID Connect provider, for the tests of recipients that bring their own.
-[ -d "$to/oidc/node_modules/oidc-provider" ] ||
-  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$to/oidc" oidc-provider@9.13.3 ||
-  unavailable oidc-provider "install Node.js and npm"
+# An OpenID Connect provider, for the tests of recipients that bring their own. Version 9 does not run on Debian 12's Node.js 18.
+oidc_version=8.8.1
+if ! grep -qs "\"version\": \"$oidc_version\"" "$to/oidc/node_modules/oidc-provider/package.json"; then
+  command -v npm >/dev/null || "$(dirname "$0")/setup.sh" nodejs npm
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$to/oidc" "oidc-provider@$oidc_version" ||
+    unavailable oidc-provider "check that npm can reach its registry"
+fi
 
 [ -x "$to/bin/prometheus" ] || unpack_prometheus || unavailable Prometheus "put prometheus and promtool into $to/bin"
