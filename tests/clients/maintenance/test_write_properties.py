@@ -471,15 +471,21 @@ def test_a_url_gives_its_bytes_after_the_properties_change(lake, tmp_path, form)
     table = form(lake, PLAIN)
     for start in range(0, N_ROWS, 200):
         table.append(ROWS[start : start + 200])
-    shared = Shared(lake.cli, tmp_path, table.source, "--row-filter", "outcome <> 'x' OR id > path")
+    # The filter removes a row from each file, since a file whose rows all pass is served unchanged.
+    hidden = ", ".join(f"'{ROWS['id'][start]}'" for start in range(0, N_ROWS, 200))
+    shared = Shared(lake.cli, tmp_path, table.source, "--row-filter", f"id NOT IN ({hidden})")
     old = {file["url"]: requests.get(file["url"], timeout=60).content for file in shared.files()}
-    if form is Iceberg:
-        table.table.transaction().set_properties({CODEC: "uncompressed"}).commit_transaction()
-    else:
-        table.set_properties({"delta.parquet.compression.codec": "uncompressed"})
 
     def names(urls):
         return {re.search(r"/rewritten/(\w+)-", url)[1] for url in urls}
+
+    if form is Iceberg:
+        table.table.transaction().set_properties({CODEC: "uncompressed"}).commit_transaction()
+        # The new properties apply from the table's next snapshot.
+        assert names(file["url"] for file in shared.files()) == names(old)
+        table.append(ROWS[:200])
+    else:
+        table.set_properties({"delta.parquet.compression.codec": "uncompressed"})
 
     new = shared.files()
     assert len(old) == 3 and names(old).isdisjoint(names(file["url"] for file in new))
