@@ -267,7 +267,9 @@ def test_the_schedule_keeps_the_newest_backups(make_store, tmp_path):
     backup(store, "configure", "it", folder, *key, "--every", "off", "--keep", "2")
     last = backup_json(store, "create", "it")[0]["id"]
     kept = [row["id"] for row in backup_json(store, "list", "it")]
-    assert len(kept) == 2 and kept[1] == last and len(list(folder.iterdir())) == 4
+    assert len(kept) == 2 and kept[1] == last
+    # The folder `access` holds the access snapshots.
+    assert {path.name for path in folder.iterdir()} - {"access"} == {*kept, *(f"{name}.json" for name in kept)}
 
     shutil.rmtree(folder)
     assert str(folder) in backup(store, "create", "it", check=False).stderr
