@@ -10,6 +10,7 @@ import random
 import resource
 import socket
 import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -135,7 +136,8 @@ def delta_log(s3, table, version, n_files):
                 "partitionColumns": [], "configuration": {"delta.enableChangeDataFeed": "true"}}
     actions = [{"protocol": {"minReaderVersion": 1, "minWriterVersion": 4}}, {"metaData": metadata}] if version == 0 else []
     file = {"partitionValues": {}, "size": 1000, "modificationTime": 1, "dataChange": True}
-    actions += [{"add": file | {"path": f"{version}-{n}.parquet"}} for n in range(n_files)]
+    # Named as engines name them. Each name without a UUID costs a metadata lookup in every request for changes.
+    actions += [{"add": file | {"path": f"part-{uuid.uuid4()}.parquet"}} for _ in range(n_files)]
     s3.put_object(Bucket=BUCKET, Key=f"{table}/_delta_log/{version:020}.json", Body="\n".join(map(json.dumps, actions)))
 
 
