@@ -342,6 +342,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_route_that_an_earlier_release_lacks_is_a_rejection() {
+        let missing = failure(http("404 Not Found", ""), Method::Put).await;
+        assert!(missing.is_rejection() && missing.remedy().ends_with("upgrade every node first"));
+        let unavailable = failure(http("503 Service Unavailable", ""), Method::Put).await;
+        assert!(!unavailable.is_rejection() && !unavailable.remedy().contains("upgrade"));
+    }
+
+    #[tokio::test]
     async fn refusals_keep_the_servers_words() {
         let body = r#"{"error":{"code":"NoSuchShare","message":"no share","remedy":"do"}}"#;
         let error = failure(http("404 Not Found", body), Method::Post).await;

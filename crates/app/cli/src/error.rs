@@ -93,7 +93,12 @@ impl ClientError {
 
     /// Whether the server has refused the request itself, so that it would refuse it again.
     pub(crate) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Refused { status, .. } if *status != 429 && (*status < 500 || *status == 501))
+        match self {
+            Self::Refused { status, .. } => *status != 429 && (*status < 500 || *status == 501),
+            // An earlier release answers a route that it lacks with an empty 404.
+            Self::Foreign { status, .. } => *status == 404,
+            _ => false,
+        }
     }
 
     /// A command whose arguments do not have its `form`.
@@ -207,9 +212,13 @@ impl ClientError {
             Self::OutcomeUnknown { .. } => {
                 "check with `info` or `list` whether it took effect before trying again".to_owned()
             }
-            Self::Foreign { .. } => {
-                "check that the URL of the alias names a Lakeport server and its S3 port: `lakeport alias list`"
-                    .to_owned()
+            Self::Foreign { status, cause, .. } => {
+                let check = "check that the URL of the alias names a Lakeport server and its S3 port: `lakeport alias list`";
+                if *status == 404 && cause.is_empty() {
+                    format!("{check}; if it does, the server may be too old for this command: upgrade every node first")
+                } else {
+                    check.to_owned()
+                }
             }
             Self::Refused { status, code, message, remedy, .. } if remedy.is_empty() => {
                 let of_protection = remedy_of_protection(message).filter(|_| *status == 403);
