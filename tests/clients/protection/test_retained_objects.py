@@ -266,10 +266,11 @@ def test_a_standby_of_566f0a91_gets_them_only_after_its_upgrade(tmp_path, reques
     table = Pinned(primary, "lake")
     table.delete_files()
     replication(primary, "resume", "other")
-    wait_for(lambda: standby.s3().list_buckets()["Buckets"], "the round has begun")
     n_refusals = standby.log().count("feature level")
     wait_for(lambda: standby.log().count("feature level") >= n_refusals + 3, "the primary has retried")
-    assert standby.s3().list_objects_v2(Bucket="lake")["KeyCount"] == 0
+    # A round waits for the access lane, which the standby refuses too, so even the bucket may be missing.
+    s3 = standby.s3()
+    assert not any(s3.list_objects_v2(Bucket=bucket["Name"])["KeyCount"] for bucket in s3.list_buckets()["Buckets"])
     standby.binary = BINARY
     standby.restart()
     wait_current(primary)
