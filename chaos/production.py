@@ -87,7 +87,7 @@ class Production:
         checked(world.server.signed("PUT", f"/{VAULT}/plain", self.plain.encode() * MARKER_REPEATS))
 
     def prepare(self) -> None:
-        self.pipelines = Pipelines(self.world, self.history, self.seed)
+        self.pipelines = Pipelines(self.world, self.history, self.seed, self.count_releases)
         self.pipelines.prepare()
         # Each table's metadata and data files are in different index groups.
         for bucket, key in (WAREHOUSE, "table/metadata"), (DATA, "t/a/region"):
@@ -100,6 +100,10 @@ class Production:
         self.world.s3.put_bucket_lifecycle_configuration(Bucket=DATA, LifecycleConfiguration={"Rules": [rule]})
         self.pipelines.wait_published()
         self.pipelines.read_all(self.is_upgraded())
+
+    def count_releases(self) -> int:
+        """The logs outlast restarts, unlike the metric."""
+        return sum(node.log_file.read_bytes().count(b"deleted files that only streams need gave way") for node in self.cluster.nodes)
 
     def is_upgraded(self) -> bool:
         return all(node.binary == BINARY for node in self.cluster.nodes)

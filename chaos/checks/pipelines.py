@@ -23,11 +23,11 @@ CLOCKS_AGREE_S = 2
 def check(history: list[Operation]) -> Iterator[tuple[str, list[Operation]]]:
     reads = sorted((o for o in history if o["op"] in ("stream", "scan")), key=lambda read: read["start"])
     commits = Commits(history, reads)
-    streams: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+    streams: dict[tuple[str, str, str, int], set[str]] = defaultdict(set)
     for read in reads:
         terms = Terms(read["options"], read["tenant"], PARTITIONED_BY)
         if read["op"] == "stream":
-            found = check_stream(read, terms, commits, streams[read["reader"], read["key"], read["route"]])
+            found = check_stream(read, terms, commits, streams[read["reader"], read["key"], read["route"], read["checkpoint"]])
         else:
             found = check_scan(read, terms, commits)
         shown = {name: value for name, value in read.items() if name not in ("records", "rows", "markers")}

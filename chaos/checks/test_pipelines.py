@@ -30,7 +30,7 @@ READER = {"reader": "acme", "tenant": "acme", "options": OPTIONS[TENANT_SHARE], 
 
 
 def stream(at, *rows, changed=None, **more):
-    return op("stream", at, records=[cells(n) | {"ssn": "a hash"} | (changed or {}) for n in rows], **READER | more)
+    return op("stream", at, records=[cells(n) | {"ssn": "a hash"} | (changed or {}) for n in rows], **READER | {"checkpoint": 0} | more)
 
 
 def scan(at, *rows, beside=(), columns=("note",), **more):
@@ -51,6 +51,8 @@ CASES = {
     "the whole table": (None, [scan(40, 0, 1, 2, 3, **OWNER)]),
     "a refusal under a wrong clock": (None, [JUMP, stream(21, result="fail", status=403)]),
     "a URL that the upgrade ended": (None, [stream(5, result="fail", status=404, before_upgrade_ended=True)]),
+    "a new checkpoint": (None, [stream(5, 0), stream(40, 0, 2, checkpoint=1)]),
+    "a new checkpoint that misses a row": ("stream-missed-rows", [stream(5, 0), stream(40, 2, checkpoint=1)]),
     "a row twice": ("stream-repeated-rows", [stream(5, 0, result="unknown"), stream(40, 0, 2)]),
     "a missed row": ("stream-missed-rows", [stream(40, 0)]),
     "a missed row that another has read": ("stream-missed-rows", [scan(35, 0, 2, 4, 6), stream(40, 0, 2)]),

@@ -55,6 +55,14 @@ class Reader:
     token: str = ""
 
 
+@dataclass
+class Stream:
+    reader: Reader
+    consumer: Consumer
+    # How often the store had released files for lack of space when this checkpoint was created.
+    checkpoint: int
+
+
 def payload(id: str) -> str:
     return "" if int(id) % LARGE_EVERY else random.Random(id).randbytes(PAYLOAD_BYTES).hex()
 
@@ -72,8 +80,13 @@ def outcome(request: Callable[[], Any]) -> dict[str, Any]:
     return {"result": "ok"}
 
 
+def needs_new_checkpoint(ended: dict[str, Any]) -> bool:
+    return ended.get("status") in (400, 404) or "snapshot is not among" in ended.get("error", "")
+
+
 class Pipelines:
-    def __init__(self, world: World, history: History, seed: int) -> None:
+    def __init__(self, world: World, history: History, seed: int, count_releases: Callable[[], int]) -> None:
+        self.count_releases = count_releases
         self.world, self.history, self.chance = world, history, random.Random(f"{seed}/pipelines")
         self.line, self.numbering = Pipeline(world, PARTITIONED_BY), threading.Lock()
         columns = {name: name for name in (*COLUMNS, "payload")}
@@ -84,7 +97,7 @@ class Pipelines:
             table.bucket.default_encryption = SSE_S3
         self.delayed = Reader("analyst", DELAYED_SHARE, delay_s=DELAY_S)
         self.readers = [*(Reader(tenant, TENANT_SHARE, tenant) for tenant in TENANTS), self.delayed]
-        self.streams: list[tuple[Reader, Consumer]] = []
+        self.streams: list[Stream] = []
         self.revoked: list[str] = []
         # Release 566f0a91 has no Iceberg streams, and keeps no files for streams. So those and the cleanup wait for the upgrade.
         self.is_upgraded = False
@@ -119,7 +132,10 @@ class Pipelines:
         time.sleep(max(0, self.published_at - time.monotonic()))
 
     def subscribe(self, route: str, *readers: Reader) -> None:
-        self.streams += [(one, CONSUMERS[route](self.world, route, name, one.token, one.share)) for one in readers for name in self.tables]
+        self.streams += [Stream(one, self.consumer(route, name, one), self.count_releases()) for one in readers for name in self.tables]
+
+    def consumer(self, route: str, table: str, reader: Reader) -> Consumer:
+        return CONSUMERS[route](self.world, route, table, reader.token, reader.share)
 
     def start(self, load: Load, pause: float) -> None:
         pick = self.chance.choice
@@ -167,10 +183,12 @@ class Pipelines:
     def advance(self, table: str) -> None:
         """Most runs stop early, often inside a version, or with a batch that is planned but not committed."""
         pick = self.chance.choice
-        reader, consumer = pick([stream for stream in self.streams if stream[1].table == table])
-        self.stream(reader, consumer, pick([1, 1, 2, None]), pick([1, 1, 3]), pick([False, True]))
+        stream = pick([stream for stream in self.streams if stream.consumer.table == table])
+        self.stream(stream, pick([1, 1, 2, None]), pick([1, 1, 3]), pick([False, True]))
 
-    def stream(self, reader: Reader, consumer: Consumer, batches: int | None, files: int, crashes: bool, **more: Any) -> None:
+    def stream(self, stream: Stream, batches: int | None, files: int, crashes: bool, **more: Any) -> None:
+        """A stream may end once after each release of its files for lack of space. It then starts again with a new checkpoint."""
+        reader, consumer = stream.reader, stream.consumer
         records: list[dict[str, str]] = []
 
         def run() -> None:
@@ -180,8 +198,18 @@ class Pipelines:
                 if record["payload"] != payload(record["id"]):
                     self.world.report("share-differs", f"{reader.name} got another payload in the row {record['id']}")
 
-        self.record("stream", consumer.table, run, route=consumer.kind, records=records, is_complete=batches is None,
-                    **self.terms(reader), **more)
+        def attempt() -> dict[str, Any]:
+            ended = outcome(run)
+            if needs_new_checkpoint(ended) and (n_releases := self.count_releases()) > stream.checkpoint:
+                stream.consumer, stream.checkpoint = self.consumer(consumer.kind, consumer.table, reader), n_releases
+                self.world.counts["streams ended for lack of space"] += 1
+                return {"result": "ok", "is_complete": False, "ended_by": ended["error"]}
+            return ended | {"is_complete": batches is None}
+
+        self.history.record(attempt, op="stream", key=consumer.table, node=BALANCER, route=consumer.kind, records=records,
+                            checkpoint=stream.checkpoint, **self.terms(reader), **more)
+        if stream.consumer is not consumer:
+            self.stream(stream, batches, files, crashes, **more)
 
     def scan(self, reader: Reader, table: str, route: str, node: str = BALANCER, **more: Any) -> None:
         recipient = Recipient(self.world.server if node == BALANCER else standby_of(self.world).server, reader.share, reader.token)
@@ -235,25 +263,25 @@ class Pipelines:
         self.catch_up()
 
     def catch_up(self) -> None:
-        for reader, consumer in self.streams:
-            self.stream(reader, consumer, None, 1000, False, proof=True)
+        for stream in self.streams:
+            self.stream(stream, None, 1000, False, proof=True)
 
     def read_during_delay(self) -> None:
         """Commits, and runs the delayed streams at once. Under load, a commit and a read often take longer than the delay."""
         for name, table in self.tables.items():
-            consumers = [consumer for reader, consumer in self.streams if reader is self.delayed and consumer.table == name]
+            streams = [stream for stream in self.streams if stream.reader is self.delayed and stream.consumer.table == name]
             deadline = time.monotonic() + DELAY_S - CLOCKS_AGREE_S
             if self.ingest(table):
-                for consumer in self.chance.sample(consumers, len(consumers)):
-                    self.stream(self.delayed, consumer, None, 1000, False, proof=True)
+                for stream in self.chance.sample(streams, len(streams)):
+                    self.stream(stream, None, 1000, False, proof=True)
                     self.world.counts[READS_DURING_DELAY] += time.monotonic() < deadline
 
     def resume_inside_version(self) -> None:
         """The tenants' streams read one file of the newest commit, and then resume. On a slow machine, `advance` seldom does that."""
-        for reader, consumer in self.streams:
-            if reader is not self.delayed:
-                self.stream(reader, consumer, 1, 1, False, proof=True)
-                self.stream(reader, consumer, None, 1000, False, proof=True)
+        for stream in self.streams:
+            if stream.reader is not self.delayed:
+                self.stream(stream, 1, 1, False, proof=True)
+                self.stream(stream, None, 1000, False, proof=True)
 
     def read_all(self, is_upgraded: bool) -> None:
         """Every stream must reach the end from its checkpoint, and the writers' engines must find every row."""
