@@ -345,8 +345,11 @@ mod tests {
     async fn a_route_that_an_earlier_release_lacks_is_a_rejection() {
         let missing = failure(http("404 Not Found", ""), Method::Put).await;
         assert!(missing.is_rejection() && missing.remedy().ends_with("upgrade every node first"));
-        let unavailable = failure(http("503 Service Unavailable", ""), Method::Put).await;
-        assert!(!unavailable.is_rejection() && !unavailable.remedy().contains("upgrade"));
+        for (status, body) in [("503 Service Unavailable", ""), ("404 Not Found", "a proxy's page")]
+        {
+            let other = failure(http(status, body), Method::Put).await;
+            assert!(!other.is_rejection() && !other.remedy().contains("upgrade"), "{status}");
+        }
     }
 
     #[tokio::test]

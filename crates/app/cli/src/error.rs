@@ -96,7 +96,7 @@ impl ClientError {
         match self {
             Self::Refused { status, .. } => *status != 429 && (*status < 500 || *status == 501),
             // An earlier release answers a route that it lacks with an empty 404.
-            Self::Foreign { status, .. } => *status == 404,
+            Self::Foreign { status, cause, .. } => *status == 404 && cause.is_empty(),
             _ => false,
         }
     }
