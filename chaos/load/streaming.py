@@ -39,6 +39,7 @@ LARGE_EVERY, PAYLOAD_BYTES = 15, 20_000
 WRITERS_PAUSE_S, SCANS_PAUSE_S, GUESTS_PAUSE_S, MAINTENANCE_PAUSE_S = 3, 2, 5, 15
 # A commit can conflict with the store's compaction.
 COMMIT_ATTEMPTS = 3
+RELEASE_LOGGED_WITHIN_S = 10
 READS_DURING_DELAY = "reads during the delay of a commit"
 ROUTES = ["parquet", "delta", "iceberg"]
 FAILURES = (*NO_ANSWER, Stopped, RuntimeError, urllib3.exceptions.HTTPError, iceberg.RESTError)
@@ -200,7 +201,7 @@ class Pipelines:
 
         def attempt() -> dict[str, Any]:
             ended = outcome(run)
-            if needs_new_checkpoint(ended) and (n_releases := self.count_releases()) > stream.checkpoint:
+            if needs_new_checkpoint(ended) and (n_releases := self.await_release(stream.checkpoint)) > stream.checkpoint:
                 stream.consumer, stream.checkpoint = self.consumer(consumer.kind, consumer.table, reader), n_releases
                 self.world.counts["streams ended for lack of space"] += 1
                 return {"result": "ok", "is_complete": False, "ended_by": ended["error"]}
@@ -210,6 +211,13 @@ class Pipelines:
                             checkpoint=stream.checkpoint, **self.terms(reader), **more)
         if stream.consumer is not consumer:
             self.stream(stream, batches, files, crashes, **more)
+
+    def await_release(self, n_known: int) -> int:
+        """The store ends streams before it releases their files, and logs the release after that."""
+        deadline = time.monotonic() + RELEASE_LOGGED_WITHIN_S
+        while (n_releases := self.count_releases()) <= n_known and time.monotonic() < deadline:
+            time.sleep(0.2)
+        return n_releases
 
     def scan(self, reader: Reader, table: str, route: str, node: str = BALANCER, **more: Any) -> None:
         recipient = Recipient(self.world.server if node == BALANCER else standby_of(self.world).server, reader.share, reader.token)

@@ -28,6 +28,11 @@ pub struct Reader {
 }
 
 impl Reader {
+    pub(crate) fn find(view: &ControlView, share: Uuid, recipient: Uuid) -> Result<Self, Error> {
+        let is_named = view.recipient(recipient)?.is_some_and(|found| found.name.is_some());
+        Ok(Self { share, recipient, is_named })
+    }
+
     /// Whose row has the state of its streams. A stream may continue with another token of its share.
     pub(crate) fn of_streams(self) -> Self {
         Self { recipient: if self.is_named { self.recipient } else { Uuid::nil() }, ..self }

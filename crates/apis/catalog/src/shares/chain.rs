@@ -60,11 +60,12 @@ pub(super) async fn of_grant(
 }
 
 /// Records a load in the chain, and adds the chain to the metadata. If nothing can be recorded, the
-/// table is still served.
+/// table is still served. `start` becomes the [`SnapshotChain::start`] after the load.
 pub(super) async fn extend(
     req: &CatalogRequest,
     chain: Option<SnapshotChain>,
     json: Bytes,
+    start: &mut Option<u64>,
 ) -> Result<Bytes, Error> {
     let Some(mut chain) = chain else {
         return Ok(json);
@@ -79,6 +80,7 @@ pub(super) async fn extend(
         Ok(false) => return Err(Error::new(Kind::Gone, "the table changed while it was loaded")),
         Err(error) => tracing::warn!(%error, "failed to record a snapshot of a shared table"),
     }
+    *start = chain.start();
     chain.add_to(&mut metadata);
     Ok(metadata.to_string().into())
 }

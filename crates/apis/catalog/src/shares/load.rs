@@ -46,9 +46,11 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
     let (id, generation) = (found.table.id, found.table.generation);
-    let suffix = format!("{id} {generation} {}", etag_suffix(req, &view, &found)?);
-    let tag = tag(file, snapshots, &suffix);
-    if let Some(answer) = unchanged(req, &tag) {
+    let mut start = chain_start(req, &view, &found)?;
+    let tag = |start| {
+        tag(file, snapshots, &format!("{id} {generation} {}", etag_suffix(req, &found, start)))
+    };
+    if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
     }
     let access =
@@ -60,7 +62,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     }
     let (history, only_refs) = (has_own_snapshots(&view, &found.table), snapshots == "refs");
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
-    let mut json = with_chain(req, &view, (&found, version), json).await?;
+    let mut json = with_chain(req, &view, (&found, version), json, &mut start).await?;
     if history && only_refs {
         json = chain::only_current(&json)?;
     }
@@ -69,21 +71,23 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
         file: Some(&generated.url(loaded.metadata.location(), file)),
         json: &json,
         access,
-        tag: Some(tag),
+        tag: Some(tag(start)),
     }))
 }
 
-fn etag_suffix(
+fn chain_start(
     req: &CatalogRequest,
     view: &ControlView,
     found: &FoundTable,
-) -> Result<String, Error> {
-    let erasure = SnapshotChain::erasure_tag(
-        view,
-        (found.share, req.recipient()?.recipient_id),
-        &found.table,
-    );
-    Ok(format!("{}{}", etag_suffix_with_credentials(req), erasure.map_err(restricted::explain)?))
+) -> Result<Option<u64>, Error> {
+    let reader = (found.share, req.recipient()?.recipient_id);
+    SnapshotChain::recorded_start(view, reader, &found.table).map_err(restricted::explain)
+}
+
+/// An erasure, or a release of retained files, changes a recipient's snapshots without a commit.
+fn etag_suffix(req: &CatalogRequest, found: &FoundTable, chain_start: Option<u64>) -> String {
+    let erased_below = found.table.timeline.erased_below;
+    format!("{} {erased_below} {chain_start:?}", etag_suffix_with_credentials(req))
 }
 
 /// Adds the caller's chain of snapshots to the metadata of a table without restrictions.
@@ -92,10 +96,11 @@ async fn with_chain(
     view: &ControlView,
     (found, version): (&FoundTable, u64),
     json: String,
+    start: &mut Option<u64>,
 ) -> Result<Bytes, Error> {
     let reader = (found.share, req.recipient()?.recipient_id);
     let chain = chain::open(&req.api, view, reader, (&found.table, At::Version(version)));
-    chain::extend(req, Box::pin(chain).await?, json.into()).await
+    chain::extend(req, Box::pin(chain).await?, json.into(), start).await
 }
 
 async fn load_copies(
@@ -113,8 +118,9 @@ async fn load_copies(
     }
     let (file, json) = copies.metadata().await.map_err(restricted::explain)?;
     let chain = copies.chain(view, found.share).await.map_err(restricted::explain)?;
-    let json = chain::extend(req, chain, json).await?;
-    let tag = tag(&file, "all", &etag_suffix(req, view, found)?);
+    let mut start = None;
+    let json = chain::extend(req, chain, json, &mut start).await?;
+    let tag = tag(&file, "all", &etag_suffix(req, found, start));
     Ok(unchanged(req, &tag).unwrap_or_else(|| {
         answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
     }))
@@ -131,10 +137,12 @@ async fn load_delta(
     audit::version(state.version());
     let (file, is_duckdb) = (state.url(), req.client_has(Quirk::MisreadsDeltaFiles));
     let (id, generation) = (found.table.id, found.table.generation);
-    let credentials = etag_suffix(req, view, found)?;
-    let suffix = format!("{id} {generation} {is_duckdb} {credentials}");
-    let tag = tag(&file, "all", &suffix);
-    if let Some(answer) = unchanged(req, &tag) {
+    let mut start = chain_start(req, view, found)?;
+    let tag = |start| {
+        let suffix = etag_suffix(req, found, start);
+        tag(&file, "all", &format!("{id} {generation} {is_duckdb} {suffix}"))
+    };
+    if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
     }
     let access = access(req, view, found, (state.version(), found.locations()?)).await?;
@@ -142,8 +150,9 @@ async fn load_delta(
     let record = state.record(&req.api).await?;
     let file = generated.url(&table.converted_folder()?.url(), &record.identity());
     let json = record.metadata_for(is_duckdb)?.to_string();
-    let json = with_chain(req, view, (found, generated.version), json).await?;
-    Ok(answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) }))
+    let json = with_chain(req, view, (found, generated.version), json, &mut start).await?;
+    let tag = Some(tag(start));
+    Ok(answer::table(&TableResponse { file: Some(&file), json: &json, access, tag }))
 }
 
 /// `HEAD …/tables/{table}`

@@ -280,8 +280,7 @@ impl SnapshotChain {
             identity = json!([identity, names]);
         }
         let identity = hash_of(&identity);
-        let is_named = view.recipient(recipient)?.is_some_and(|found| found.name.is_some());
-        let reader = Reader { share, recipient, is_named };
+        let reader = Reader::find(view, share, recipient)?;
         let row = reader.of_streams().row(view, &table)?;
         let is_edited = row.revision < table.generation;
         let (recorded, read_ms) = (row.chain.unwrap_or_default(), row.chain_read_ms);
@@ -300,6 +299,21 @@ impl SnapshotChain {
             is_edited,
             append_sizes: row.append_sizes,
         }))
+    }
+
+    /// The version of a recipient's first link. It is part of a load's ETag, because links can be dropped without a commit.
+    pub fn recorded_start(
+        view: &ControlView,
+        (share, recipient): (Uuid, Uuid),
+        table: &SharedTable,
+    ) -> Result<Option<u64>, Error> {
+        let row = Reader::find(view, share, recipient)?.of_streams().row(view, table)?;
+        Ok(row.chain.and_then(|chain| Some(chain.links.first()?.version)))
+    }
+
+    /// The same for this chain, which a load may have changed.
+    pub fn start(&self) -> Option<u64> {
+        self.recorded.links.first().map(|link| link.version)
     }
 
     /// The recorded links that the recipient may read.

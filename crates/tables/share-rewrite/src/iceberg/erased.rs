@@ -8,12 +8,11 @@ use super::{KEPT, Listing};
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use lakeport_iceberg_format::ManifestCounts;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, SharedTable};
+use lakeport_metadata::control::{BOUNDED_RETENTION, SharedTable};
 use lakeport_proto::control::{AppendSize, ReaderRow};
 use lakeport_table_read::Error;
 use lakeport_table_write::AddedManifests;
 use serde_json::Value;
-use uuid::Uuid;
 
 /// Ends the name of a manifest that can't be read. Clients report only that name.
 pub(super) const ERASED: &str = "rows-were-erased-reload-the-table-with-a-new-checkpoint.avro";
@@ -21,29 +20,6 @@ pub(super) const ERASED: &str = "rows-were-erased-reload-the-table-with-a-new-ch
 const SIZES_MAX: usize = 32;
 
 impl SnapshotChain {
-    /// Part of a load's ETag, because an erasure changes a recipient's snapshots without a commit.
-    pub fn erasure_tag(
-        view: &ControlView,
-        (share, recipient): (Uuid, Uuid),
-        table: &SharedTable,
-    ) -> Result<String, Error> {
-        let erased_below = table.timeline.erased_below;
-        if erased_below == 0 {
-            return Ok(String::new());
-        }
-        let is_named = view.recipient(recipient)?.is_some_and(|found| found.name.is_some());
-        let links = Reader { share, recipient, is_named }
-            .of_streams()
-            .row(view, table)?
-            .chain
-            .unwrap_or_default()
-            .links;
-        Ok(format!(
-            " {erased_below} {}",
-            links.first().is_some_and(|link| link.version < erased_below)
-        ))
-    }
-
     pub(super) fn precedes_erasure(&self, append: Append) -> bool {
         append.after.unwrap_or(append.version) < self.table.timeline.erased_below
     }

@@ -54,7 +54,8 @@ impl Rewriter {
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.release(bucket, prefix, Keep::PUBLISHED, TimestampMs(u64::MAX)).await.map(drop)
+            let keep = Keep { links: true, ..Keep::PUBLISHED };
+            self.release(bucket, prefix, keep, TimestampMs(u64::MAX)).await.map(drop)
         })
     }
 

@@ -3,11 +3,13 @@
 //! The store retains every object that is deleted or replaced in a location of a table with promises (`locations`), so a
 //! delete never waits for the table's metadata. A job then releases what no promised version needs (`release`, `needs`).
 //! Retained objects are read only for promised versions (`delta`, and [`lakeport_table_read::CatalogTable::with_promised`]).
+//! Before a promised object is released, the Iceberg snapshots that need it are withdrawn (`chains`).
 //!
 //! **Invariants:** an object that a published or pending version may need is released only if its owner erases it. What only
 //! streams need lasts at most the history window after its deletion, and gives way when space is short. The latest version
 //! of a share that publishes every commit is read from live objects.
 
+mod chains;
 mod delta;
 mod erased;
 mod locations;

@@ -26,8 +26,7 @@ pub(crate) fn granted_at(view: &ControlView, grant: &Grant) -> Result<TimestampM
 
 fn reader_of(view: &ControlView, grant: &Grant) -> Result<Option<Reader>, Error> {
     let Some(token) = view.token(grant.token_id)? else { return Ok(None) };
-    let is_named = view.recipient(token.recipient)?.is_some_and(|found| found.name.is_some());
-    Ok(Some(Reader { share: grant.share_id, recipient: token.recipient, is_named }.of_streams()))
+    Ok(Some(Reader::find(view, grant.share_id, token.recipient)?.of_streams()))
 }
 
 impl ResolvedTable {

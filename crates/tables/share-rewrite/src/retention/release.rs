@@ -217,12 +217,16 @@ impl Rewriter {
     ) -> Result<Erased, Error> {
         let (mut erased, mut first_commits) = (Erased::default(), Vec::new());
         let (engine, mut survey) = (&self.cache.engine, Survey::new(self, bucket, prefix, keep));
-        while let Some(objects) = survey.next().await? {
-            let mut names = Vec::new();
-            for (object, _) in objects
+        while let Some(mut objects) = survey.next().await? {
+            objects.retain(|(object, need)| *need == Need::None && object.removed <= Some(through));
+            // The survey has found that no stream needs the later ones.
+            let maybe_promised = objects
                 .iter()
-                .filter(|(object, need)| *need == Need::None && object.removed <= Some(through))
-            {
+                .map(|(object, _)| object)
+                .filter(|object| !keep.links && object.removed <= Some(keep.streams_after));
+            self.shorten_chains(bucket.name.as_str(), maybe_promised.collect()).await?;
+            let mut names = Vec::new();
+            for (object, _) in &objects {
                 erased += Erased { files: u64::from(!object.delete_marker), bytes: object.size };
                 // These go last, because they tell the logs of a folder apart.
                 let list = if object.key.ends_with(FIRST_COMMIT) {

@@ -33,11 +33,17 @@ pub(super) struct Keep<'a> {
     pub(super) streams_after: TimestampMs,
     /// The [`folder_of`] a table that keeps nothing at all.
     pub(super) erased: Option<&'a str>,
+    /// Whether snapshot chains keep the links of released files, as they do after an erasure.
+    pub(super) links: bool,
 }
 
 impl Keep<'_> {
-    pub(super) const PUBLISHED: Self =
-        Self { superseded: false, streams_after: TimestampMs(u64::MAX), erased: None };
+    pub(super) const PUBLISHED: Self = Self {
+        superseded: false,
+        streams_after: TimestampMs(u64::MAX),
+        erased: None,
+        links: false,
+    };
 
     /// Nothing ages while the cluster time is paused.
     pub(super) fn promised(view: &ControlView) -> Self {
@@ -46,6 +52,7 @@ impl Keep<'_> {
             superseded: true,
             streams_after: TimestampMs(now.0.saturating_sub(view.history_window_ms())),
             erased: None,
+            links: false,
         }
     }
 }

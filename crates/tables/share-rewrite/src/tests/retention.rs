@@ -2,12 +2,13 @@
 
 use super::world::{BUCKET, World};
 use crate::Rewriter;
+use crate::reads::Reader;
 use bytes::Bytes;
 use lakeport_metadata::control::{Publishing, SharedTable};
 use lakeport_object::{BucketHandle, CreateBucket, Versioning};
 use lakeport_proto::control::{
-    CreateShare, DeltaSource, NewTable, Publish, PublishedVersion, RemoveShare, UpdateShare,
-    command, new_table, outcome,
+    ChainLink, CreateShare, DeltaSource, IcebergChain, NewTable, Publish, PublishedVersion,
+    ReaderRow, RemoveShare, UpdateShare, command, new_table, outcome,
 };
 use lakeport_table_read::{At, EngineTableStore, TableReader, TableStore, WriteMode};
 use lakeport_types::BucketName;
@@ -179,4 +180,25 @@ async fn published_and_pending_versions_never_give_way() {
     assert_eq!((retained.published, retained.for_streams), (8, 4));
     assert_eq!(pinned.rewriter.give_way(u64::MAX).await.unwrap().files, 3);
     assert_eq!(pinned.left_by_release().await, FILES[3..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_loses_the_links_whose_files_give_way() {
+    for (is_uploaded_again, expected) in [(false, &[3][..]), (true, &[2, 3])] {
+        let pinned = Pinned::new(true).await;
+        if is_uploaded_again {
+            pinned.put(FILES[2], "rows".to_owned()).await;
+        }
+        let link =
+            |version| ChainLink { version, operation: "overwrite".into(), ..ChainLink::default() };
+        let chain = IcebergChain { identity: 1, links: [1, 2, 3].map(link).into() };
+        let (table, reader) =
+            (pinned.table().await, Reader { share: UUID, recipient: Uuid::nil(), is_named: false });
+        let edit = |row: &mut ReaderRow| row.chain = Some(chain.clone());
+        pinned.rewriter.update_reader(&table, reader, edit).await.unwrap();
+        pinned.rewriter.give_way(u64::MAX).await.unwrap();
+        let row = reader.row(&pinned.rewriter.catalog().await.unwrap(), &table).unwrap();
+        let left = Vec::from_iter(row.chain.unwrap().links.iter().map(|link| link.version));
+        assert_eq!(left, expected, "uploaded again: {is_uploaded_again}");
+    }
 }

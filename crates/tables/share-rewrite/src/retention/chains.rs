@@ -1,0 +1,148 @@
+//! Shortens the snapshot chains of Iceberg recipients before promised files are released.
+//!
+//! A new stream starts at the oldest snapshot of its chain, so that snapshot and all later ones must have their files.
+
+use super::locations::table_by_id;
+use crate::reads::Reader;
+use crate::rewriter::Rewriter;
+use lakeport_metadata::control::{ControlView, Promised, SharedTable};
+use lakeport_object::{ObjectInfo, ReadView};
+use lakeport_proto::control::{ChainLink, ReaderRow};
+use lakeport_table_read::Error;
+use std::collections::{BTreeSet, HashMap};
+use uuid::Uuid;
+
+const RECIPIENTS_PER_PAGE: usize = 1_000;
+
+/// How many links must be dropped if the versions below `first_intact` lose files.
+fn n_lost_links(links: &[ChainLink], first_intact: u64) -> usize {
+    let n_earlier = links.partition_point(|link| link.version < first_intact);
+    if links.get(n_earlier).is_none_or(|link| link.snapshot_id.is_some()) {
+        return n_earlier;
+    }
+    // A generated link without an operation removed no file that passes the recipient's filters.
+    links[..=n_earlier].iter().rposition(|link| !link.operation.is_empty()).unwrap_or(0)
+}
+
+/// The recipients of a shared table that have a chain, and the versions of all their links.
+fn chains_of(
+    view: &ControlView,
+    share: Uuid,
+    table: &SharedTable,
+) -> Result<(Vec<Reader>, BTreeSet<u64>), Error> {
+    let (mut readers, mut versions) = (Vec::new(), BTreeSet::new());
+    let (mut page, mut after) = (vec![Uuid::nil()], None);
+    while !page.is_empty() {
+        for recipient in page {
+            let reader = Reader { share, recipient, is_named: !recipient.is_nil() };
+            let links = reader.row(view, table)?.chain.unwrap_or_default().links;
+            readers.extend((!links.is_empty()).then_some(reader));
+            versions.extend(links.iter().map(|link| link.version));
+        }
+        page = view.recipients_of_share(share, after, RECIPIENTS_PER_PAGE)?;
+        after = page.last().copied();
+    }
+    Ok((readers, versions))
+}
+
+impl Rewriter {
+    /// Drops the links that need any of these objects. A failure does not delay the release, which may be what makes room
+    /// for the metadata. The first stream that lacks a manifest list then resets its chain.
+    pub(super) async fn shorten_chains(
+        &self,
+        bucket: &str,
+        objects: Vec<&ObjectInfo>,
+    ) -> Result<(), Error> {
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let view = self.catalog().await?;
+        let (locations, mut by_table) = (self.locations(&view)?, HashMap::<_, Vec<_>>::new());
+        // A later metadata file may have the same snapshots, and their manifest lists are deleted before the last one is.
+        for object in objects.into_iter().filter(|object| !object.key.ends_with(".metadata.json")) {
+            for id in locations.around(bucket, &object.key) {
+                by_table.entry(id).or_default().push(object);
+            }
+        }
+        for (id, objects) in by_table {
+            if let Err(error) = Box::pin(self.shorten_chains_of(&view, id, (bucket, objects))).await
+            {
+                tracing::warn!(%error, bucket, "failed to drop the Iceberg snapshots of released files");
+            }
+        }
+        Ok(())
+    }
+
+    async fn shorten_chains_of(
+        &self,
+        view: &ControlView,
+        id: Uuid,
+        (bucket, mut objects): (&str, Vec<&ObjectInfo>),
+    ) -> Result<(), Error> {
+        let Some((found, table)) = view.table_by_id(id)?.zip(table_by_id(view, id)?) else {
+            return Ok(());
+        };
+        let (readers, versions) = chains_of(view, found.share, &table)?;
+        let versions = Vec::from_iter(versions);
+        // A binary search that tries the oldest version first, because usually no chain needs the objects.
+        let (mut n_lost, mut end, mut next) = (0, versions.len(), 0);
+        while n_lost < end {
+            match self.loses_files((view, &table), versions[next], bucket, &mut objects).await? {
+                true => n_lost = next + 1,
+                false => end = next,
+            }
+            next = n_lost.midpoint(end);
+        }
+        let Some(last_lost) = versions[..n_lost].last() else { return Ok(()) };
+        let edit = |row: &mut ReaderRow| {
+            if let Some(chain) = &mut row.chain {
+                chain.links.drain(..n_lost_links(&chain.links, last_lost + 1));
+            }
+        };
+        for reader in readers {
+            self.update_reader(&table, reader, edit).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether this version or a later one needs one of the objects. Those whose key has a live object are removed from the list.
+    async fn loses_files(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        version: u64,
+        bucket: &str,
+        objects: &mut Vec<&ObjectInfo>,
+    ) -> Result<bool, Error> {
+        // A promise also covers the version before its first one.
+        let promised = Promised { from_version: Some(version + 1), ..Promised::default() };
+        let all = self.needs(view, table, &[promised]).await?;
+        for at in (0..objects.len()).rev() {
+            if all.iter().any(|needs| needs.has_object(bucket, objects[at])) {
+                if self.find_object(ReadView::Live, (bucket, &objects[at].key)).await?.is_none() {
+                    return Ok(true);
+                }
+                objects.swap_remove(at);
+            }
+        }
+        Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chain_keeps_the_links_that_lose_no_file() {
+        let link = |(version, operation): (u64, &str)| ChainLink {
+            version,
+            operation: operation.to_owned(),
+            ..ChainLink::default()
+        };
+        let generated = [(1, ""), (2, ""), (4, "replace"), (5, ""), (7, "delete")].map(link);
+        let own = generated.clone().map(|link| ChainLink { snapshot_id: Some(1), ..link });
+        let lost = |links: &[ChainLink]| [1, 2, 3, 5, 6, 8].map(|first| n_lost_links(links, first));
+        assert_eq!(lost(&generated), [0, 0, 2, 2, 4, 5]);
+        assert_eq!(lost(&own), [0, 1, 2, 3, 4, 5]);
+    }
+}
