@@ -51,6 +51,8 @@ pub(crate) struct Rules {
     pub(crate) splices: bool,
     /// Whether every node follows the [`crate::decision::Decision`] of a file.
     pub(crate) decides_files: bool,
+    /// The store's feature level. It changes which files a listing has, so cached listings are kept apart by it.
+    pub(crate) feature_level: u32,
     /// Whether the client takes the types of columns from the files, in which INT96 has no time zone.
     pub(crate) avoids_int96: bool,
 }
@@ -210,6 +212,7 @@ impl Rewriter {
             renewal: None,
             splices: view.share_history().is_some() && view.has_level(SHARE_HISTORY)?,
             decides_files: view.has_level(BOUNDED_RETENTION)?,
+            feature_level: view.cluster()?.map_or(0, |cluster| cluster.feature_level),
             avoids_int96: false,
             arguments,
         })

@@ -23,7 +23,7 @@ from harness.last_release import OLD, needs_old
 from harness.movable_clock import MovableClock
 from harness.rule_owner import TABLES, Owner, counted
 from harness.rule_readers import data_files, oracle, redacted, vended
-from harness.store import Store, wait_for
+from harness.store import BINARY, Store, wait_for
 from pyiceberg.transforms import BucketTransform, DayTransform, TruncateTransform
 from pyiceberg.types import StringType
 
@@ -301,3 +301,27 @@ def test_streams_and_urls_of_the_last_release_keep_working(unstarted, options):
     assert_resumes(reader, lambda: upgrade(unstarted), range(5, 24), range(5, 24))
     assert ids_in(files) == list(range(5, 24)) and iceberg_order() == order
     assert owner.info()["pruneBeforeCopy"] is False
+
+
+@needs_old
+def test_a_node_serves_no_manifests_of_the_previous_feature_level(unstarted):
+    """A client gets a manifest list from one node and its manifests from another, which may not have cached them."""
+    def level():
+        return store.cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
+
+    def manifest_lists():
+        tables = [reader.iceberg(name) for name in TABLES]
+        return [table.io.new_input(snapshot.manifest_list).open().read() for table in tables for snapshot in table.snapshots()]
+
+    unstarted.binary = OLD
+    store = unstarted.start()
+    store.cli("admin", "config", "set", "it", "feature_level.hold", str(held := level()))
+    reader = Owner(store, pa.table({"id": [1, 2], "note": ["a", "b"]})).share("--row-filter", "id > 0").recipient()
+    store.binary = BINARY
+    store.restart()
+    before = manifest_lists()
+    store.cli("admin", "config", "reset", "it", "feature_level.hold")
+    wait_for(lambda: level() > held, "the feature level has risen")
+    after = manifest_lists()
+    store.restart()
+    assert manifest_lists() == after != before

@@ -58,10 +58,10 @@ impl SnapshotChain {
             return Ok(Arc::new(Listing::new()));
         }
         let key = self.rewriter.cache.gateway.file_names().rotated_key().unwrap_or_default();
-        let hash = blake3::hash(
-            self.uri(append, &format!("{} {key} {}", append.id, self.table.timeline.erased_below))
-                .as_bytes(),
-        );
+        let (erased_below, level) =
+            (self.table.timeline.erased_below, self.table.rules.feature_level);
+        let name = self.uri(append, &format!("{} {key} {erased_below} {level}", append.id));
+        let hash = blake3::hash(name.as_bytes());
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
         let id = (id, matches!(self.source, Source::Copies(..)));
         self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list(append))).await

@@ -262,7 +262,8 @@ impl IcebergCopies {
     }
 
     fn listing_id(&self) -> ListingId {
-        self.source.listing_id(&self.names.uri(&self.load, ""))
+        self.source
+            .listing_id(&self.names.uri(&self.load, &self.table.rules.feature_level.to_string()))
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
