@@ -29,7 +29,8 @@ impl FoundTable {
             variant: reads("varianttype"),
             geospatial: reads("geospatial"),
         });
-        if self.table.history && !capabilities.client.has(Quirk::KeepsNoPosition) {
+        let may_have_streams = self.table.history || self.table.serves_reference();
+        if may_have_streams && !capabilities.client.has(Quirk::KeepsNoPosition) {
             api.tables
                 .open_stream(
                     &mut self.table,

@@ -92,6 +92,10 @@ impl Rewriter {
                 return Ok(());
             }
             let row = reader.of_streams().row(&view, table)?;
+            // A branch or tag can't be streamed, so only a recipient's earlier streams need to be told of it.
+            if table.serves_reference() && row.source_id.is_empty() {
+                return Ok(());
+            }
             let former = FormerLists::of((&view, table, reader), &row, is_recognised)?;
             let filtered = row
                 .scopes
@@ -99,7 +103,10 @@ impl Rewriter {
                 .filter(|s| !s.partition_filter.is_empty() || !s.row_filter.is_empty());
             table.stream = Some(Stream {
                 epoch: Epoch::of(&view, table, former.n_resets(&row)),
-                last_filtered: filtered.map(|scope| scope.last_version).max(),
+                last_filtered: filtered
+                    .map(|scope| scope.last_version)
+                    .max()
+                    .filter(|_| table.history),
                 is_recognised,
                 former,
             });
@@ -113,7 +120,7 @@ impl Rewriter {
         (view, table, reader): Reading<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if table.stream.is_none() {
+            if table.stream.is_none() || !table.history {
                 return Ok(());
             }
             self.record_promise(

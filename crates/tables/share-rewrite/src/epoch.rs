@@ -17,8 +17,17 @@ const OTHER_TABLE: &str = "another table has replaced the one whose changes you 
 const REPLACED: &str =
     "the table has been replaced by another one, whose versions are numbered differently";
 const REDEFINED: &str = "a column of the view has got the name of another one";
+const TO_REFERENCE: &str = "the share now publishes a branch or tag, which has other version numbers and no history: read \
+                            its latest version, or ask its provider to publish the table's commits again";
+const FROM_REFERENCE: &str = "you have read a branch or tag that the share no longer publishes, and its versions are \
+                              numbered differently: reload the table as a snapshot";
 const RELOAD: &str = "start the stream with a new checkpoint and no starting version, or reload the table by its version \
                       number and request the changes after that version";
+
+/// The epoch of a table while its recipients read a branch or tag. No revision has this number.
+const REFERENCE_EPOCH: u64 = u64::MAX;
+/// The [`ReaderRow::followed_id`] of a recipient that has read one.
+const REFERENCE_ID: &str = "ref";
 
 /// A table as one recipient reads it, in a state of control.
 pub(crate) type Reading<'a> = (&'a ControlView, &'a ResolvedTable, Reader);
@@ -34,6 +43,9 @@ pub struct Epoch {
 
 impl Epoch {
     pub(crate) fn of(view: &ControlView, table: &ResolvedTable, n_resets: u64) -> Self {
+        if table.serves_reference() {
+            return Self { shared: REFERENCE_EPOCH, n_resets };
+        }
         let restored = view.share_history().unwrap_or_default().fork_revision;
         Self { shared: restored + table.timeline.redefined_revision, n_resets }
     }
@@ -58,6 +70,11 @@ impl ResolvedTable {
         let timeline = &self.timeline;
         let redefined = (timeline.redefined_ms > 0).then_some(timeline.redefined_revision);
         redefined.or(self.is_successor().then_some(timeline.epoch))
+    }
+
+    /// What the version numbers of its streams belong to.
+    fn numbering_epoch(&self) -> u64 {
+        if self.serves_reference() { REFERENCE_EPOCH } else { self.timeline.epoch }
     }
 
     fn client_checks_id(&self) -> bool {
@@ -115,8 +132,9 @@ impl Rewriter {
         })
     }
 
-    /// Refuses the poll of a stream that was running when its table was replaced. It would wait until the successor has
-    /// reached its position, and then can't be told from a new stream, which has loaded the metadata first.
+    /// Refuses the poll of a stream that was running when its table was replaced, or when its share began to publish a branch or
+    /// tag. It would wait until the successor has reached its position, and then can't be told from a new stream, which has
+    /// loaded the metadata first.
     pub fn check_poll<'a>(&'a self, reading: Reading<'a>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (_, table, reader) = reading;
@@ -129,7 +147,10 @@ impl Rewriter {
             if !table.client_checks_id() {
                 self.record_successor(reading).await?;
             }
-            Err(refusal(table.start_version, format!("{REPLACED}: {RELOAD}")))
+            Err(match table.serves_reference() {
+                true => refusal(table.start_version, TO_REFERENCE),
+                false => refusal(table.start_version, format!("{REPLACED}: {RELOAD}")),
+            })
         })
     }
 
@@ -141,7 +162,7 @@ impl Rewriter {
         Box::pin(async move {
             let (_, table, reader) = reading;
             if follows_predecessor(reading)? {
-                let epoch = table.timeline.epoch;
+                let epoch = table.numbering_epoch();
                 self.update_reader(table, reader, |row| row.followed_epoch = Some(epoch)).await?;
             }
             Ok(())
@@ -171,10 +192,14 @@ impl Rewriter {
                     source_id.clone_into(&mut row.followed_id);
                 }
             };
-            let follows = table.client_checks_id()
-                || reader.row(view, table)?.followed_id == source_id
-                || self.update_reader(table, reader, follow).await?.0.followed_id == source_id;
-            if follows { Ok(()) } else { Err(refusal(first, OTHER_TABLE)) }
+            if table.client_checks_id() || reader.row(view, table)?.followed_id == source_id {
+                return Ok(());
+            }
+            match self.update_reader(table, reader, follow).await?.0.followed_id.as_str() {
+                followed if followed == source_id => Ok(()),
+                REFERENCE_ID => Err(refusal(first, FROM_REFERENCE)),
+                _ => Err(refusal(first, OTHER_TABLE)),
+            }
         })
     }
 
@@ -192,7 +217,9 @@ impl Rewriter {
         let reloaded = table.last_break().zip(named);
         let edit = |row: &mut ReaderRow| {
             row.fork_revision = fork.unwrap_or(row.fork_revision);
-            if !table.client_checks_id() && !row.followed_id.is_empty() {
+            if table.serves_reference() {
+                REFERENCE_ID.clone_into(&mut row.followed_id);
+            } else if !table.client_checks_id() && !row.followed_id.is_empty() {
                 source_id.clone_into(&mut row.followed_id);
             }
             if named.is_some() && table.stream.is_some() {
@@ -217,14 +244,14 @@ impl Rewriter {
     }
 }
 
-/// Whether this client may be a stream of the table that this one has replaced.
+/// Whether this client may be a stream of the table that this table, branch or tag has replaced.
 fn follows_predecessor((view, table, reader): Reading<'_>) -> Result<bool, Error> {
     Ok(table.stream.is_some()
-        && table.is_successor()
+        && (table.is_successor() || table.serves_reference())
         && reader
             .row(view, table)?
             .followed_epoch
-            .is_some_and(|epoch| epoch != table.timeline.epoch))
+            .is_some_and(|epoch| epoch != table.numbering_epoch()))
 }
 
 /// Whether a recipient may have read a table before the last restore or promotion, and has not since.

@@ -72,6 +72,52 @@ def test_a_running_stream_fails_at_its_first_poll_of_a_successor(store, agent, s
     assert ask(reader, "i", "version", agent).ok
 
 
+def with_tag(store):
+    """The tag `v1` has the first of three versions."""
+    owner = Owner(store, successors.rows(1)).share("--remove", "s/d")
+    owner.iceberg().manage_snapshots().create_tag(owner.iceberg().current_snapshot().snapshot_id, "v1").commit()
+    for n in 2, 3:
+        owner.iceberg().append(successors.rows(n))
+    return owner
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("agent", "statuses"), [(STREAM, [400, 400]), (UNITY, [400, 200])])
+def test_a_stream_fails_when_its_share_publishes_a_tag(store, agent, statuses):
+    owner = with_tag(store)
+    reader, other = owner.recipient(), owner.recipient("other")
+    known = table_id(reader, "i", agent)
+    assert ids(files(ask(reader, "i", agent=agent, version=3))) == [1, 2, 3]
+    owner.update("--publish", "ref:v1")
+    assert ask(reader, "i", "version", BATCH).ok and ask(other, "i", "version", agent).ok
+    polls = [ask(reader, "i", "version", agent) for _ in statuses]
+    assert [poll.status_code for poll in polls] == statuses
+    assert "branch or tag" in polls[0].text
+    assert table_id(reader, "i", agent) != known == table_id(other, "i", agent) == table_id(reader, "i", BATCH)
+    owner.update("--publish", "immediate")
+    owner.iceberg().append(successors.rows(4))
+    assert table_id(reader, "i", agent) == known and ask(reader, "i", "version", agent).ok
+    assert ids(files(ask(reader, "i", agent=agent, startingVersion=4))) == [4]
+
+
+@pytest.mark.ci
+def test_a_poller_that_has_read_a_tag_reloads_the_table(store):
+    owner = with_tag(store)
+    reader, other = owner.recipient(), owner.recipient("other")
+    owner.update("--publish", "ref:v1")
+    assert ids(files(ask(reader, "i", agent=BATCH))) == [1]
+    since = now()
+    owner.update("--publish", "immediate")
+    owner.iceberg().append(successors.rows(4))
+    for start in {"startingTimestamp": since}, {"startingVersion": 2}:
+        refused = ask(reader, "i", "changes", BATCH, **start)
+        assert refused.status_code == 400 and "branch or tag" in refused.text
+    assert ids(files(ask(other, "i", "changes", BATCH, startingVersion=4))) == [4]
+    assert ids(files(ask(reader, "i", agent=BATCH))) == [1, 2, 3, 4]
+    owner.iceberg().append(successors.rows(5))
+    assert ids(files(ask(reader, "i", "changes", BATCH, startingVersion=5))) == [5]
+
+
 @pytest.mark.parametrize("agent", [STREAM, pytest.param(UNITY, marks=pytest.mark.ci)])
 def test_a_view_that_swaps_two_names_ends_its_streams(store, agent):
     owner = ViewOwner(store, "SELECT id, mail, salary, region FROM i")
