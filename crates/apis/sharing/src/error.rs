@@ -297,7 +297,10 @@ impl From<lakeport_table_read::Error> for Error {
             }
             Table::InvalidMetadata { .. } => {
                 tracing::warn!(%error, "a shared table has invalid metadata");
-                Self::unsupported("the shared table can't be read: its metadata is invalid")
+                Self::unsupported(
+                    "the shared table can't be read: its metadata is invalid; ask its provider, whose server log has the \
+                     cause. If an earlier version lacks a file, reload the table, and give a stream a new checkpoint",
+                )
             }
             Table::OutsidePath { .. } => {
                 tracing::warn!(%error, "a shared table refers to files outside its location");

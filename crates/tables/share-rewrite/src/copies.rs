@@ -104,6 +104,15 @@ impl Context {
 
     /// The object that recipients get under a data file's name.
     pub(crate) async fn find(&self, file: &SourceFile) -> Result<Found, Error> {
+        self.find_listed(file, None).await
+    }
+
+    /// The same, or else the object with a commit order that was listed earlier, if that is live or retained.
+    pub(crate) async fn find_listed(
+        &self,
+        file: &SourceFile,
+        identity: Option<u64>,
+    ) -> Result<Found, Error> {
         let ((bucket, key), store) = (file.locate(&self.table)?, self.reader.table_store());
         let facts = match self.options.head.as_ref().and_then(|head| head.files.as_ref()) {
             Some(files) if self.table.files_view != ReadView::Live => {
@@ -114,7 +123,10 @@ impl Context {
                 store.head(&bucket, &key).await?;
                 files.find(store, &bucket, &key).await?
             }
-            None => store.for_files(self.table.files_view).head(&bucket, &key).await?,
+            None => {
+                let view = identity.map_or(self.table.files_view, ReadView::CommitOrder);
+                store.for_files(view).head(&bucket, &key).await?
+            }
         };
         // An object that has replaced it may have rows that fail.
         if file
@@ -223,6 +235,15 @@ impl Job {
         file: SourceFile,
     ) -> Result<Arc<Self>, Error> {
         let found = context.find(&file).await?;
+        Self::of_object(context, plan, (file, found)).await
+    }
+
+    /// The same for a source that was looked up already.
+    pub(crate) async fn of_object(
+        context: &Arc<Context>,
+        plan: &Arc<Plan>,
+        (file, found): (SourceFile, Found),
+    ) -> Result<Arc<Self>, Error> {
         let plan = context.file_plan(plan, &file, &found).await?;
         let Found { bucket, object, identity, modified_ms } = found;
         let mut selection = Selection::default();

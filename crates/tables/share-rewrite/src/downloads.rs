@@ -9,6 +9,7 @@ use crate::internal;
 use crate::parts::Opening;
 use crate::patched::parse_layout;
 use crate::plan::Plan;
+use crate::reads::Reader;
 use crate::retention::granted_at;
 use crate::rewriter::Rewriter;
 use crate::rules::Rules;
@@ -44,6 +45,8 @@ pub(crate) struct Granted {
     pub(crate) is_for_iceberg: bool,
     /// When the recipient got the share; zero for the store's own work.
     pub(crate) since: TimestampMs,
+    /// The recipient whose chain of Iceberg snapshots may have listed the file.
+    pub(crate) chain_of: Option<Reader>,
 }
 
 struct Downloads(Arc<Rewriter>);
@@ -175,11 +178,18 @@ impl Rewriter {
             Some(source) => source,
             None => Box::pin(copy.find_source()).await?,
         };
-        let Granted { view, table, since, .. } = &copy.granted;
-        match self.has_source(&source, view, std::slice::from_ref(table), *since).await? {
-            true => Ok(Box::new(Download { copy: Arc::new(copy), source })),
-            false => Err(gone(path)),
+        let Granted { view, table, since, chain_of, .. } = &copy.granted;
+        if self.has_source(&source, view, std::slice::from_ref(table), *since).await? {
+            return Ok(Box::new(Download { copy: Arc::new(copy), source }));
         }
+        if let Some(reader) = *chain_of {
+            let object = (source.bucket.as_str(), source.key.as_str());
+            let dropped = self.drop_unreadable_links((view, table), (reader, *since), object);
+            if let Err(error) = Box::pin(dropped).await {
+                tracing::warn!(%error, "failed to drop the unreadable snapshots of a shared table");
+            }
+        }
+        Err(gone(path))
     }
 
     /// Writes a copy that a query on another node is going to list.
@@ -242,6 +252,7 @@ impl Rewriter {
                     table,
                     is_for_iceberg: false,
                     since: TimestampMs(0),
+                    chain_of: None,
                 });
             }
         }
@@ -301,11 +312,14 @@ impl Listed {
             let retained = snapshot.table.with_views(ReadView::Live, ReadView::WITH_RETAINED);
             context = self.rewriter.context(table, &snapshot.with_files_of(&retained));
         }
+        // A promised source stays retained when its key is written again.
+        let listed = self.entry.object.as_ref().filter(|_| retains).map(|object| object.identity);
         // Some clients get self-contained files without the option. Both forms share the same columns and rows.
         for is_self_contained in [options.self_contained, true] {
             options.options.self_contained = is_self_contained;
             let plan = Arc::new(Plan::of(&snapshot, &options)?);
-            let job = Job::new(&context, &plan, self.entry.source.clone()).await?;
+            let found = context.find_listed(&self.entry.source, listed).await?;
+            let job = Job::of_object(&context, &plan, (self.entry.source.clone(), found)).await?;
             if job.id == self.id || (self.entry.is_spliced && job.is_spliced_as(&self.id)) {
                 return Ok(job);
             }

@@ -244,6 +244,7 @@ impl Prefill {
             table: table.clone(),
             is_for_iceberg: false,
             since: lakeport_types::TimestampMs(0),
+            chain_of: None,
         }))
     }
 

@@ -1,8 +1,9 @@
-"""Iceberg streams after files that were retained for them have been released."""
+"""Iceberg streams after files that were retained for them have been released, withheld or uploaded again."""
 
 import pytest
 import requests
 from harness.rule_owner import TABLES, Owner
+from harness.rule_readers import Reader, data_files, vended
 from harness.store import wait_for
 
 from sharing.streams.test_iceberg_streams import KINDS, ExpiredError, Stream, expire, ids, maintain, rows
@@ -77,3 +78,56 @@ def test_a_client_that_caches_its_load_gets_the_shortened_chain(own_store, kind)
         assert load(reader, name, tag).status_code == 200
         assert Stream(reader, name).read() == [1, 2]
         wait_for(lambda name=name: load(reader, name, load(reader, name).headers["ETag"]).status_code == 304, "a load is unchanged")
+
+
+def new_token(owner):
+    token = owner.store.cli_json("share", "token", "create", owner.path)[0]["profile"]["bearerToken"]
+    return Reader(owner.store.endpoint, owner.name, token, owner.store.home)
+
+
+@pytest.mark.parametrize("how", ["grant", "token"])
+@pytest.mark.parametrize("kind", [pytest.param("filtered", marks=pytest.mark.ci), *sorted(SHARES.keys() - {"filtered"})])
+def test_one_stream_fails_on_the_files_from_before_a_grant_and_the_next_starts(own_store, kind, how):
+    owner = create_tables(own_store).share(*SHARES[kind])
+    reader = owner.recipient() if how == "grant" else new_token(owner)
+    running = [Stream(reader, name) for name in TABLES]
+    for n in 3, 4:
+        assert [stream.read() for stream in running] == [list(range(1, n))] * 2
+        compact_and_delete(owner)
+        publish(owner, kind)
+        assert [stream.read() for stream in running] == [list(range(1, n))] * 2
+        owner.append(rows(n))
+        publish(owner, kind)
+    assert [stream.read() for stream in running] == [[1, 2, 3, 4]] * 2
+    if how == "grant":
+        for verb in "revoke", "grant":
+            owner.store.cli("recipient", verb, f"{owner.path}-r", owner.name)
+    else:
+        reader = new_token(owner)
+    for stream in running:
+        stream.reader = reader
+        assert stream.read() == [1, 2, 3, 4]
+        # A pinned share holds the files of its superseded versions for every recipient.
+        if kind != "manual":
+            with pytest.raises(OSError):
+                Stream(reader, stream.name).read()
+        assert Stream(reader, stream.name).read() == ids(reader.iceberg(stream.name).incremental_append_scan()) == [1, 2, 3, 4]
+    owner.append(rows(5))
+    publish(owner, kind)
+    assert [stream.read() for stream in running] == [[1, 2, 3, 4, 5]] * 2
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("kind", ["filtered", "columns"])
+def test_a_stream_reads_the_listed_copies_of_files_that_were_uploaded_again(own_store, kind):
+    owner = create_tables(own_store)
+    reader, source = owner.share(*SHARES[kind]).recipient(), vended(owner.iceberg())
+    streams = [Stream(reader, name) for name in TABLES]
+    assert [len(stream.read(1)) for stream in streams] == [1, 1]
+    for s3, uris in (source, data_files(owner.iceberg())), (owner.store.s3(), owner.delta().file_uris()):
+        for uri in uris:
+            place = {"Bucket": owner.name, "Key": uri.split("/", 3)[3]}
+            original = s3.get_object(**place)["Body"].read()
+            for body in original[::-1], original:
+                s3.put_object(**place, Body=body)
+    assert [stream.read() for stream in streams] == [[1, 2]] * 2

@@ -18,6 +18,7 @@ use crate::downloads::{Granted, gone};
 use crate::files::{SourceFiles, SourceItem};
 use crate::internal;
 use crate::plan::Plan;
+use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::table::SourceTable;
@@ -473,6 +474,7 @@ impl Rewriter {
                 table: table.clone(),
                 is_for_iceberg: true,
                 since: crate::retention::granted_at(view, grant)?,
+                chain_of: Some(Reader::find(view, grant.share_id, id)?.of_streams()),
             };
             let mut file = self.download(granted.clone(), name).await;
             // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.

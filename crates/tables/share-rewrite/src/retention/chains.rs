@@ -1,14 +1,16 @@
-//! Shortens the snapshot chains of Iceberg recipients before promised files are released.
+//! Shortens the snapshot chains of Iceberg recipients before promised files are released, and when one is refused.
 //!
 //! A new stream starts at the oldest snapshot of its chain, so that snapshot and all later ones must have their files.
 
 use super::locations::table_by_id;
+use super::needs::{Stored, readable_since};
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use lakeport_metadata::control::{ControlView, Promised, SharedTable};
-use lakeport_object::{ObjectInfo, ReadView};
+use lakeport_object::ReadView;
 use lakeport_proto::control::{ChainLink, ReaderRow};
 use lakeport_table_read::Error;
+use lakeport_types::TimestampMs;
 use std::collections::{BTreeSet, HashMap};
 use uuid::Uuid;
 
@@ -22,6 +24,15 @@ fn n_lost_links(links: &[ChainLink], first_intact: u64) -> usize {
     }
     // A generated link without an operation removed no file that passes the recipient's filters.
     links[..=n_earlier].iter().rposition(|link| !link.operation.is_empty()).unwrap_or(0)
+}
+
+/// The first version of a chain that no file was deleted from by this time.
+fn first_intact_after(links: &[ChainLink], time: TimestampMs) -> u64 {
+    match links.iter().find(|link| link.timestamp_ms > time.0.cast_signed()) {
+        Some(later) => later.version,
+        // The last generated link is the latest version. A link to the table's own snapshots may have expired.
+        None => links.last().map_or(0, |last| last.version + u64::from(last.snapshot_id.is_some())),
+    }
 }
 
 /// The recipients of a shared table that have a chain, and the versions of all their links.
@@ -51,7 +62,7 @@ impl Rewriter {
     pub(super) async fn shorten_chains(
         &self,
         bucket: &str,
-        objects: Vec<&ObjectInfo>,
+        objects: Vec<Stored<'_>>,
     ) -> Result<(), Error> {
         if objects.is_empty() {
             return Ok(());
@@ -60,7 +71,7 @@ impl Rewriter {
         let (locations, mut by_table) = (self.locations(&view)?, HashMap::<_, Vec<_>>::new());
         // A later metadata file may have the same snapshots, and their manifest lists are deleted before the last one is.
         for object in objects.into_iter().filter(|object| !object.key.ends_with(".metadata.json")) {
-            for id in locations.around(bucket, &object.key) {
+            for id in locations.around(bucket, object.key) {
                 by_table.entry(id).or_default().push(object);
             }
         }
@@ -77,32 +88,81 @@ impl Rewriter {
         &self,
         view: &ControlView,
         id: Uuid,
-        (bucket, mut objects): (&str, Vec<&ObjectInfo>),
+        objects: (&str, Vec<Stored<'_>>),
     ) -> Result<(), Error> {
         let Some((found, table)) = view.table_by_id(id)?.zip(table_by_id(view, id)?) else {
             return Ok(());
         };
         let (readers, versions) = chains_of(view, found.share, &table)?;
         let versions = Vec::from_iter(versions);
+        if let Some(last_lost) = self.last_lost((view, &table), &versions, objects).await? {
+            for reader in readers {
+                self.drop_links(&table, reader, last_lost + 1).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a recipient start a new stream after it was refused a file that was deleted before its grant, or before the history
+    /// window. An earlier drop would end the streams that continue through a new grant or token.
+    pub(crate) async fn drop_unreadable_links(
+        &self,
+        (view, table): (&ControlView, &SharedTable),
+        (reader, granted): (Reader, TimestampMs),
+        (bucket, key): (&str, &str),
+    ) -> Result<(), Error> {
+        let links = reader.row(view, table)?.chain.unwrap_or_default().links;
+        if links.is_empty() || key.ends_with(".metadata.json") {
+            return Ok(());
+        }
+        let since = readable_since(view, granted);
+        let (all, object) = (ReadView::WITH_RETAINED, (bucket, key));
+        let Some(found) = self.find_object(all, object).await? else { return Ok(()) };
+        if self.find_object(all.without_removed_by(since), object).await?.is_some() {
+            return Ok(());
+        }
+        let versions = Vec::from_iter(links.iter().map(|link| link.version));
+        let refused = vec![Stored { key, modified: found.modified, removed: None }];
+        if let Some(last_lost) = self.last_lost((view, table), &versions, (bucket, refused)).await?
+        {
+            // Otherwise each earlier compaction would fail another stream.
+            let first_intact = first_intact_after(&links, since).max(last_lost + 1);
+            self.drop_links(table, reader, first_intact).await?;
+        }
+        Ok(())
+    }
+
+    async fn drop_links(
+        &self,
+        table: &SharedTable,
+        reader: Reader,
+        first_intact: u64,
+    ) -> Result<(), Error> {
+        let edit = |row: &mut ReaderRow| {
+            if let Some(chain) = &mut row.chain {
+                chain.links.drain(..n_lost_links(&chain.links, first_intact));
+            }
+        };
+        self.update_reader(table, reader, edit).await.map(drop)
+    }
+
+    /// The last of some ascending versions for which [`Self::loses_files`] is true.
+    async fn last_lost(
+        &self,
+        table: (&ControlView, &SharedTable),
+        versions: &[u64],
+        (bucket, mut objects): (&str, Vec<Stored<'_>>),
+    ) -> Result<Option<u64>, Error> {
         // A binary search that tries the oldest version first, because usually no chain needs the objects.
         let (mut n_lost, mut end, mut next) = (0, versions.len(), 0);
         while n_lost < end {
-            match self.loses_files((view, &table), versions[next], bucket, &mut objects).await? {
+            match self.loses_files(table, versions[next], bucket, &mut objects).await? {
                 true => n_lost = next + 1,
                 false => end = next,
             }
             next = n_lost.midpoint(end);
         }
-        let Some(last_lost) = versions[..n_lost].last() else { return Ok(()) };
-        let edit = |row: &mut ReaderRow| {
-            if let Some(chain) = &mut row.chain {
-                chain.links.drain(..n_lost_links(&chain.links, last_lost + 1));
-            }
-        };
-        for reader in readers {
-            self.update_reader(&table, reader, edit).await?;
-        }
-        Ok(())
+        Ok(versions[..n_lost].last().copied())
     }
 
     /// Whether this version or a later one needs one of the objects. Those whose key has a live object are removed from the list.
@@ -111,14 +171,14 @@ impl Rewriter {
         (view, table): (&ControlView, &SharedTable),
         version: u64,
         bucket: &str,
-        objects: &mut Vec<&ObjectInfo>,
+        objects: &mut Vec<Stored<'_>>,
     ) -> Result<bool, Error> {
         // A promise also covers the version before its first one.
         let promised = Promised { from_version: Some(version + 1), ..Promised::default() };
         let all = self.needs(view, table, &[promised]).await?;
         for at in (0..objects.len()).rev() {
             if all.iter().any(|needs| needs.has_object(bucket, objects[at])) {
-                if self.find_object(ReadView::Live, (bucket, &objects[at].key)).await?.is_none() {
+                if self.find_object(ReadView::Live, (bucket, objects[at].key)).await?.is_none() {
                     return Ok(true);
                 }
                 objects.swap_remove(at);
@@ -144,5 +204,20 @@ mod tests {
         let lost = |links: &[ChainLink]| [1, 2, 3, 5, 6, 8].map(|first| n_lost_links(links, first));
         assert_eq!(lost(&generated), [0, 0, 2, 2, 4, 5]);
         assert_eq!(lost(&own), [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn the_versions_after_a_grant_have_their_files() {
+        let generated = [2_u64, 4, 7].map(|version| ChainLink {
+            version,
+            timestamp_ms: 10 * version.cast_signed(),
+            ..ChainLink::default()
+        });
+        let own = generated.clone().map(|link| ChainLink { snapshot_id: Some(1), ..link });
+        let intact = |links: &[ChainLink]| {
+            [19, 20, 69, 70].map(|ms| first_intact_after(links, TimestampMs(ms)))
+        };
+        assert_eq!(intact(&generated), [2, 4, 7, 7]);
+        assert_eq!(intact(&own), [2, 4, 7, 8]);
     }
 }

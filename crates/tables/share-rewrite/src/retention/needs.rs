@@ -51,6 +51,26 @@ pub(super) enum Needs {
     Iceberg(IcebergFiles),
 }
 
+/// What tells a stored object from the others that its key has held.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub(super) key: &'a str,
+    pub(super) modified: TimestampMs,
+    pub(super) removed: Option<TimestampMs>,
+}
+
+impl<'a> From<&'a ObjectInfo> for Stored<'a> {
+    fn from(object: &'a ObjectInfo) -> Self {
+        Self { key: &object.key, modified: object.modified, removed: object.removed }
+    }
+}
+
+/// A recipient with a grant of this time may read the files that are retained for streams if they were deleted after the result.
+pub(super) fn readable_since(view: &ControlView, granted: TimestampMs) -> TimestampMs {
+    let oldest = view.clock().running_time().0.saturating_sub(view.history_window_ms());
+    granted.max(TimestampMs(oldest))
+}
+
 impl Needs {
     pub(super) fn has_key(&self, bucket: &str, key: &str) -> bool {
         match self {
@@ -64,7 +84,7 @@ impl Needs {
         }
     }
 
-    pub(super) fn has_object(&self, bucket: &str, object: &ObjectInfo) -> bool {
+    pub(super) fn has_object(&self, bucket: &str, object: Stored<'_>) -> bool {
         let life = match self {
             Self::Delta(_, life) | Self::Log(_, life) => *life,
             Self::Iceberg(_) => LogLife::default(),
@@ -72,7 +92,7 @@ impl Needs {
         // An object that was removed before it was written has met a clock that was set back.
         object.modified <= life.to
             && object.removed.is_none_or(|removed| removed > life.from || removed < object.modified)
-            && self.has_key(bucket, &object.key)
+            && self.has_key(bucket, object.key)
     }
 }
 
@@ -250,9 +270,7 @@ impl Rewriter {
         }
         let has_key =
             |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(object.0, object.1));
-        let oldest =
-            TimestampMs(view.clock().running_time().0.saturating_sub(view.history_window_ms()));
-        let for_streams = ReadView::WITH_RETAINED.without_removed_by(granted.max(oldest));
+        let for_streams = ReadView::WITH_RETAINED.without_removed_by(readable_since(view, granted));
         let is_recent = self.find_object(for_streams, object).await?.is_some();
         let (recent, name) = (&self.retention.recent, (table.id, table.data_revision(), is_recent));
         if recent.get(&name).is_some_and(|(at, all)| at.elapsed() < TRUSTED_FOR && has_key(&all)) {
@@ -344,9 +362,9 @@ impl RetainedFiles for Rewriter {
         let found = find.await.map_err(not_now)?;
         if live.is_none()
             && found.is_none()
-            && let Err(error) = self.note_missing_file((view, table), grant, object.1).await
+            && let Err(error) = self.note_missing_file((view, table), grant, object).await
         {
-            tracing::warn!(%error, "failed to drop the erased snapshots of a shared table");
+            tracing::warn!(%error, "failed to drop the unreadable snapshots of a shared table");
         }
         Ok(found)
     }

@@ -45,13 +45,14 @@ impl ResolvedTable {
 }
 
 impl Rewriter {
-    /// An Iceberg table's manifests still name its erased files, so only a download shows that a reader has to reload.
+    /// Manifests still name erased files and those from before a grant, so only a download shows that a reader has to reload.
     pub(super) async fn note_missing_file(
         &self,
         (view, table): (&ControlView, &SharedTable),
         grant: &Grant,
-        key: &str,
+        object @ (_, key): (&str, &str),
     ) -> Result<(), Error> {
+        let Some(reader) = reader_of(view, grant)? else { return Ok(()) };
         let is_own_file = matches!(table.source, TableSource::Uniform(_))
             && !table.is_filtered()
             && !key.contains("/metadata/");
@@ -61,11 +62,11 @@ impl Rewriter {
                 .find_object(ReadView::WITH_RETAINED, (table.source.bucket(), key))
                 .await?
                 .is_none()
-            && let Some(reader) = reader_of(view, grant)?
         {
-            self.drop_erased_links(table, reader).await?;
+            return self.drop_erased_links(table, reader).await;
         }
-        Ok(())
+        let reader = (reader, granted_at(view, grant)?);
+        Box::pin(self.drop_unreadable_links((view, table), reader, object)).await
     }
 
     /// Refuses the download of a past manifest or manifest list that has an overwritten file. The download of that file itself does not

@@ -224,7 +224,8 @@ impl Rewriter {
                 .iter()
                 .map(|(object, _)| object)
                 .filter(|object| !keep.links && object.removed <= Some(keep.streams_after));
-            self.shorten_chains(bucket.name.as_str(), maybe_promised.collect()).await?;
+            self.shorten_chains(bucket.name.as_str(), maybe_promised.map(Into::into).collect())
+                .await?;
             let mut names = Vec::new();
             for (object, _) in &objects {
                 erased += Erased { files: u64::from(!object.delete_marker), bytes: object.size };

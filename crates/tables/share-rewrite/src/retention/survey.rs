@@ -147,7 +147,7 @@ impl<'a> Survey<'a> {
             });
             for at in open {
                 if all.as_ref().map_or(true, |all| {
-                    all.iter().any(|needs| needs.has_object(bucket, &objects[at].0))
+                    all.iter().any(|needs| needs.has_object(bucket, (&objects[at].0).into()))
                 }) {
                     objects[at].1 = need;
                 }

@@ -11,13 +11,14 @@ use lakeport_proto::control::{
     ReaderRow, RemoveShare, UpdateShare, command, new_table, outcome,
 };
 use lakeport_table_read::{At, EngineTableStore, TableReader, TableStore, WriteMode};
-use lakeport_types::BucketName;
+use lakeport_types::{BucketName, TimestampMs};
 use serde_json::json;
 use std::sync::Arc;
 use uuid::Uuid;
 
 static ID: Bytes = Bytes::from_static(&[1; 16]);
 const UUID: Uuid = Uuid::from_bytes([1; 16]);
+const READER: Reader = Reader { share: UUID, recipient: Uuid::nil(), is_named: false };
 /// Version N has only the file `t/N`.
 const FILES: [&str; 5] = ["t/0", "t/1", "t/2", "t/3", "t/4"];
 
@@ -114,6 +115,20 @@ impl Pinned {
         self.rewriter.catalog().await.unwrap().table(UUID, "s", "t").unwrap().unwrap()
     }
 
+    /// Gives [`READER`] links to the versions 1 to 3.
+    async fn record_chain(&self) {
+        let link =
+            |version| ChainLink { version, operation: "overwrite".into(), ..ChainLink::default() };
+        let chain = IcebergChain { identity: 1, links: [1, 2, 3].map(link).into() };
+        let edit = |row: &mut ReaderRow| row.chain = Some(chain.clone());
+        self.rewriter.update_reader(&self.table().await, READER, edit).await.unwrap();
+    }
+
+    async fn chain(&self) -> Vec<u64> {
+        let row = READER.row(&self.rewriter.catalog().await.unwrap(), &self.table().await);
+        row.unwrap().chain.unwrap().links.iter().map(|link| link.version).collect()
+    }
+
     async fn left_by_release(&self) -> Vec<String> {
         self.rewriter.release_unpromised(&self.bucket, "").await.unwrap();
         let page = self.rewriter.cache.engine.list_retained(&self.bucket, "", None).await.unwrap();
@@ -189,16 +204,30 @@ async fn a_chain_loses_the_links_whose_files_give_way() {
         if is_uploaded_again {
             pinned.put(FILES[2], "rows".to_owned()).await;
         }
-        let link =
-            |version| ChainLink { version, operation: "overwrite".into(), ..ChainLink::default() };
-        let chain = IcebergChain { identity: 1, links: [1, 2, 3].map(link).into() };
-        let (table, reader) =
-            (pinned.table().await, Reader { share: UUID, recipient: Uuid::nil(), is_named: false });
-        let edit = |row: &mut ReaderRow| row.chain = Some(chain.clone());
-        pinned.rewriter.update_reader(&table, reader, edit).await.unwrap();
+        pinned.record_chain().await;
         pinned.rewriter.give_way(u64::MAX).await.unwrap();
-        let row = reader.row(&pinned.rewriter.catalog().await.unwrap(), &table).unwrap();
-        let left = Vec::from_iter(row.chain.unwrap().links.iter().map(|link| link.version));
-        assert_eq!(left, expected, "uploaded again: {is_uploaded_again}");
+        assert_eq!(pinned.chain().await, expected, "uploaded again: {is_uploaded_again}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_file_shortens_a_chain_that_needs_it_from_before_the_grant() {
+    let pinned = Pinned::new(true).await;
+    pinned.record_chain().await;
+    let (before_delete, after_delete) = (TimestampMs(0), TimestampMs(u64::MAX / 2));
+    for (key, granted, expected) in [
+        ("t/absent", after_delete, &[1, 2, 3][..]),
+        (FILES[0], after_delete, &[1, 2, 3]),
+        (FILES[1], before_delete, &[1, 2, 3]),
+        (FILES[1], after_delete, &[3]),
+    ] {
+        let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+        let dropped = pinned.rewriter.drop_unreadable_links(
+            (&view, &table),
+            (READER, granted),
+            (BUCKET, key),
+        );
+        dropped.await.unwrap();
+        assert_eq!(pinned.chain().await, expected, "{key} with a grant at {granted:?}");
     }
 }

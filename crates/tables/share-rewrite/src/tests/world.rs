@@ -228,6 +228,7 @@ impl World {
             table: shared.clone(),
             is_for_iceberg: false,
             since: lakeport_types::TimestampMs(0),
+            chain_of: None,
         }
     }
 
