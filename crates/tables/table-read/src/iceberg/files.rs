@@ -6,7 +6,6 @@ use crate::limits::{FILE_WINDOW_BYTES, FILE_WINDOWS};
 use crate::store::{Body, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use bytes::{Buf, Bytes};
-use delta_kernel::CancellationToken as _;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use lakeport_iceberg_format::FileError;
 use lakeport_types::MAX_KEY_BYTES;
@@ -134,13 +133,8 @@ impl Files {
         &self,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        self.handle.block_on(async {
-            tokio::select! {
-                result = work => result,
-                () = self.cancel.cancelled_future() => Err(StoreError::Unavailable {
-                    what: "the query was cancelled".to_owned(),
-                }),
-            }
+        self.cancel.wait(&self.handle, work).unwrap_or_else(|| {
+            Err(StoreError::Unavailable { what: "the query was cancelled".to_owned() })
         })
     }
 }

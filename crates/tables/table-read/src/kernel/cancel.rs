@@ -1,6 +1,7 @@
 use delta_kernel::{CancellationToken, CancelledFuture};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 /// Tells a query that nobody waits for it any more.
@@ -25,6 +26,18 @@ impl Cancel {
 
     pub async fn cancelled(&self) {
         self.cancelled_future().await;
+    }
+
+    /// Blocks this thread for `work`. Returns `None` once the query is cancelled.
+    pub(crate) fn wait<T>(&self, runtime: &Handle, work: impl Future<Output = T>) -> Option<T> {
+        runtime.block_on(async {
+            tokio::select! {
+                // A runtime that shuts down cancels its queries first, and polling their timers afterwards would panic.
+                biased;
+                () = self.cancelled_future() => None,
+                result = work => Some(result),
+            }
+        })
     }
 
     pub(crate) fn token(&self) -> Arc<dyn CancellationToken> {
@@ -53,5 +66,26 @@ pub(crate) struct CancelOnDrop(pub(crate) Cancel);
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_query_ends_without_a_panic_when_its_runtime_shuts_down() {
+        let (runtime, cancel) = (tokio::runtime::Runtime::new().unwrap(), Cancel::default());
+        let (handle, guard) = (runtime.handle().clone(), CancelOnDrop(cancel.clone()));
+        let pause = || async { tokio::time::sleep(Duration::from_millis(1)).await };
+        assert_eq!(cancel.wait(&handle, pause()), Some(()));
+        runtime.spawn(async move {
+            let _guard = guard;
+            std::future::pending::<()>().await;
+        });
+        drop(runtime);
+        // Without a bias, each attempt would poll the timer with a chance of one half.
+        assert!((0..32).all(|_| cancel.wait(&handle, pause()).is_none()));
     }
 }
