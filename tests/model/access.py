@@ -98,7 +98,9 @@ class Grant:
         return f"{self.schema}.{self.name}"
 
     def is_excluded(self) -> bool:
-        return bool(self.source and self.table and self.table.name in self.source.excluded)
+        """A discovered table also leaves the share when it is renamed out of its source."""
+        source, table = self.source, self.table
+        return bool(source and table and (table.name in source.excluded or table.parent != source.path))
 
     def alter(self, change: dict[str, Any], step: int, tables: list[Table]) -> None:
         before, self.terms, self.changed_at = self.terms, replace(self.terms, **change), step

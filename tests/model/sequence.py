@@ -18,6 +18,8 @@ from .server import Server, checked
 from .violations import Violated, Violation
 from .world import PLANS, REPLICATION, NotApplicable, World
 
+# Of a panic in a log, its message and the start of its backtrace.
+PANIC_LINES = 40
 # The multiples of this get the actions of replication and of LDAP, which take several times as long as the others.
 REPLICATED_EVERY = 4
 # The multiples of this get shares with a rule for each recipient, and the seeds after those get the actions of `tenants`.
@@ -89,8 +91,9 @@ def run_seed(seed: int, server: Server, scenario: Scenario, ignored: frozenset[s
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename.startswith(str(Path(__file__).parent))]
         places = [f"    {Path(frame.filename).name}:{frame.lineno} {frame.name}" for frame in frames]
         log = [line for file in sorted(home.rglob(server.log_file.name)) for line in file.read_text(errors="replace").splitlines()]
-        problems = [line for line in log if " ERROR " in line or "panic" in line or line.startswith("error")]
-        outcome.violations.append(Violation("aborted", "\n".join([repr(error), *places, *problems[-3:]])))
+        problems = [line for line in log if " ERROR " in line or line.startswith("error")][-3:]
+        panic = next((log[at:at + PANIC_LINES] for at, line in enumerate(log) if "panicked" in line), [])
+        outcome.violations.append(Violation("aborted", "\n".join([repr(error), *places, *problems, *panic])))
     finally:
         cleanup.close()
     return outcome

@@ -27,6 +27,8 @@ class Result:
     rows: list[str] = field(default_factory=list)
     version: int = -1
     table_id: str = ""
+    # At the Iceberg endpoint: whether all files of the current snapshot were read, even if an earlier one failed.
+    has_current_snapshot: bool = False
 
     def take(self, response: Any) -> bool:
         self.markers |= decode(response.data)
@@ -105,6 +107,7 @@ class Recipient:
                     waiting |= set(LOCATION.findall(uncompressed(file.data))) - seen
                 elif succeeded(file) and is_current:
                     result.rows += values(file.data)
+            result.has_current_snapshot |= not result.error
         return result
 
     def folder(self, path: str, bucket: str) -> Result:

@@ -1,6 +1,7 @@
 """What happens between the runs of consumers. Only an event that enters `breaking` may make them fail."""
 
 import datetime as dt
+import json
 import random
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -19,7 +20,7 @@ from ..actions import jobs, operator, rebuilds, replication
 from ..actions.rules import MASKS
 from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS
 from ..engines import identifier
-from ..server import Credentials, Server, checked
+from ..server import Credentials, Server, checked, eventually
 from ..world import BOUNDED_RETENTION, SHARE_HISTORY, Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
 from .pipeline import DELAY, Cause, Pipeline
@@ -115,7 +116,7 @@ def reachable(table: Any) -> set[str]:
 @event(0.5)
 def engine_cleanup(line: Pipeline) -> None:
     """The engines keep nothing but the latest version."""
-    world = line.world
+    world, line.was_cleaned_up = line.world, True
     compact(line)
     with world.step("an engine vacuums and cleans up the log, or expires snapshots and deletes their files"):
         for table in line.tables.values():
@@ -137,7 +138,7 @@ def engine_cleanup(line: Pipeline) -> None:
 
 @event(0)
 def overwrite_and_restore(line: Pipeline) -> None:
-    """A data file gets other bytes of the same size by mistake, and then its own again."""
+    """A data file gets other bytes of the same size by mistake, and then its own again. A second time, it would be refused."""
     world = line.world
     table = world.pick(line.tables.values())
     with world.step(f"overwrite a data file of the {table.format} table, and upload the original again"):
@@ -147,6 +148,10 @@ def overwrite_and_restore(line: Pipeline) -> None:
             loaded = world.engines.iceberg(table)
             uris, credentials = [task.file.file_path for task in loaded.scan().plan_files()], Credentials.vended({"config": loaded.config})
         path = world.pick(sorted(uris)).removeprefix("s3:/")
+        if path in line.overwritten:
+            world.note("skipped, because that file was overwritten before")
+            return
+        line.overwritten.add(path)
         original = checked(world.server.signed("GET", path, credentials=credentials))
         headers = {name: value for name, value in original.headers.items() if name.startswith("x-amz-server-side-encryption")}
         for body in original.data[::-1], original.data:
@@ -155,7 +160,7 @@ def overwrite_and_restore(line: Pipeline) -> None:
 
 @event(0.3)
 def store_cleanup(line: Pipeline) -> None:
-    world = line.world
+    world, line.was_cleaned_up = line.world, True
     compact(line)
     midnight(line)
     with world.step("the store vacuums, or expires snapshots and removes unreferenced files"):
@@ -414,6 +419,10 @@ def withdraw_access(line: Pipeline) -> None:
                     line.admin("POST", f"/recipients/{name}/{verb}", {"shares": [SHARE]})
             append(line)
             line.drain()
+        with line.world.step("a new Iceberg stream begins, which may need files from before the grant"):
+            for job in line.jobs:
+                if job.consumer.kind == "iceberg":
+                    line.run(line.new_job(job))
 
 
 @event(0.15, 0.7)
@@ -458,7 +467,10 @@ def erase(line: Pipeline) -> None:
 
 @event(0)
 def erase_deleted(line: Pipeline) -> None:
-    """Consumers that have caught up go on, unless that would reveal a partition. Others get their rows or an error."""
+    """Consumers that have caught up go on, unless that would reveal a partition, or a cleanup may have removed their last batch.
+
+    Others get their rows or an error.
+    """
     world = line.world
     world.require(world.feature_level >= BOUNDED_RETENTION and line.mode == "immediate")
     delete_row(line)
@@ -470,8 +482,33 @@ def erase_deleted(line: Pipeline) -> None:
             if "still remain" not in done.stdout:
                 world.report("command-refused", done.stderr)
     append(line)
-    with nullcontext() if has_caught_up and not line.options.get("rowFilter") else line.breaking(Cause.ERASURE):
+    with nullcontext() if has_caught_up and not (line.options.get("rowFilter") or line.was_cleaned_up) else line.breaking(Cause.ERASURE):
         line.drain()
+
+
+@event(0)
+def run_short_of_space(line: Pipeline) -> None:
+    """The files that are retained for streams give way. Consumers that begin afterwards must not need them."""
+    world, setting = line.world, "recovery_window.min_free_percent"
+    world.require(world.feature_level >= BOUNDED_RETENTION and line.mode == "immediate")
+    engine_cleanup(line)
+
+    def is_released() -> bool:
+        usage = [world.server.cli("admin", "usage", f"it/{table.bucket.name}", "--json").stdout for table in line.tables.values()]
+        return not any(json.loads(text)["retainedBytes"] for text in usage)
+
+    with world.step("space is short until the retained files are released"):
+        # Small objects are stored in the index, and an empty drive is never short of space.
+        world.s3.put_object(Bucket=DATA, Key="large", Body=bytes(1 << 20))
+        world.server.cli("admin", "config", "set", "it", setting, "100", "--yes")
+        if not eventually(is_released):
+            world.report("command-refused", "the retained files were not released")
+        world.server.cli("admin", "config", "reset", "it", setting, "--yes")
+    with world.step("new consumers read to the end"):
+        for job in line.jobs:
+            line.run(line.new_job(job))
+    with line.breaking(Cause.SPACE):
+        append(line)
 
 
 @event(0.15, 0.7)

@@ -29,6 +29,7 @@ class Cause(StrEnum):
     HISTORY = "history withdrawn"
     SCHEMA = "incompatible schema"
     ERASURE = "erasure"
+    SPACE = "files released for lack of space"
     REF = "switch to or from ref:"
     RESTORE = "restore"
     PROMOTION = "promotion without a handover"
@@ -67,6 +68,9 @@ class Pipeline(Terms):
         self.pending: dict[Row, dt.date] = {}
         self.undone: set[Row] = set()
         self.cause: Cause | None = None
+        # The data files that were overwritten, and whether a writer or the store has removed old versions.
+        self.overwritten: set[str] = set()
+        self.was_cleaned_up = False
         self.first_day = today()
         world.invariants.append(self.observe)
 
@@ -201,10 +205,14 @@ class Pipeline(Terms):
             if failed := [job.consumer.kind for job in self.jobs if job.has_failed]:
                 self.world.note(f"errors for {', '.join(failed)}")
 
+    def new_job(self, like: Job) -> Job:
+        """With the same token, and no checkpoint."""
+        old = like.consumer
+        return Job(type(old)(self.world, old.kind, old.table, old.token), excused=self.withheld())
+
     def reload(self, job: Job) -> Job:
         """Within a step."""
-        old = job.consumer
-        self.jobs[self.jobs.index(job)] = new = Job(type(old)(self.world, old.kind, old.table, old.token), excused=self.withheld())
+        self.jobs[self.jobs.index(job)] = new = self.new_job(job)
         return new
 
     @contextmanager
