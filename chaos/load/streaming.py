@@ -220,8 +220,9 @@ class Pipelines:
         return n_releases
 
     def scan(self, reader: Reader, table: str, route: str, node: str = BALANCER, **more: Any) -> None:
+        """A scan at the Iceberg endpoint also reads the earlier snapshots, which the store may drop meanwhile for lack of space."""
         recipient = Recipient(self.world.server if node == BALANCER else standby_of(self.world).server, reader.share, reader.token)
-        rows, markers = list[str](), list[str]()
+        rows, markers, n_releases = list[str](), list[str](), self.count_releases()
 
         def run() -> None:
             if route == "engine":
@@ -232,7 +233,9 @@ class Pipelines:
             result = {"iceberg": recipient.iceberg, "portal": recipient.portal}.get(route, query)(SCHEMA, table)
             rows.extend(result.rows)
             markers.extend(result.markers)
-            if result.error:
+            if result.has_current_snapshot and str(result.error).startswith("404") and self.await_release(n_releases) > n_releases:
+                self.world.counts["scans that lost earlier snapshots for lack of space"] += 1
+            elif result.error:
                 raise Stopped(result.error)
 
         self.record("scan", table, run, node, route=route, rows=rows, markers=markers, is_complete=route != "portal",
