@@ -71,6 +71,7 @@ pub fn run(args: &ServerArgs, commit: &'static str) -> Result<()> {
     let serving: LocalBoxFuture<'_, _> = Box::pin(serve(args, quick.handle()));
     let done = runtime.block_on(serving);
     drop(watchdog);
+    lakeport_env::expect_runtime_shutdown();
     for runtime in [runtime, quick] {
         runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     }

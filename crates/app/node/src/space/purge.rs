@@ -14,8 +14,8 @@ use lakeport_metadata::control::{BOUNDED_RETENTION, ClusterMap};
 use lakeport_proto::control::{ErasureRow, NodeState, Purge};
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 const EVERY: Duration = Duration::from_secs(2);
@@ -116,9 +116,11 @@ impl Space {
         self.node.purge_logs().await?;
         let kv = Arc::clone(&self.kv);
         let n_waits = Cell::new(0);
+        // The thread stops waiting when this call is dropped, as at a shutdown.
+        let (_waiting, dropped) = mpsc::channel::<()>();
         let wait = move || {
-            Handle::current().block_on(tokio::time::sleep(READERS_POLL));
-            n_waits.replace(n_waits.get() + 1) < READERS_POLLS_MAX
+            dropped.recv_timeout(READERS_POLL) == Err(RecvTimeoutError::Timeout)
+                && n_waits.replace(n_waits.get() + 1) < READERS_POLLS_MAX
         };
         Ok(tokio::task::spawn_blocking(move || kv.purge(&wait)).await??)
     }

@@ -107,7 +107,7 @@ impl KernelPool {
 /// A panic in the kernel is the end of one query, not of a thread.
 pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        if panic.is::<ShutDown>() {
+        if panic.is::<ShutDown>() || lakeport_env::is_runtime_shutdown(&*panic) {
             let what = "the node is shutting down".to_owned();
             return Err(Error::Store(StoreError::Unavailable { what }));
         }
