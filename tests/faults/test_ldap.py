@@ -416,5 +416,7 @@ def test_access_follows_entries_and_not_their_names(store, directory):
     assert all(reads(store, who) and not writes(store, who) for who in credentials)
     ldap(store, "policy detach", "no-writes", "--group", f"ldap:{group_dn('temps')}")
     assert writes(store, credentials[0])
+    # The next check removes the group from the user, which would conflict with a concurrent update.
+    ldap(store, "update", "comment=changed again")
     store.cli("admin", "user", "update", "it", f"ldap:{user_dn('anna').lower()}", "--disable")
     wait_refused(store, *credentials)
