@@ -173,8 +173,11 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
-@pytest.mark.ci
-def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
+@pytest.mark.parametrize("has_snapshot", [
+    pytest.param(False, marks=pytest.mark.ci),
+    pytest.param(True, marks=pytest.mark.xfail(strict=True, reason="stray shards stay after such a restore: docs/known-faults.md")),
+])
+def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     store, folder, key = make_store(n_drives=1, env=FAST_TIMERS).start(), tmp_path / "backups", key_file(tmp_path / "key")
     s3 = store.s3()
     s3.create_bucket(Bucket=BUCKET)
@@ -183,7 +186,10 @@ def test_garbage_waits_for_the_confirmation(make_store, tmp_path):
     store.cli("admin", "config", "set", "it", "garbage.grace", "1m")
     backup(store, "configure", "it", folder, *key, "--every", "off")
     backup(store, "create", "it")
+    wait_for(lambda: any(folder.glob("access/*.json")), "an access snapshot is written")
     lose_metadata(store)
+    if not has_snapshot:
+        shutil.rmtree(folder / "access")
     backup(store, "restore", folder, *store.drives, *key, "--yes")
     store.start()
     s3.delete_object(Bucket=BUCKET, Key="deleted")
