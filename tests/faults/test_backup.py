@@ -173,10 +173,7 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
-@pytest.mark.parametrize("has_snapshot", [
-    pytest.param(False, marks=pytest.mark.ci),
-    pytest.param(True, marks=pytest.mark.xfail(strict=True, reason="stray shards stay after such a restore: docs/known-faults.md")),
-])
+@pytest.mark.parametrize("has_snapshot", [pytest.param(True, marks=pytest.mark.ci), False])
 def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     store, folder, key = make_store(n_drives=1, env=FAST_TIMERS).start(), tmp_path / "backups", key_file(tmp_path / "key")
     s3 = store.s3()

@@ -78,10 +78,10 @@ pub(super) fn replace_authority(plan: &mut Plan, keys: &SealingKeys) -> Result<(
     let key_id = plan.rows.sealing_key.as_ref();
     let key_id = key_id.map_or(FIRST_SEALING_KEY, |row| &row.key_id).to_owned();
     keys.select(&key_id)?;
-    let seed = keys.sealer().derive(&format!("authority of restore {}", hex::encode(plan.hash)));
+    let seed = keys.sealer().derive(&format!("authority of restore {}", hex::encode(plan.hash())));
     // All nodes need the same ciphertext. The nonce differs between plans, as the plaintext does.
     let nonces =
-        SeededRandom::new(u64::from_be_bytes(*plan.hash.first_chunk().context("short hash")?));
+        SeededRandom::new(u64::from_be_bytes(*plan.hash().first_chunk().context("short hash")?));
     let sealer = Sealer::new(&keys.current(), Arc::new(nonces));
     let sealed = Sealed {
         key_id,

@@ -81,7 +81,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     let mut plan = Plan::new(&backup, rows, surveys)?;
     let newest = NewestAccess::read(&request.repository, backup.cluster, &request.key).await?;
     if request.replay {
-        plan.depend_on(&newest);
+        plan.depend_on(&newest)?;
     }
     plan.raise_sequencer_epoch(&control.view().map_err(Error::failed)?, &newest)?;
     let me = find_own(&plan, &own)?;

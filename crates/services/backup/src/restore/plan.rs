@@ -64,8 +64,9 @@ pub struct Findings {
 /// What every node writes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// A hash of the backup's name and the surveys.
-    pub hash: [u8; 32],
+    backup: BackupId,
+    /// Changed only by `extend_hash`, because the rows contain the plan's ID.
+    hash: [u8; 32],
     /// No counter of the store has ever reached this.
     pub floor: u64,
     /// The rows that replace those of the backup.
@@ -90,6 +91,7 @@ impl Plan {
         let inputs = serde_json::to_vec(&(&backup.id, &surveys)).map_err(Error::failed)?;
         let counters = rows.counters;
         let mut plan = Self {
+            backup: backup.id.clone(),
             hash: *blake3::hash(&inputs).as_bytes(),
             floor: now_ms.saturating_mul(IDS_PER_MS),
             rows,
@@ -108,9 +110,14 @@ impl Plan {
         plan.place_nodes(surveys, backup.feature_level, now_ms)?;
         let added = plan.place_drives(now_ms);
         plan.place_positions(&added);
-        plan.place_voters(&backup.index_groups);
-        plan.mark_pending(backup, now_ms)?;
+        plan.place_voters(&backup.index_groups)?;
+        plan.mark_pending()?;
         Ok(plan)
+    }
+
+    /// A hash of the backup's name, the surveys, and everything else that all nodes must agree on.
+    pub fn hash(&self) -> [u8; 32] {
+        self.hash
     }
 
     /// Identifies the plan for people.
@@ -119,10 +126,10 @@ impl Plan {
     }
 
     /// Changes the ID, so that nodes which have read different access snapshots can't connect.
-    pub fn depend_on(&mut self, newest: &crate::NewestAccess) {
-        if newest.revision() > 0 {
-            self.hash =
-                *blake3::keyed_hash(&self.hash, &newest.revision().to_le_bytes()).as_bytes();
+    pub fn depend_on(&mut self, newest: &crate::NewestAccess) -> Result<(), Error> {
+        match newest.revision() {
+            0 => Ok(()),
+            revision => self.extend_hash(&revision.to_le_bytes()),
         }
     }
 
@@ -140,8 +147,8 @@ impl Plan {
             .map_err(Error::failed)?;
         if last > epoch {
             // Nodes that disagree on it must not connect.
-            (epoch, self.hash) =
-                (last, *blake3::keyed_hash(&self.hash, &last.to_le_bytes()).as_bytes());
+            self.extend_hash(&last.to_le_bytes())?;
+            epoch = last;
         }
         // A node of an earlier release can take part in the restore of an earlier backup, and must write the same rows.
         if epoch > 0
@@ -149,7 +156,7 @@ impl Plan {
                 .has_level(lakeport_metadata::control::BOUNDED_RETENTION)
                 .map_err(Error::failed)?
         {
-            self.put_setting(EPOCH_SETTING, (epoch + 1).to_string(), self.floor / IDS_PER_MS);
+            self.put_setting(EPOCH_SETTING, (epoch + 1).to_string());
         }
         Ok(())
     }
@@ -269,7 +276,7 @@ impl Plan {
 
     /// Voters that survive keep their votes, and the nodes with the fewest get the others. The voters of the
     /// control group, which a backup does not name, are spread over the zones.
-    fn place_voters(&mut self, index_groups: &[u32]) {
+    fn place_voters(&mut self, index_groups: &[u32]) -> Result<(), Error> {
         let wanted = n_voters(self.nodes.len());
         let zone = |id: &u64| self.rows.nodes.get(id).and_then(|row| row.zone.parse::<Zone>().ok());
         let nodes: Vec<_> =
@@ -278,7 +285,7 @@ impl Plan {
         // Release 566f0a91 always takes the first nodes. Nodes that disagree on the voters must have different
         // plans, so that they can't connect.
         if !self.control_voters.iter().eq(self.nodes.keys().take(wanted)) {
-            self.hash = *blake3::keyed_hash(&self.hash, b"voters by zone").as_bytes();
+            self.extend_hash(b"voters by zone")?;
         }
         let mut votes: BTreeMap<u64, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
         let rows = self.rows.index_groups.values_mut();
@@ -295,27 +302,34 @@ impl Plan {
             row.former_voters.clear();
             row.revision = self.rows.counters.revision;
         }
-    }
-
-    fn mark_pending(&mut self, backup: &Summary, now_ms: u64) -> Result<(), Error> {
-        let pending =
-            PendingRestore { backup: backup.id.clone(), plan: self.id(), restored_ms: now_ms };
-        self.put_setting(
-            RESTORE_SETTING,
-            serde_json::to_string(&pending).map_err(Error::failed)?,
-            now_ms,
-        );
         Ok(())
     }
 
-    fn put_setting(&mut self, key: &str, value: String, now_ms: u64) {
+    /// Changes the ID, also in the rows: a drive is swept only if its marker has the same ID as they do.
+    fn extend_hash(&mut self, input: &[u8]) -> Result<(), Error> {
+        self.hash = *blake3::keyed_hash(&self.hash, input).as_bytes();
+        self.mark_pending()
+    }
+
+    fn restored_ms(&self) -> u64 {
+        self.floor / IDS_PER_MS
+    }
+
+    fn mark_pending(&mut self) -> Result<(), Error> {
+        let (backup, restored_ms) = (self.backup.clone(), self.restored_ms());
+        let pending = PendingRestore { backup, plan: self.id(), restored_ms };
+        self.put_setting(RESTORE_SETTING, serde_json::to_string(&pending).map_err(Error::failed)?);
+        Ok(())
+    }
+
+    fn put_setting(&mut self, key: &str, value: String) {
         let row = SettingRow {
             key: key.to_owned(),
             current: Some(SettingValue {
                 is_set: true,
                 value,
                 source: "restore".to_owned(),
-                changed_ms: now_ms,
+                changed_ms: self.restored_ms(),
                 revision: self.rows.counters.revision,
                 ..SettingValue::default()
             }),

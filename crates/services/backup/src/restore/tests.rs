@@ -2,9 +2,11 @@
 
 use super::*;
 use bytes::Bytes;
-use lakeport_metadata::control::ClusterRows;
+use lakeport_metadata::control::sequencers::EPOCH_SETTING;
+use lakeport_metadata::control::{ClusterRows, ControlView, OfflineControl};
 use lakeport_proto::control::{
     DriveRow, DriveState, IndexGroupRow, NodeRow, NodeState, PlacementGroupRow, Position,
+    SettingRow, SettingValue,
 };
 use lakeport_types::{ClusterId, DriveId};
 use uuid::Uuid;
@@ -110,6 +112,36 @@ fn unchanged_drives_keep_their_positions_and_counters_skip_ahead() {
     let next = [counters.revision, counters.last_incarnation, counters.last_bucket_id];
     assert_eq!(next, [2_000_000; 3]);
     assert_eq!(plan.rows.index_groups[&1].voters, [2, 3, 1]);
+}
+
+fn view_of(rows: &ClusterRows) -> ControlView {
+    let mut control = OfflineControl::default();
+    for (key, value) in rows.encode() {
+        control.load(&key, &value).unwrap();
+    }
+    control.view().unwrap()
+}
+
+#[test]
+fn the_rows_name_the_plan_whatever_changes_its_id() {
+    let mut plan = check(&[ONE, TWO, THREE], [(1, 0), (2, 0), (3, 0)]);
+    let mut later = rows();
+    later.counters.revision = 7;
+    let epoch = SettingValue { is_set: true, value: "3".to_owned(), ..SettingValue::default() };
+    let row = SettingRow { key: EPOCH_SETTING.to_owned(), current: Some(epoch), history: vec![] };
+    later.settings.insert(row.key.clone(), row);
+    let newest = crate::NewestAccess { view: Some(view_of(&later)), gaps: Vec::new() };
+    let stored_id = |plan: &Plan| latest_restore(&view_of(&plan.rows)).unwrap().plan;
+
+    let first = plan.id();
+    assert_eq!(stored_id(&plan), first);
+    plan.depend_on(&newest).unwrap();
+    let second = plan.id();
+    assert_eq!(stored_id(&plan), second);
+    plan.raise_sequencer_epoch(&view_of(&rows()), &newest).unwrap();
+    assert_eq!(stored_id(&plan), plan.id());
+    assert!(first != second && second != plan.id());
+    assert_eq!(plan.rows.counters.n_settings, 2);
 }
 
 #[test]
