@@ -2,6 +2,7 @@
 a restart. Every read is compared byte by byte."""
 
 import itertools
+import subprocess
 import time
 
 import pytest
@@ -10,6 +11,8 @@ from harness.selection import LONG
 from harness.content import BUCKET, Content
 from harness.store import mount, unmount, wait_for, wipe
 
+# A server looks for missing drives every two seconds.
+SEARCHES_S = 5
 HOWS = ["content", "folder", "swapped"]
 # Drives of the pair, and how each is lost.
 LOSSES = [((0, 1), ("swapped", "content"))]
@@ -214,3 +217,73 @@ def test_a_drive_that_was_added_is_found_after_a_restart(make_store):
     added = store.cli_json("admin", "drive", "add", "it", "1", str(new))[0]["id"]
     store.restart()
     wait_for(lambda: f'lakeport_drive_state{{drive="{added}"}} 1' in store.get("/_lakeport/metrics")[1], "it is open", 30)
+
+
+def copy_drive(original, copy):
+    subprocess.run(["cp", "-a", "--sparse=always", original, copy], check=True)
+
+
+def file_states(drive):
+    return {path: (path.stat().st_size, path.stat().st_mtime_ns) for path in drive.rglob("*")}
+
+
+@pytest.mark.parametrize("n_drives", [pytest.param(1, marks=pytest.mark.ci), 4])
+def test_a_server_on_copies_of_its_drives_leaves_the_originals_alone(make_store, n_drives):
+    store = make_store(n_drives=n_drives).start()
+    content = Content(store, n_small=5).fill()
+    store.terminate()
+    originals, store.drives = store.drives, [drive.with_name(f"copy-of-{drive.name}") for drive in store.drives]
+    for original, copy in zip(originals, store.drives):
+        copy_drive(original, copy)
+    before = [file_states(drive) for drive in originals]
+    store.start()
+    content.put("on/the/copy", 500_000)
+    # The original must not stand in for a copy that is offline.
+    unmount(store.drives[0])
+    wait_for(lambda: "the drive is offline until it returns" in store.log(), "the copy is missed")
+    time.sleep(SEARCHES_S)
+    mount(store.drives[0])
+    wait_for(lambda: "drive is back" in store.log(), "the copy is back")
+    wait_for(lambda: all(row["state"] == "ok" for row in store.drive_rows().values()), "all drives are ok")
+    content.check()
+    assert [file_states(drive) for drive in originals] == before
+
+
+@pytest.mark.parametrize("n_drives", [1, 4])
+def test_a_server_does_not_start_with_a_drive_and_its_copy(make_store, n_drives):
+    store = make_store(n_drives=n_drives).start()
+    content = Content(store, n_small=5).fill()
+    store.terminate()
+    copy = store.home / "copy"
+    copy_drive(store.drives[0], copy)
+    store.start()
+    content.put("after/the/copy", 500_000)
+    store.terminate()
+    store.drives.insert(0, copy)
+    store.spawn()
+    assert store.exit_code() != 0
+    assert f"{copy} and {store.drives[1]} hold copies of the same drive" in store.log()
+    store.drives.remove(copy)
+    store.start()
+    content.check()
+
+
+def test_a_copy_that_appears_later_is_ignored(make_store):
+    store = make_store().start()
+    content = Content(store, n_small=5).fill()
+    store.terminate()
+    copy = store.home / "copy"
+    copy_drive(store.drives[0], copy)
+    unmount(copy)
+    store.drives.append(copy)
+    store.start()
+    mount(copy)
+    wait_for(lambda: f"{store.drives[0]} and {copy} hold copies of the same drive" in store.log(), "the copy is refused")
+    content.put("after/the/copy", 500_000)
+    unmount(store.drives[0])
+    store.wait_drive(store.drives[0], "down")
+    time.sleep(SEARCHES_S)
+    assert "drive is back" not in store.log()
+    mount(store.drives[0])
+    store.wait_drive(store.drives[0], "ok")
+    content.check()

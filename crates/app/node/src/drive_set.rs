@@ -33,7 +33,9 @@ pub(crate) struct DriveSet {
 #[derive(Default)]
 struct State {
     open: BTreeMap<DriveId, Location>,
-    /// Folders that are not opened again: what is there is known, and it is not ours to serve.
+    /// Where each drive was last open.
+    last_paths: BTreeMap<DriveId, Layout>,
+    /// Folders that are not opened again, because they hold another node's drive or a copy of one of ours.
     unwanted: BTreeMap<PathBuf, FolderId>,
     /// Paths that a look has not returned from.
     looking: BTreeSet<PathBuf>,
@@ -125,14 +127,24 @@ impl DriveSet {
         }
     }
 
-    /// Opens drives in parallel. One that fails or hangs is logged and left out.
+    /// Watches the path at which a drive was last open, or else the one that the cluster map has for it. If a drive
+    /// was copied to another path, the map's path may still hold the original, which must not be touched.
+    pub(crate) fn watch_drive(&self, drive: DriveId, path_on_map: &str) {
+        let last = self.state.lock().last_paths.get(&drive).cloned();
+        self.watch(&last.unwrap_or_else(|| Layout::new(path_on_map)));
+    }
+
+    /// Opens drives in parallel. One that fails or hangs is logged and left out. Two copies of one drive are an error,
+    /// because either may be outdated.
     pub(crate) async fn open_all(self: &Arc<Self>, layouts: &[Layout]) -> Result<()> {
         let calls: Vec<_> = layouts.iter().map(|l| self.start_opening(l)).collect();
         let mut n = 0;
         for opened in tokio::task::spawn_blocking(move || wait_for_drives(calls)).await? {
-            let opened = opened.unwrap_or_else(|error| Err(error.into()));
-            match opened.and_then(|opened| self.serve_unless_copy(opened)) {
-                Ok(_) => n += 1,
+            match opened.unwrap_or_else(|error| Err(error.into())) {
+                Ok(opened) => {
+                    self.serve_unless_copy(opened)?;
+                    n += 1;
+                }
                 Err(error) => {
                     tracing::error!(error = format!("{error:#}"), "could not open the drive")
                 }
@@ -158,17 +170,24 @@ impl DriveSet {
         self.serve_unless_copy(self.open_apart(layout).await?)
     }
 
-    fn serve_unless_copy(&self, opened: Unserved) -> Result<DriveId> {
-        let id = opened.drive.identity().drive;
-        let twice = self.state.lock().open.get(&id).map(|p| p.layout.clone());
-        if let Some(other) = twice {
+    /// A copy is not opened again, so it can't stand in for the drive when that goes offline.
+    fn serve_unless_copy(&self, mut opened: Unserved) -> Result<DriveId> {
+        let (id, layout, folder) = (opened.drive.identity().drive, &opened.layout, opened.folder);
+        let mut state = self.state.lock();
+        if let Some(in_use) = state.open.get(&id).map(|location| location.layout.mount.clone()) {
+            state.unwanted.insert(layout.mount.clone(), folder);
             bail!(
-                "{} is a copy of the drive at {}",
-                opened.layout.mount.display(),
-                other.mount.display()
+                "{} and {} hold copies of the same drive; start the server with only the one that it used last",
+                in_use.display(),
+                layout.mount.display()
             );
         }
-        self.take(opened);
+        state.open.insert(id, Location { layout: layout.clone(), folder });
+        state.last_paths.insert(id, layout.clone());
+        drop(state);
+        opened.runtime = None;
+        opened.drive.set_hardware(crate::hardware::of_device(folder.device));
+        self.shards.add(Arc::clone(&opened.drive));
         Ok(id)
     }
 
@@ -184,26 +203,13 @@ impl DriveSet {
         })
     }
 
-    fn take(&self, mut opened: Unserved) {
-        opened.runtime = None;
-        let (drive, layout) = (Arc::clone(&opened.drive), opened.layout.clone());
-        self.serve(drive, layout, opened.folder);
-    }
-
-    fn serve(&self, drive: Arc<Drive>, layout: Layout, folder: FolderId) {
-        drive.set_hardware(crate::hardware::of_device(folder.device));
-        let location = Location { layout, folder };
-        self.state.lock().open.insert(drive.identity().drive, location);
-        self.shards.add(drive);
-    }
-
     /// Opens and serves a drive that `is_ours`; any other is closed and left alone.
     pub(crate) async fn open_if(
         &self,
         layout: &Layout,
         is_ours: impl Fn(DriveId) -> bool,
     ) -> Result<Option<DriveId>> {
-        Ok(self.serve_if(self.open_apart(layout).await?, is_ours))
+        self.serve_if(self.open_apart(layout).await?, is_ours)
     }
 
     /// Serves a drive that `is_ours`; any other is closed and left alone.
@@ -211,15 +217,13 @@ impl DriveSet {
         &self,
         opened: Unserved,
         is_ours: impl Fn(DriveId) -> bool,
-    ) -> Option<DriveId> {
-        let id = opened.drive.identity().drive;
-        if is_ours(id) {
-            self.take(opened);
-            return Some(id);
+    ) -> Result<Option<DriveId>> {
+        if is_ours(opened.drive.identity().drive) {
+            return self.serve_unless_copy(opened).map(Some);
         }
         let mount = opened.layout.mount.clone();
         self.state.lock().unwanted.insert(mount, opened.folder);
-        None
+        Ok(None)
     }
 
     /// Serves a drive no longer, and closes it in the background: it may hang.

@@ -7,7 +7,6 @@
 use crate::cluster::Links;
 use crate::drive_set::{DriveSet, Looked, Unserved};
 use crate::health::NodeHealth;
-use crate::layout::Layout;
 use lakeport_drive::DriveState;
 use lakeport_env::DriveCall;
 use lakeport_heal::Healer;
@@ -153,7 +152,7 @@ impl Watch {
     fn look_at_all(&self, map: &ClusterMap) {
         let drives = map.drives.values();
         for drive in drives.filter(|d| d.node == self.node && !d.is_gone()) {
-            self.drives.watch(&Layout::new(&drive.label));
+            self.drives.watch_drive(drive.id, &drive.label);
         }
     }
 
@@ -192,7 +191,7 @@ impl Watch {
                 let path = mount.display();
                 let is_ours = |id: DriveId| is_served(id, self.node, map);
                 let opened = opened.unwrap_or_else(|error| Err(error.into()));
-                match opened.map(|opened| self.drives.serve_if(opened, is_ours)) {
+                match opened.and_then(|opened| self.drives.serve_if(opened, is_ours)) {
                     Ok(Some(drive)) => {
                         tracing::info!(%drive, %path, "drive is back");
                         logged.remove(mount);
