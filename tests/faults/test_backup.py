@@ -204,6 +204,39 @@ def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     assert s3.get_object(Bucket=BUCKET, Key="kept")["Body"].read() == bytes(100_000)
 
 
+@pytest.mark.ci
+def test_shards_of_later_groups_are_deleted_after_the_confirmation(make_store, tmp_path):
+    store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
+    store.cli("admin", "config", "set", "it", "rebalance", "off")
+    content = Content(store, n_small=10).fill()
+    backup(store, "configure", "it", folder, *key, "--every", "off")
+    backup(store, "create", "it")
+    wait_for(lambda: any(folder.glob("access/*.json")), "an access snapshot is written")
+    for n in range(2):
+        store.drives.append(store.home / f"new{n}")
+        store.drives[-1].mkdir()
+        store.cli("admin", "drive", "add", "it", "1", str(store.drives[-1]))
+    store.cli("admin", "cluster", "expand", "it", "--apply")
+    for n in range(20):
+        store.s3().put_object(Bucket=BUCKET, Key=f"later/{n}", Body=bytes(500_000))
+    lose_metadata(store)
+
+    def groups_with_shards():
+        drives = json.loads(backup(store, "survey", *store.drives).stdout)["drives"]
+        return {int(group) for drive in drives for group, found in drive["groups"].items() if found["shards"]}
+
+    before = groups_with_shards()
+    later = set(backup_json(store, "restore", folder, *store.drives, *key, "--yes")[0]["findings"]["unknownPlacementGroups"])
+    assert before & later
+    store.start()
+    backup(store, "confirm", "it", "--yes")
+    markers = [drive / "lakeport/node/restore.json" for drive in store.drives]
+    wait_for(lambda: all(json.loads(marker.read_text())["isSwept"] for marker in markers), "stray shards are deleted")
+    content.check()
+    store.terminate()
+    assert groups_with_shards() == before - later
+
+
 def test_a_backup_during_commits_has_whole_tables(make_store, tmp_path):
     store, folder, key = make_store(n_drives=1).start(), tmp_path / "backups", key_file(tmp_path / "key")
     table, s3, stop, acknowledged = make_table(store), store.s3(), threading.Event(), []

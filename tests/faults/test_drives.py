@@ -250,8 +250,9 @@ def test_a_server_on_copies_of_its_drives_leaves_the_originals_alone(make_store,
 
 
 @pytest.mark.parametrize("n_drives", [1, 4])
-def test_a_server_does_not_start_with_a_drive_and_its_copy(make_store, n_drives):
-    store = make_store(n_drives=n_drives).start()
+@pytest.mark.parametrize("has_meta_dir", [False, True])
+def test_a_server_does_not_start_with_a_drive_and_its_copy(make_store, tmp_path, n_drives, has_meta_dir):
+    store = make_store(n_drives=n_drives, args=["--meta-dir", str(tmp_path / "meta")] if has_meta_dir else []).start()
     content = Content(store, n_small=5).fill()
     store.terminate()
     copy = store.home / "copy"
@@ -262,7 +263,9 @@ def test_a_server_does_not_start_with_a_drive_and_its_copy(make_store, n_drives)
     store.drives.insert(0, copy)
     store.spawn()
     assert store.exit_code() != 0
-    assert f"{copy} and {store.drives[1]} hold copies of the same drive" in store.log()
+    # A copy of a metadata store is noticed before the drives are opened.
+    refusal = f"{copy} and {store.drives[1]} hold copies of the same drive" if has_meta_dir else "holds the same copy as"
+    assert refusal in store.log()
     store.drives.remove(copy)
     store.start()
     content.check()
