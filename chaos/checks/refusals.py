@@ -3,7 +3,6 @@
 An answer between 400 and 499 says that nothing was done and never will be. So these are all that may be had here.
 """
 
-NEVER = float("inf")
 # The `node` of a request that any node may have served.
 BALANCER = "haproxy"
 # Between the moment that a URL says it was signed at, and the one that the history has.
@@ -64,11 +63,11 @@ def is_told_wrong_time(operation, history):
     if operation.get("node") == BALANCER:
         jumps = (o for o in history if o["op"] == "fault" and o["fault"] == "clock")
         return operation["status"] in (400, 401, 403) and any(o["start"] <= operation["end"] and signed <= o["end"] + SIGNS_WITHIN_S for o in jumps)
-    moments = {operation.get("node"): (operation["start"], operation["end"]), operation.get("of"): (signed, signed)}
+    moments = [(operation.get("node"), operation["start"], operation["end"]), (operation.get("of"), signed, signed)]
     # To such a node a snapshot that was made now may be one of the future.
     is_about_time = operation["status"] == 403 or operation.get("error") == "NotAuthorizedException" or operation["op"] == "append"
     for jump in (o for o in history if o["op"] == "fault" and o["fault"] == "clock" and is_about_time):
-        first, last = moments.get(jump["node"].split()[0], (NEVER, NEVER))
-        if jump["start"] <= last and first <= jump["end"] + SIGNS_WITHIN_S:
+        jumped = jump["node"].split()[0]
+        if any(node == jumped and jump["start"] <= last and first <= jump["end"] + SIGNS_WITHIN_S for node, first, last in moments):
             return True
     return False

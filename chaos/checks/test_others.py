@@ -53,6 +53,7 @@ def test_refusals():
     assert refused("put", 403, if_match="a") and refused("get", 404) and refused("delete", 412)
     assert not refused("get", 403, 6, node="n2") and not refused("fetch", 403, 6, node="n1", of="n2")
     assert not refused("fetch", 403, 30, node="n1", of="n2", signed=7) and refused("fetch", 403, 30, node="n1", of="n2", signed=20)
+    assert not refused("fetch", 403, 6, node="n2", of="n2", signed=1) and refused("fetch", 403, 20, node="n2", of="n2", signed=1)
     assert refused("get", 403, 6, node="n1") and refused("get", 403, 4, node="n2") and refused("get", 400, 6, node="n2")
 
 
