@@ -1,5 +1,6 @@
 """What a run is made of, without a cluster."""
 
+import os
 import random
 import re
 import threading
@@ -105,6 +106,8 @@ def test_a_node_that_stands_still_while_it_stops_can_be_killed(tmp_path, monkeyp
     node.binary = "/bin/sleep"
     node.spawn()
     node.pause()
+    # Until it has stopped, a SIGTERM would end it at once.
+    os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WNOWAIT)
     # Another fault has it stand still again before it has ended.
     monkeypatch.setattr(node, "resume", lambda: None)
     stopped = threading.Event()
