@@ -127,11 +127,15 @@ impl DriveSet {
         }
     }
 
-    /// Watches the path at which a drive was last open, or else the one that the cluster map has for it. If a drive
-    /// was copied to another path, the map's path may still hold the original, which must not be touched.
-    pub(crate) fn watch_drive(&self, drive: DriveId, path_on_map: &str) {
-        let last = self.state.lock().last_paths.get(&drive).cloned();
-        self.watch(&last.unwrap_or_else(|| Layout::new(path_on_map)));
+    /// Watches the paths that the cluster map has for this node's drives. If one was opened at none of them, the node may be
+    /// running on copies. Those paths then hold the originals, which must not stand in for a copy that is missing.
+    pub(crate) fn watch_recorded(&self, recorded: &BTreeMap<DriveId, &Path>) {
+        let is_moved = |(drive, layout): (&DriveId, &Layout)| {
+            recorded.contains_key(drive) && recorded.values().all(|path| *path != layout.mount)
+        };
+        if !self.state.lock().last_paths.iter().any(is_moved) {
+            recorded.values().for_each(|path| self.watch(&Layout::new(path)));
+        }
     }
 
     /// Opens drives in parallel. One that fails or hangs is logged and left out. Two copies of one drive are an error,

@@ -18,7 +18,7 @@ use lakeport_proto::control::{self, SetDriveState, command};
 use lakeport_shard::{ClusterShards, ShardStore};
 use lakeport_types::{DriveId, NodeId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -150,10 +150,8 @@ impl Watch {
     /// From now on looks at the paths of all drives that this node should have: one that was added while it ran may not
     /// be named in its command line.
     fn look_at_all(&self, map: &ClusterMap) {
-        let drives = map.drives.values();
-        for drive in drives.filter(|d| d.node == self.node && !d.is_gone()) {
-            self.drives.watch_drive(drive.id, &drive.label);
-        }
+        let own = map.drives.values().filter(|d| d.node == self.node && !d.is_gone());
+        self.drives.watch_recorded(&own.map(|d| (d.id, Path::new(&d.label))).collect());
     }
 
     fn let_go(&self, looked: &Looked) {

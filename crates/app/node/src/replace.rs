@@ -99,6 +99,7 @@ impl Replacer {
             self.drives.let_go(new);
             return Err(refuse(ErrorClass::PreconditionFailed, "Refused", refused.detail));
         }
+        self.drives.watch(&layout);
         self.kv.look_now();
         self.healer.drive_was_replaced();
         tracing::info!(old = %lost, %new, path = %drive.label, "drive replaced; healing starts");
