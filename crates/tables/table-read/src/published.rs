@@ -5,6 +5,7 @@ use crate::iceberg::IcebergState;
 use crate::iceberg::state::read_metadata;
 use crate::kernel::Cancel;
 use crate::limits::SNAPSHOT_DEADLINE;
+use crate::overwritten::has_uuid_in_name;
 use crate::reader::{At, TableReader};
 use crate::retained::LogLife;
 use crate::snapshot::TableSnapshot;
@@ -93,12 +94,37 @@ impl PublishedFiles {
         key: &str,
     ) -> Result<ObjectFacts, StoreError> {
         let removed_after = self.time.from;
-        match (store.with_view(self.view_of(bucket)).head(bucket, key).await, self.late) {
+        let published = store.with_view(self.view_of(bucket)).head(bucket, key).await;
+        let found = match (published, self.late) {
             (Err(StoreError::NotFound { .. }), Some(at)) => {
                 store.with_view(ReadView::AsOf { at, removed_after }).head(bucket, key).await
             }
             (found, _) => found,
+        };
+        match found {
+            Err(missing @ StoreError::NotFound { .. }) if self.order_in(bucket).is_none() => {
+                self.find_misdated(store, bucket, key).await?.ok_or(missing)
+            }
+            found => found,
         }
+    }
+
+    /// Where times select the objects, a wrong clock can date a file after its commit. Writers don't reuse a name with a UUID,
+    /// so such a key that has had only one content has the committed file, whatever its time.
+    async fn find_misdated(
+        &self,
+        store: &ReadOnlyStore,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Option<ObjectFacts>, StoreError> {
+        if !has_uuid_in_name(key) {
+            return Ok(None);
+        }
+        let last = store.with_view(ReadView::WITH_RETAINED.without_removed_by(self.time.from));
+        let found = last.head(bucket, key).await?;
+        let contents =
+            store.with_view(ReadView::CommitOrder(found.identity)).contents(bucket, key).await?;
+        Ok((contents.len() == 1).then_some(found))
     }
 }
 
