@@ -249,6 +249,26 @@ def test_a_server_on_copies_of_its_drives_leaves_the_originals_alone(make_store,
     assert [file_states(drive) for drive in originals] == before
 
 
+def test_an_original_does_not_stand_in_for_a_copy_that_is_missing_at_the_start(make_store):
+    store = make_store().start()
+    content = Content(store, n_small=5).fill()
+    store.terminate()
+    originals, store.drives = store.drives, [drive.with_name(f"copy-of-{drive.name}") for drive in store.drives]
+    for original, copy in zip(originals, store.drives):
+        copy_drive(original, copy)
+    before = [file_states(drive) for drive in originals]
+    unmount(store.drives[0])
+    store.start()
+    time.sleep(SEARCHES_S)
+    assert "drive is back" not in store.log()
+    content.put("on/the/copy", 500_000)
+    mount(store.drives[0])
+    wait_for(lambda: "drive is back" in store.log(), "the copy is found")
+    wait_for(lambda: all(row["state"] == "ok" for row in store.drive_rows().values()), "all drives are ok")
+    content.check()
+    assert [file_states(drive) for drive in originals] == before
+
+
 @pytest.mark.parametrize("n_drives", [1, 4])
 @pytest.mark.parametrize("has_meta_dir", [False, True])
 def test_a_server_does_not_start_with_a_drive_and_its_copy(make_store, tmp_path, n_drives, has_meta_dir):
