@@ -10,7 +10,10 @@ use lakeport_proto::control::{
     ChainLink, CreateShare, DeltaSource, IcebergChain, NewTable, Publish, PublishedVersion,
     ReaderRow, RemoveShare, UpdateShare, command, new_table, outcome,
 };
-use lakeport_table_read::{At, EngineTableStore, TableReader, TableStore, WriteMode};
+use lakeport_table_read::{
+    At, EngineTableStore, LogLife, PublishedFiles, ReadOnlyStore, StoreError, TableReader,
+    TableStore, WriteMode,
+};
 use lakeport_types::{BucketName, TimestampMs};
 use serde_json::json;
 use std::sync::Arc;
@@ -157,6 +160,31 @@ async fn only_promised_files_are_served_and_stay_retained() {
             .await;
         assert!(pinned.left_by_release().await.is_empty());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_first_content_of_a_unique_name_is_published_before_its_time() {
+    let pinned = Pinned::new(true).await;
+    let store = ReadOnlyStore::new(pinned.store.clone());
+    let is_served = async |files: &PublishedFiles, key: &str| {
+        let found = files.find(&store, BUCKET, key).await;
+        assert!(matches!(found, Ok(_) | Err(StoreError::NotFound { .. })), "{found:?}");
+        found.is_ok()
+    };
+    let (unique, reusable) = (format!("t/part-{UUID}.parquet"), "t/part-daily.parquet");
+    for key in [unique.as_str(), reusable] {
+        pinned.put(key, "rows".to_owned()).await;
+    }
+    let before_the_files = LogLife { from: TimestampMs(0), to: TimestampMs(1) };
+    let by_time = PublishedFiles { order: None, time: before_the_files, late: None };
+    let by_order = PublishedFiles { order: Some((BUCKET.to_owned(), 0)), ..by_time.clone() };
+    assert!(is_served(&by_time, &unique).await);
+    assert!(!is_served(&by_time, reusable).await);
+    assert!(!is_served(&by_order, &unique).await, "no clock affects a commit order");
+
+    let other = "other rows".to_owned().into();
+    pinned.store.write(BUCKET, &unique, other, WriteMode::Overwrite).await.unwrap();
+    assert!(!is_served(&by_time, &unique).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
