@@ -5,6 +5,7 @@ import random
 import re
 import threading
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import cluster
 import mutants
@@ -13,7 +14,9 @@ import schedule
 from cluster import wait_for
 from faults import volatile
 from harness import fuse_disk
+from history import History
 from load.clients import Load
+from load.operator import Operator
 from run import record
 from topology import TOPOLOGIES, choose
 from together import together
@@ -134,3 +137,15 @@ def test_a_volatile_disk_has_what_was_flushed(tmp_path):
     with pytest.raises(OSError):
         for _ in range(1000):
             disk.read(fuse_disk.DISK, transfer(0, 1))
+
+
+def test_the_operator_does_not_erase_a_drive_that_was_added_with_an_unknown_outcome(tmp_path):
+    removed = {"id": "old", "node": 2, "path": "/d1", "state": "removed"}
+    disk, node = Mock(path=Path("/d1")), Mock()
+    node.name = "n1"
+    node.admin.side_effect = [{"drives": [removed]}, TimeoutError("timed out"), {"drives": [removed]}, {}]
+    operator = Operator(Mock(nodes=[Mock(disks=[disk])]), Mock(pick=lambda: node), History(tmp_path / "history"), 1, (0, 0))
+    operator.leaving = removed
+    assert [operator.end(), operator.end()] == [False, True]
+    assert node.admin.call_args_list.count(call("POST", "nodes/2/drives", {"path": "/d1"})) == 2
+    disk.renew.assert_called_once()

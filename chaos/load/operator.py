@@ -22,6 +22,8 @@ class Operator:
         # The drive that leaves, and when it may stay.
         self.leaving, self.until = None, 0
         self.n_drives, self.n_geometries = 0, 0
+        # The ID of the last drive whose disk was exchanged for an empty one.
+        self.exchanged = None
 
     def start(self, load):
         load.start("operator", self.step, pause=2)
@@ -75,7 +77,10 @@ class Operator:
         def keep():
             now = next(d for d in node.admin("GET", "info")["drives"] if d["id"] == drive["id"])
             if now["state"] == "removed":
-                self.disk(drive["path"]).renew()
+                # Only once: after an unknown outcome, the new disk may be in use. The request itself is idempotent.
+                if self.exchanged != drive["id"]:
+                    self.disk(drive["path"]).renew()
+                    self.exchanged = drive["id"]
                 node.admin("POST", f"nodes/{drive['node']}/drives", {"path": drive["path"]})
             elif now["state"] == "draining":
                 node.admin("POST", f"drives/{drive['id']}/keep", {})
