@@ -53,8 +53,16 @@ def check(history):
         # An upgrade may end the URLs and credentials of generated files.
         if operation.get("before_upgrade_ended") and status in (403, 404):
             continue
+        if kind == "keep" and status == 412 and overlaps_fault_of_its_disk(operation, history):
+            continue
         if not is_told_wrong_time(operation, history):
             yield f"{operation.get('key')}: {operation['op']} was refused with {status} {operation.get('error')}", [operation]
+
+
+def overlaps_fault_of_its_disk(operation, history):
+    """A disk that fails or is unmounted while it is being formatted can't be added as a drive."""
+    faults = (o for o in history if o["op"] == "fault" and o.get("node") == operation["disk"])
+    return any(o["start"] <= operation["end"] and operation["start"] <= o["end"] for o in faults)
 
 
 def is_told_wrong_time(operation, history):

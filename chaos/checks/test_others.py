@@ -57,6 +57,15 @@ def test_refusals():
     assert refused("get", 403, 6, node="n1") and refused("get", 403, 4, node="n2") and refused("get", 400, 6, node="n2")
 
 
+def test_adding_a_drive_may_be_refused_only_during_a_fault_of_its_disk():
+    pulled = {"op": "fault", "fault": "unmounted", "node": "n5/d2", "result": "ok", "start": 5, "end": 9}
+
+    def refused(disk, start, end, status=412):
+        return list(refusals.check([pulled, {"op": "keep", "disk": disk, "result": "fail", "status": status, "start": start, "end": end}]))
+    assert not refused("n5/d2", 1, 6) and not refused("n5/d2", 8, 12)
+    assert refused("n5/d2", 1, 4) and refused("n5/d2", 10, 12) and refused("n5/d1", 1, 6) and refused("n5/d2", 1, 6, status=409)
+
+
 def test_torn():
     put, get = ({"op": op, "key": "k", "value": "a", "etag": "1", "size": 9} for op in ("put", "get"))
     assert not list(torn.check([put, get]))

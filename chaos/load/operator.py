@@ -73,22 +73,23 @@ class Operator:
     def end(self):
         """It may stay, or was empty before: then an empty disk takes its place. Says whether that is done."""
         node, drive = self.clients.pick(), self.leaving
+        owner, disk = self.find_disk(drive["path"])
 
         def keep():
             now = next(d for d in node.admin("GET", "info")["drives"] if d["id"] == drive["id"])
             if now["state"] == "removed":
                 # Only once: after an unknown outcome, the new disk may be in use. The request itself is idempotent.
                 if self.exchanged != drive["id"]:
-                    self.disk(drive["path"]).renew()
+                    disk.renew()
                     self.exchanged = drive["id"]
                 node.admin("POST", f"nodes/{drive['node']}/drives", {"path": drive["path"]})
             elif now["state"] == "draining":
                 node.admin("POST", f"drives/{drive['id']}/keep", {})
             return {"drive": drive["id"], "was": now["state"]}
-        return self.history.record(keep, op="keep", node=node.name)["result"] == "ok"
+        return self.history.record(keep, op="keep", node=node.name, disk=f"{owner.name}/{disk.path.name}")["result"] == "ok"
 
-    def disk(self, path):
-        return next(disk for node in self.cluster.nodes for disk in node.disks if str(disk.path) == path)
+    def find_disk(self, path):
+        return next((node, disk) for node in self.cluster.nodes for disk in node.disks if str(disk.path) == path)
 
     def finish(self):
         """Nothing leaves any more."""
