@@ -1,5 +1,8 @@
 """Iceberg streams after files that were retained for them have been released, withheld or uploaded again."""
 
+import itertools
+from functools import partial
+
 import pytest
 import requests
 from harness.rule_owner import TABLES, Owner
@@ -85,12 +88,27 @@ def new_token(owner):
     return Reader(owner.store.endpoint, owner.name, token, owner.store.home)
 
 
+def revoke_and_grant(owner, reader, how, meanwhile):
+    if how == "token":
+        for token in owner.store.cli_json("share", "token", "list", owner.path):
+            owner.store.cli("share", "token", "remove", f"it/{token['tokenId']}")
+        meanwhile()
+        return new_token(owner)
+    owner.store.cli("recipient", "revoke", f"{owner.path}-r", owner.name)
+    meanwhile()
+    owner.store.cli("recipient", "grant", f"{owner.path}-r", owner.name)
+    return reader
+
+
 @pytest.mark.parametrize("how", ["grant", "token"])
 @pytest.mark.parametrize("kind", [pytest.param("filtered", marks=pytest.mark.ci), *sorted(SHARES.keys() - {"filtered"})])
 def test_one_stream_fails_on_the_files_from_before_a_grant_and_the_next_starts(own_store, kind, how):
     owner = create_tables(own_store).share(*SHARES[kind])
     reader = owner.recipient() if how == "grant" else new_token(owner)
     running = [Stream(reader, name) for name in TABLES]
+    # Its promise keeps the files while the first recipient's grant is revoked.
+    other = owner.recipient("other")
+    assert [Stream(other, name).read() for name in TABLES] == [[1, 2]] * 2
     for n in 3, 4:
         assert [stream.read() for stream in running] == [list(range(1, n))] * 2
         compact_and_delete(owner)
@@ -115,6 +133,60 @@ def test_one_stream_fails_on_the_files_from_before_a_grant_and_the_next_starts(o
     owner.append(rows(5))
     publish(owner, kind)
     assert [stream.read() for stream in running] == [[1, 2, 3, 4, 5]] * 2
+
+
+def read_again_if_refused(make_stream):
+    try:
+        return make_stream().read()
+    except OSError:
+        return make_stream().read()
+
+
+REVOCATIONS = [
+    pytest.param(*case, marks=[pytest.mark.ci] * (case in {("filtered", "grant", "cached"), ("start", "grant", "restarted")}))
+    for case in itertools.product(sorted(SHARES.keys() - {"manual"}), ["grant", "token"], ["cached", "restarted"])
+]
+
+
+@pytest.mark.parametrize(("kind", "how", "listings"), REVOCATIONS)
+def test_streams_start_and_continue_after_files_were_released_during_a_revocation(own_store, kind, how, listings):
+    owner = create_tables(own_store).share(*SHARES[kind])
+    reader = owner.recipient() if how == "grant" else new_token(owner)
+    running = [Stream(reader, name) for name in TABLES]
+    for n in 3, 4:
+        assert [stream.read() for stream in running] == [list(range(1, n))] * 2
+        compact_and_delete(owner)
+        assert [stream.read() for stream in running] == [list(range(1, n))] * 2
+        owner.append(rows(n))
+    assert [stream.read() for stream in running] == [[1, 2, 3, 4]] * 2
+    assert retained(owner) > 0
+    reader = revoke_and_grant(owner, reader, how, lambda: wait_for(lambda: retained(owner) == 0, "the files are released"))
+    if listings == "restarted":
+        owner.store.restart()
+    for stream in running:
+        stream.reader = reader
+        assert read_again_if_refused(lambda stream=stream: stream) == [1, 2, 3, 4]
+        assert read_again_if_refused(partial(Stream, reader, stream.name)) == [1, 2, 3, 4]
+    owner.append(rows(5))
+    assert [stream.read() for stream in running] == [[1, 2, 3, 4, 5]] * 2
+
+
+@pytest.mark.parametrize("listings", ["cached", "restarted"])
+@pytest.mark.parametrize("kind", sorted(SHARES.keys() - {"manual"}))
+def test_a_stream_starts_after_files_were_deleted_during_a_revocation(own_store, kind, listings):
+    owner = create_tables(own_store).share(*SHARES[kind])
+    reader = owner.recipient()
+    assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
+
+    def delete_files():
+        compact_and_delete(owner)
+        wait_for(lambda: retained(owner) == 0, "no file is retained")
+        owner.append(rows(3))
+
+    revoke_and_grant(owner, reader, "grant", delete_files)
+    if listings == "restarted":
+        owner.store.restart()
+    assert [read_again_if_refused(partial(Stream, reader, name)) for name in TABLES] == [[1, 2, 3]] * 2
 
 
 @pytest.mark.ci

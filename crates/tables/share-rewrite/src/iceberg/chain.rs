@@ -15,6 +15,7 @@ use crate::files::{SourceBatch, SourceItem};
 use crate::internal;
 use crate::plan::Plan;
 use crate::reads::{Reader, from_version};
+use crate::retention::n_links_before_grant;
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::slots::{may_pass, plan_of_scope, scope_of};
@@ -33,7 +34,7 @@ use lakeport_table_read::{
     At, ChangesOf, Error, FileAction, IcebergState, TableSnapshot, commit_path,
 };
 use lakeport_table_write::ConvertedTable;
-use lakeport_types::{ErrorClass, HasClass};
+use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -656,11 +657,21 @@ impl SnapshotChain {
                 Err(error) => Err(error),
             };
             if rest.starts_with("list-") && file.as_ref().is_err_and(|error| !is_transient(error)) {
-                // Its files are lost. The next load begins a chain that a new stream can read.
-                self.replace(Vec::new()).await?;
+                self.drop_lost_links(appends[0]).await?;
             }
             file
         })
+    }
+
+    /// Leaves a chain that a new stream can read, after a manifest list could not be generated. Only the links from before
+    /// the recipient's grant are dropped if there are any, so that streams which have passed them continue.
+    async fn drop_lost_links(&self, first: Append) -> Result<(), Error> {
+        let granted = self.view.granted_ms(self.reader.recipient, self.reader.share)?;
+        let kept = match n_links_before_grant(self.links(), TimestampMs(granted.unwrap_or(0))) {
+            n_lost if n_lost > 0 && !self.precedes_erasure(first) => &self.links()[n_lost..],
+            _ => &[],
+        };
+        self.replace(kept.to_vec()).await.map(drop)
     }
 
     /// If this fails, the next delete begins a new chain.

@@ -35,6 +35,16 @@ fn first_intact_after(links: &[ChainLink], time: TimestampMs) -> u64 {
     }
 }
 
+/// How many generated links are dropped when a file is lost that may have been deleted before this grant.
+/// No promise retains files while a grant is revoked.
+pub(crate) fn n_links_before_grant(links: &[ChainLink], granted: TimestampMs) -> usize {
+    match links.first().is_some_and(|first| first.snapshot_id.is_none()) {
+        true => n_lost_links(links, first_intact_after(links, granted)),
+        // A load drops the links to the table's own snapshots once their manifest lists are gone.
+        false => 0,
+    }
+}
+
 /// The recipients of a shared table that have a chain, and the versions of all their links.
 fn chains_of(
     view: &ControlView,
@@ -117,7 +127,14 @@ impl Rewriter {
         }
         let since = readable_since(view, granted);
         let (all, object) = (ReadView::WITH_RETAINED, (bucket, key));
-        let Some(found) = self.find_object(all, object).await? else { return Ok(()) };
+        let Some(found) = self.find_object(all, object).await? else {
+            // The metadata that would tell which links need the file may have been released with it.
+            let is_data_file = !key.contains("_delta_log/") && !key.contains("/metadata/");
+            if is_data_file && n_links_before_grant(&links, granted) > 0 {
+                self.drop_links(table, reader, first_intact_after(&links, granted)).await?;
+            }
+            return Ok(());
+        };
         if self.find_object(all.without_removed_by(since), object).await?.is_some() {
             return Ok(());
         }
@@ -219,5 +236,22 @@ mod tests {
         };
         assert_eq!(intact(&generated), [2, 4, 7, 7]);
         assert_eq!(intact(&own), [2, 4, 7, 8]);
+    }
+
+    #[test]
+    fn a_lost_file_costs_only_the_links_that_precede_a_removal_before_the_grant() {
+        let link = |(version, operation): (u64, &str)| ChainLink {
+            version,
+            timestamp_ms: 10 * version.cast_signed(),
+            operation: operation.to_owned(),
+            ..ChainLink::default()
+        };
+        let generated = [(1, ""), (2, ""), (4, "replace"), (5, ""), (7, "delete")].map(link);
+        let own = generated.clone().map(|link| ChainLink { snapshot_id: Some(1), ..link });
+        let lost = |links: &[ChainLink]| {
+            [5, 15, 25, 45, 55, 75].map(|ms| n_links_before_grant(links, TimestampMs(ms)))
+        };
+        assert_eq!(lost(&generated), [0, 0, 2, 2, 4, 4]);
+        assert_eq!([lost(&own), lost(&generated[..2]), lost(&[])], [[0; 6]; 3]);
     }
 }

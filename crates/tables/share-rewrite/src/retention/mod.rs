@@ -19,6 +19,7 @@ mod readers;
 mod release;
 mod survey;
 
+pub(crate) use chains::n_links_before_grant;
 pub use locations::{iceberg_sources, locations_of};
 pub(crate) use readers::granted_at;
 pub use survey::RetainedBytes;
