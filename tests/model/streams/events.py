@@ -412,17 +412,28 @@ def rebuild(line: Pipeline) -> None:
 
 @event(0.15, 0.7)
 def withdraw_access(line: Pipeline) -> None:
+    def begin_iceberg_streams() -> None:
+        for job in line.jobs:
+            if job.consumer.kind == "iceberg":
+                line.run(line.new_job(job))
+
+    # A held-back share would serve files from before the grant until its next publication, and its consumers would fail only then.
+    cleans_up = line.world.seed % 3 == 0 and line.mode == "immediate" and line.world.feature_level >= BOUNDED_RETENTION
     with line.breaking(Cause.ACCESS):
         for verb in "revoke", "grant":
             with line.world.step(f"{verb} the share"):
                 for name in line.recipients:
                     line.admin("POST", f"/recipients/{name}/{verb}", {"shares": [SHARE]})
+            if verb == "revoke" and cleans_up:
+                # No promise retains these files.
+                engine_cleanup(line)
             append(line)
             line.drain()
         with line.world.step("a new Iceberg stream begins, which may need files from before the grant"):
-            for job in line.jobs:
-                if job.consumer.kind == "iceberg":
-                    line.run(line.new_job(job))
+            begin_iceberg_streams()
+    if cleans_up:
+        with line.world.step("the next new Iceberg stream must not fail"):
+            begin_iceberg_streams()
 
 
 @event(0.15, 0.7)
