@@ -45,6 +45,12 @@ pub(crate) fn n_links_before_grant(links: &[ChainLink], granted: TimestampMs) ->
     }
 }
 
+/// Clients also probe for folders and metadata files that never existed.
+fn is_data_file(key: &str) -> bool {
+    [".parquet", ".orc", ".avro"].iter().any(|extension| key.ends_with(extension))
+        && !["_delta_log/", "/metadata/"].iter().any(|folder| key.contains(folder))
+}
+
 /// The recipients of a shared table that have a chain, and the versions of all their links.
 fn chains_of(
     view: &ControlView,
@@ -129,8 +135,7 @@ impl Rewriter {
         let (all, object) = (ReadView::WITH_RETAINED, (bucket, key));
         let Some(found) = self.find_object(all, object).await? else {
             // The metadata that would tell which links need the file may have been released with it.
-            let is_data_file = !key.contains("_delta_log/") && !key.contains("/metadata/");
-            if is_data_file && n_links_before_grant(&links, granted) > 0 {
+            if is_data_file(key) && n_links_before_grant(&links, granted) > 0 {
                 self.drop_links(table, reader, first_intact_after(&links, granted)).await?;
             }
             return Ok(());

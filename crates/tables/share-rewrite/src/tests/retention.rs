@@ -244,7 +244,8 @@ async fn a_refused_file_shortens_a_chain_that_needs_it_from_before_the_grant() {
     pinned.record_chain().await;
     let (before_delete, after_delete) = (TimestampMs(0), TimestampMs(u64::MAX / 2));
     for (key, granted, expected) in [
-        ("t/_delta_log/_last_checkpoint", after_delete, &[1, 2, 3][..]),
+        ("t/_delta_log", after_delete, &[1, 2, 3][..]),
+        ("t/_delta_log/00000000000000000010.checkpoint.parquet", after_delete, &[1, 2, 3]),
         (FILES[0], after_delete, &[1, 2, 3]),
         (FILES[1], before_delete, &[1, 2, 3]),
         (FILES[1], after_delete, &[3]),
@@ -273,8 +274,11 @@ async fn a_released_file_shortens_only_a_chain_from_before_the_grant() {
     for (granted_ms, expected) in [(5, &[1, 2, 3][..]), (15, &[2, 3]), (35, &[3])] {
         let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
         let reader = (READER, TimestampMs(granted_ms));
-        let dropped =
-            pinned.rewriter.drop_unreadable_links((&view, &table), reader, (BUCKET, "t/absent"));
+        let dropped = pinned.rewriter.drop_unreadable_links(
+            (&view, &table),
+            reader,
+            (BUCKET, "t/absent.parquet"),
+        );
         dropped.await.unwrap();
         assert_eq!(pinned.chain().await, expected, "a grant at {granted_ms}");
     }
