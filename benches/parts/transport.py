@@ -7,7 +7,7 @@ from runner.results import table
 from parts.metadata import example
 
 SAYS = "a stream between nodes beside plain TCP and the cipher alone (about a minute)"
-LINE = re.compile(r"^(plain TCP|gRPC writes|framed writes|gRPC reads|framed reads|cipher alone)\s+([\d.]+) GB/s\s+cpu\s+([\d.]+) s/GB", re.M)
+LINE = re.compile(r"^(plain TCP|framed writes|framed reads|cipher alone)\s+([\d.]+) GB/s\s+cpu\s+([\d.]+) s/GB", re.M)
 
 
 def run(context):
@@ -15,7 +15,7 @@ def run(context):
     seen = {}
     for what, speed, cpu in LINE.findall(example(context, "streams", gigabytes, rounds)):
         seen.setdefault(what, []).append((float(speed), float(cpu)))
-    if len(seen) != 6:
+    if len(seen) != 4:
         raise Fault("the example prints another form than is expected here")
     middle = {what: [median(column) for column in zip(*samples)] for what, samples in seen.items()}
     more = median([nodes[1] - plain[1] for nodes, plain in zip(seen["framed writes"], seen["plain TCP"])])

@@ -219,16 +219,6 @@ impl Budgets {
     }
 }
 
-/// Both directions fit into the open files that clients, segments and RocksDB leave.
-const FRAMED_FILES_PART: u64 = 64;
-const FRAMED_PER_PEER: usize = 64;
-
-/// Framed connections that a node opens to others, and again that it accepts.
-pub(crate) fn framed_connections(machine: Machine, n_peers: usize) -> usize {
-    let share = usize::try_from(machine.open_files / FRAMED_FILES_PART).unwrap_or(usize::MAX);
-    share.min(lakeport_rpc::FRAMED_CONNECTIONS_MAX.max(FRAMED_PER_PEER * n_peers))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

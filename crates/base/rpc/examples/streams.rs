@@ -7,13 +7,13 @@
 //! alone, once to seal and once to open, is a lower bound.
 
 use async_trait::async_trait;
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use bytes::Bytes;
 use futures::stream;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_rpc::{
-    Authority, Caller, Frame, Frames, Lane, Outflow, Peers, Refusal, Route, Server, ServerSettings,
-    Service, Services, Tls,
+    Authority, Caller, Destination, Fetch, Frame, Frames, Outflow, Peers, Refusal, Server,
+    ServerSettings, Service, Services, Tls,
 };
 use lakeport_types::{ClusterId, DriveId, NodeId};
 use std::error::Error;
@@ -60,31 +60,15 @@ fn node(id: u64, authority: &Authority) -> Result<Arc<Tls>, Box<dyn Error>> {
     Ok(tls)
 }
 
-/// Streams over gRPC.
-async fn nodes(peers: &Peers, pieces: usize) -> Result<(), Box<dyn Error>> {
-    let body = Bytes::from(vec![7u8; PIECE]);
-    let sends = (0..STREAMS).map(|_| {
-        let body = body.clone();
-        let frames =
-            (0..pieces / STREAMS).map(move |_| Frame { head: Bytes::new(), body: body.clone() });
-        let sink = ("sink", "take");
-        peers.send(TO, Lane::Bulk, sink, stream::iter(frames), Duration::from_secs(600))
-    });
-    futures::future::try_join_all(sends).await?;
-    Ok(())
-}
-
-/// The same over framed connections, as shards are written.
+/// Sends streams, as shards are written.
 async fn framed_writes(peers: &Arc<Peers>, pieces: usize) -> Result<(), Box<dyn Error>> {
     let frame = Frame { head: Bytes::new(), body: vec![7u8; PIECE].into() };
     let mut sends = Vec::new();
     for key in 0..STREAMS as u64 {
-        let to = (TO, DriveId(Uuid::from_u128(key.into())));
-        let outflow = || Outflow::new(Arc::clone(peers), to, ("sink", "take"), key);
-        while !outflow().is_framed() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        let (outflow, frames) = (outflow(), stream::iter(vec![frame.clone(); pieces / STREAMS]));
+        let drive = DriveId(Uuid::from_u128(key.into()));
+        let to = Destination { node: TO, drive, service: "sink", method: "take" };
+        let outflow = Outflow::connect(Arc::clone(peers), to, key, Duration::from_secs(60)).await?;
+        let frames = stream::iter(vec![frame.clone(); pieces / STREAMS]);
         sends.push(async move { outflow.send(frames, Duration::from_secs(600)).await });
     }
     futures::future::try_join_all(sends).await?;
@@ -119,20 +103,20 @@ async fn plain(pieces: usize) -> Result<(), Box<dyn Error>> {
 }
 
 /// The same bytes as responses, as shards are read.
-async fn reads(peers: &Arc<Peers>, route: Route, pieces: usize) -> Result<(), Box<dyn Error>> {
+async fn reads(peers: &Arc<Peers>, pieces: usize) -> Result<(), Box<dyn Error>> {
     let readers = (0..STREAMS).map(|_| {
         let peers = Arc::clone(peers);
         tokio::spawn(async move {
             for _ in 0..pieces / STREAMS {
-                peers
-                    .call_aligned(
-                        TO,
-                        route,
-                        ("sink", "read"),
-                        Frame::default(),
-                        Duration::from_secs(60),
-                    )
-                    .await?;
+                let fetch = Fetch {
+                    node: TO,
+                    service: "sink",
+                    method: "read",
+                    request: Frame::default(),
+                    expected: None,
+                    allowed: Duration::from_secs(60),
+                };
+                peers.fetch(fetch).await?;
             }
             Ok::<_, lakeport_rpc::Error>(())
         })
@@ -145,7 +129,7 @@ async fn reads(peers: &Arc<Peers>, route: Route, pieces: usize) -> Result<(), Bo
 
 /// The cipher alone.
 fn cipher(pieces: usize) -> Result<(), Box<dyn Error>> {
-    let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &[3; 32])?);
+    let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, &[3; 16])?);
     let mut record = vec![7u8; RECORD];
     for _ in 0..pieces * (PIECE / RECORD) {
         let nonce = || Nonce::assume_unique_for_key([1; 12]);
@@ -191,24 +175,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let pieces = gigabytes * 1000;
     let bytes = (pieces * PIECE) as f64;
-    nodes(&peers, 64).await?;
+    framed_writes(&peers, 64).await?;
+    reads(&peers, 64).await?;
     for _ in 0..rounds {
         let before = (cpu(), Instant::now());
         plain(pieces).await?;
         report("plain TCP", bytes, before);
         let before = (cpu(), Instant::now());
-        nodes(&peers, pieces).await?;
-        report("gRPC writes", bytes, before);
-        let before = (cpu(), Instant::now());
         framed_writes(&peers, pieces).await?;
         report("framed writes", bytes, before);
-        for (name, route) in
-            [("gRPC reads", Lane::Bulk.into()), ("framed reads", Route::SHARD_READ)]
-        {
-            let before = (cpu(), Instant::now());
-            reads(&peers, route, pieces).await?;
-            report(name, bytes, before);
-        }
+        let before = (cpu(), Instant::now());
+        reads(&peers, pieces).await?;
+        report("framed reads", bytes, before);
         let before = (cpu(), Instant::now());
         cipher(pieces)?;
         report("cipher alone", bytes, before);

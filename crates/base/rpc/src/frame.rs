@@ -1,8 +1,8 @@
-use crate::zero_copy_body::ZeroCopyBody;
+use crate::framed::TOO_LARGE;
 use bytes::{Buf, BufMut, Bytes};
 use lakeport_env::AlignedBuf;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// The largest frame, head and body. Shards and commands travel in 4 MiB at most; the longest is the
 /// trailer of a parity shard of 5 GiB, which has the hashes of three shards: 8 MiB.
@@ -58,98 +58,47 @@ impl From<AlignedFrame> for Frame {
     }
 }
 
-/// A frame as tonic gives it.
-pub(crate) enum Arrived {
-    /// It was read as a whole.
-    Whole(Frame),
-    /// Its body bypassed tonic's buffer.
-    Parted(AlignedFrame),
-}
-
-impl From<Arrived> for Frame {
-    fn from(arrived: Arrived) -> Self {
-        match arrived {
-            Arrived::Whole(frame) => frame,
-            Arrived::Parted(frame) => frame.into(),
-        }
-    }
-}
-
-impl From<Arrived> for AlignedFrame {
-    fn from(arrived: Arrived) -> Self {
-        match arrived {
-            Arrived::Whole(frame) => frame.into(),
-            Arrived::Parted(frame) => frame,
-        }
-    }
-}
-
 /// Frames as gRPC messages: `u32` length of the head, head, body.
-#[derive(Clone, Default)]
-pub(crate) struct FrameCodec {
-    /// Where the bodies are, when tonic gets none.
-    zero_copy_body: Option<ZeroCopyBody>,
-}
-
-impl FrameCodec {
-    pub(crate) fn new(zero_copy_body: Option<ZeroCopyBody>) -> Self {
-        Self { zero_copy_body }
-    }
-}
+pub(crate) struct FrameCodec;
 
 impl Codec for FrameCodec {
     type Encode = Frame;
-    type Decode = Arrived;
+    type Decode = Frame;
     type Encoder = Self;
     type Decoder = Self;
 
     fn encoder(&mut self) -> Self {
-        self.clone()
+        Self
     }
 
     fn decoder(&mut self) -> Self {
-        self.clone()
+        Self
     }
 }
-
-/// A frame leaves as soon as it is encoded. Gathering small ones would delay a heartbeat, and would
-/// separate a zero-copy body from its head.
-const BUFFERS: (usize, usize) = (8 * 1024, 1);
 
 impl Encoder for FrameCodec {
     type Item = Frame;
     type Error = Status;
 
     fn encode(&mut self, frame: Frame, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let too_large = || Status::internal("a frame exceeds the size limit");
+        let too_large = || Status::internal(TOO_LARGE);
         if frame.len() > FRAME_BYTES_MAX {
             return Err(too_large());
         }
         let head_len = u32::try_from(frame.head.len()).map_err(|_| too_large())?;
-        let body = match &self.zero_copy_body {
-            Some(zero_copy_body) => {
-                zero_copy_body.put_leaving(frame.body);
-                Bytes::new()
-            }
-            None => frame.body,
-        };
-        out.reserve(PREFIX_LEN + frame.head.len() + body.len());
+        out.reserve(PREFIX_LEN + frame.len());
         out.put_u32(head_len);
         out.put_slice(&frame.head);
-        out.put_slice(&body);
+        out.put_slice(&frame.body);
         Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFERS.0, BUFFERS.1)
     }
 }
 
 impl Decoder for FrameCodec {
-    type Item = Arrived;
+    type Item = Frame;
     type Error = Status;
 
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Arrived>, Status> {
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Frame>, Status> {
         // Also of an answer, and then the peer has acted: no word that would say otherwise.
         let cut = || Status::internal("a frame is truncated");
         if from.remaining() < PREFIX_LEN {
@@ -160,11 +109,6 @@ impl Decoder for FrameCodec {
             return Err(cut());
         }
         let head = from.copy_to_bytes(head_len);
-        Ok(Some(match &self.zero_copy_body {
-            Some(zero_copy_body) => {
-                Arrived::Parted(AlignedFrame { head, body: zero_copy_body.take_arrived() })
-            }
-            None => Arrived::Whole(Frame { head, body: from.copy_to_bytes(from.remaining()) }),
-        }))
+        Ok(Some(Frame { head, body: from.copy_to_bytes(from.remaining()) }))
     }
 }

@@ -1,22 +1,15 @@
-//! Length-prefixed frames without HTTP/2, one call at a time. Format: `docs/internals/formats/framed-reads.md`.
-//!
-//! It has no error responses. Either end closes the connection instead, and the caller repeats the call over gRPC.
+//! Length-prefixed frames, and the head of a request. Format: `docs/internals/formats/framed-reads.md`.
 
 use crate::frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
 use bytes::{Buf, BufMut, Bytes};
 use lakeport_env::AlignedBuf;
 use std::io;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// How long a client keeps an unused connection. The server waits twice as long.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Framed connections that a node opens, and that it accepts, by default. One that sends has a buffer of 256 KiB.
-pub const FRAMED_CONNECTIONS_MAX: usize = 512;
-/// Encrypted before each system call, instead of the 64 KiB of rustls.
+/// Bytes that are encrypted for one vectored write, instead of the 64 KiB of rustls.
 pub(crate) const WRITE_BYTES: usize = 256 * 1024;
-/// Progress is reported in steps of this size, which take half a second at 1 Mbit/s.
-const PROGRESS_BYTES: usize = 64 * 1024;
+pub(crate) const TOO_LARGE: &str = "a frame exceeds the size limit";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -54,11 +47,8 @@ impl Request {
     }
 }
 
-pub(crate) fn check_size(len: usize) -> io::Result<()> {
-    match len <= FRAME_BYTES_MAX {
-        true => Ok(()),
-        false => Err(io::Error::other("a frame exceeds the size limit")),
-    }
+fn check_size(len: usize) -> io::Result<()> {
+    if len <= FRAME_BYTES_MAX { Ok(()) } else { Err(io::Error::other(TOO_LARGE)) }
 }
 
 pub(crate) fn put_lengths(out: &mut Vec<u8>, frame: &Frame) -> io::Result<()> {
@@ -69,30 +59,25 @@ pub(crate) fn put_lengths(out: &mut Vec<u8>, frame: &Frame) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: Frame) -> io::Result<()> {
-    let mut lengths = Vec::new();
-    put_lengths(&mut lengths, &frame)?;
-    let mut bytes = Bytes::from(lengths).chain(frame.head).chain(frame.body);
-    stream.write_all_buf(&mut bytes).await?;
-    stream.flush().await
-}
-
-pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<AlignedFrame> {
-    read_reporting(stream, || ()).await
-}
-
-/// As [`read`], and calls `progress` as parts of the frame arrive.
-pub(crate) async fn read_reporting(
+/// Reads one frame, and calls `progress` as its parts arrive. Not cancel safe.
+pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     progress: impl Fn(),
 ) -> io::Result<AlignedFrame> {
     let head_len = stream.read_u32().await? as usize;
     let body_len = stream.read_u32().await? as usize;
     check_size(head_len.saturating_add(body_len))?;
-    let (mut head, mut body) = (vec![0u8; head_len], AlignedBuf::unfilled(body_len));
-    for part in head.chunks_mut(PROGRESS_BYTES).chain(body.chunks_mut(PROGRESS_BYTES)) {
-        progress();
-        stream.read_exact(part).await?;
+    let mut head = vec![0u8; head_len];
+    let mut body = AlignedBuf::unfilled(body_len);
+    for part in [&mut head[..], &mut body[..]] {
+        let mut filled = 0;
+        while filled < part.len() {
+            match stream.read(&mut part[filled..]).await? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                len => filled += len,
+            }
+            progress();
+        }
     }
     Ok(AlignedFrame { head: head.into(), body })
 }
@@ -115,21 +100,23 @@ mod tests {
     #[tokio::test]
     async fn version_1_is_stable() {
         let mut bytes = Vec::new();
-        write(&mut bytes, request().encode()).await.unwrap();
+        let frame = request().encode();
+        put_lengths(&mut bytes, &frame).unwrap();
+        bytes.put(frame.head.chain(frame.body));
         assert_eq!(bytes, VERSION_1);
-        let frame = read(&mut &bytes[..]).await.unwrap();
+        let frame = read(&mut &bytes[..], || ()).await.unwrap();
         assert_eq!(Request::decode(frame.into()), Some(request()));
     }
 
     #[tokio::test]
     async fn truncated_and_oversized_frames_are_errors() {
         for len in 0..VERSION_1.len() {
-            assert!(read(&mut &VERSION_1[..len]).await.is_err(), "{len}");
+            assert!(read(&mut &VERSION_1[..len], || ()).await.is_err(), "{len}");
         }
         for end in 8..22 {
             assert_eq!(Request::decode(Frame::of(&VERSION_1[8..end])), None);
         }
-        let error = read(&mut &[0xff; 8][..]).await.unwrap_err();
+        let error = read(&mut &[0xff; 8][..], || ()).await.unwrap_err();
         assert!(error.to_string().contains("size limit"), "{error}");
     }
 }

@@ -3,10 +3,10 @@
 //! A node has one cluster listener ([`Server`]) and one set of connections to the others ([`Peers`]).
 //! Both ends prove who they are by certificates of the cluster's own authority, which name cluster
 //! and node; who knows only the join secret gets as far as the service that takes in new nodes. What
-//! travels are [`Frame`]s in gRPC messages (tonic) over HTTP/2; what they mean is for the crates above,
-//! which declare [`Method`]s or implement a [`Service`]. The time a caller allows travels with the call. Shard reads and writes
-//! bypass HTTP/2 where they can ([`Route::SHARD_READ`]). Shard data is flow-controlled ([`Peers::fetch`], [`Outflow`]).
-//! Raft and small calls use a lighter protocol (`mux`) with peers that support it.
+//! travels are [`Frame`]s; what they mean is for the crates above, which declare [`Method`]s or implement a
+//! [`Service`]. The time a caller allows travels with the call. Raft and small calls are multiplexed (`mux`). Shard
+//! reads and writes use framed connections (`streams`), and are flow-controlled ([`Peers::fetch`], [`Outflow`]).
+//! Snapshots, joining and the other calls of [`Lane::Bulk`] use gRPC (tonic).
 //!
 //! **Invariants:** an error says whether the peer can have acted on the call. No call without a
 //! deadline. A caller is a node only by a certificate of this cluster, checked against its membership
@@ -19,18 +19,15 @@ mod frame;
 mod framed;
 mod method;
 mod mux;
-mod sealed;
 mod server;
 mod service;
 mod streams;
 mod tls;
-mod zero_copy_body;
 
-pub use client::{Lane, Outflow, Peers, Route};
+pub use client::{Destination, Expected, Fetch, Lane, Outflow, Peers};
 pub use error::{Error, Refusal};
 pub use flow::{QueueDelay, Stopwatch};
 pub use frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
-pub use framed::FRAMED_CONNECTIONS_MAX;
 pub use method::{Method, Payload, Router};
 pub use server::{Admit, Server, ServerSettings};
 pub use service::{Caller, Frames, Service, Services};

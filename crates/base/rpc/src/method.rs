@@ -24,10 +24,8 @@ impl<T: Serialize + DeserializeOwned> Payload for T {
     }
 
     fn from_frame(frame: Frame) -> Result<Self, String> {
-        // Releases up to 0.2.0 send an empty frame to some methods without parameters.
-        let json = if frame.head.is_empty() { &b"null"[..] } else { &frame.head[..] };
         // Serde's own message can quote a value, which may be a key.
-        serde_json::from_slice(json)
+        serde_json::from_slice(&frame.head)
             .map_err(|error| format!("unexpected JSON at column {}", error.column()))
     }
 }

@@ -1,5 +1,5 @@
 use crate::error::Refusal;
-use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
+use crate::frame::{AlignedFrame, Frame, FrameCodec};
 use crate::server::Inflow;
 use async_trait::async_trait;
 use lakeport_types::NodeId;
@@ -63,13 +63,13 @@ pub trait Service: Send + Sync + 'static {
 pub struct Frames(Source);
 
 enum Source {
-    Wire(Box<Streaming<Arrived>>),
+    Wire(Box<Streaming<Frame>>),
     Framed(Inflow),
     Here(futures::stream::BoxStream<'static, Frame>),
 }
 
 impl Frames {
-    pub(crate) fn of_wire(stream: Streaming<Arrived>) -> Self {
+    pub(crate) fn of_wire(stream: Streaming<Frame>) -> Self {
         Self(Source::Wire(Box::new(stream)))
     }
 
@@ -84,27 +84,22 @@ impl Frames {
 
     /// The next frame; `None` when the sender has ended the stream. Fails if the stream broke off.
     pub async fn next(&mut self) -> Result<Option<Frame>, String> {
-        Ok(self.arrived().await?.map(Frame::from))
-    }
-
-    /// As [`Self::next`], for who hands the body to a drive. What comes over a connection for shards was put into its
-    /// buffer as it arrived.
-    pub async fn next_aligned(&mut self) -> Result<Option<AlignedFrame>, String> {
-        Ok(self.arrived().await?.map(AlignedFrame::from))
-    }
-
-    async fn arrived(&mut self) -> Result<Option<Arrived>, String> {
         match &mut self.0 {
             Source::Wire(stream) => {
                 let next = stream.message().await;
                 next.map_err(|status| status.message().to_owned())
             }
-            Source::Framed(inflow) => Ok(inflow.next().await?.map(Arrived::Parted)),
-            Source::Here(stream) => {
-                let next = futures::StreamExt::next(stream).await;
-                Ok(next.map(Arrived::Whole))
-            }
+            Source::Framed(inflow) => Ok(inflow.next().await?.map(Frame::from)),
+            Source::Here(stream) => Ok(futures::StreamExt::next(stream).await),
         }
+    }
+
+    /// Returns the next frame with its body in a buffer for drives. A framed connection needs no copy for that.
+    pub async fn next_aligned(&mut self) -> Result<Option<AlignedFrame>, String> {
+        if let Source::Framed(inflow) = &mut self.0 {
+            return inflow.next().await;
+        }
+        Ok(self.next().await?.map(AlignedFrame::from))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Many streams of frames on one TLS connection, for shard writes. Format: `docs/internals/formats/framed-writes.md`.
+//! The messages of a framed connection, which carries many shard reads or writes at once. Formats:
+//! `docs/internals/formats/framed-reads.md` and `framed-writes.md`.
 
 use crate::client::limits::BULK_PINGS;
 use crate::frame::{AlignedFrame, Frame};
@@ -34,10 +35,12 @@ pub(crate) enum Kind {
     Refused = 8,
     Aborted = 9,
     Close = 10,
+    // From the client, on a connection for reads.
+    Call = 11,
 }
 
 /// In the order of their numbers.
-const KINDS: [Kind; 11] = [
+const KINDS: [Kind; 12] = [
     Kind::Keepalive,
     Kind::Open,
     Kind::Data,
@@ -49,6 +52,7 @@ const KINDS: [Kind; 11] = [
     Kind::Refused,
     Kind::Aborted,
     Kind::Close,
+    Kind::Call,
 ];
 
 /// The number is the stream's.
@@ -59,7 +63,8 @@ pub(crate) fn cost(len: usize) -> u32 {
     u32::try_from(len + FRAME_OVERHEAD_BYTES).unwrap_or(u32::MAX)
 }
 
-/// The messages to write, in order. Credit bounds the data, and the open streams bound the rest.
+/// The messages to write, in order. Credit bounds the data of writes, the server's queue limit the responses of reads, and
+/// the open streams the rest.
 #[derive(Clone)]
 pub(crate) struct Outbox(mpsc::UnboundedSender<Message<Frame>>);
 
@@ -107,17 +112,18 @@ impl Writer {
     }
 }
 
-/// Reads one message, and calls `progress` as its parts arrive. Not cancel safe.
+/// Reads one message, and calls `progress` with its stream number as its parts arrive. Not cancel safe.
 pub(crate) async fn read(
     socket: &mut (impl AsyncRead + Unpin),
-    progress: impl Fn(),
+    progress: impl Fn(u64),
 ) -> io::Result<Message<AlignedFrame>> {
     let mut prefix = [0; 9];
     socket.read_exact(&mut prefix).await?;
-    progress();
     let [kind, id @ ..] = prefix;
     let kind = *KINDS.get(usize::from(kind)).ok_or_else(unexpected)?;
-    Ok((kind, u64::from_be_bytes(id), framed::read_reporting(socket, progress).await?))
+    let id = u64::from_be_bytes(id);
+    progress(id);
+    Ok((kind, id, framed::read(socket, || progress(id)).await?))
 }
 
 pub(crate) fn unexpected() -> io::Error {
@@ -152,32 +158,59 @@ impl Watchdog {
 mod tests {
     use super::*;
 
-    const VERSION_1: &[u8] = include_bytes!("../tests/data/v1/streams.bin");
+    const WRITES_1: &[u8] = include_bytes!("../tests/data/v1/streams.bin");
+    const READS_3: &[u8] = include_bytes!("../tests/data/v3/reads.bin");
 
-    #[tokio::test]
-    async fn version_1_is_stable() {
-        let frame = Frame { head: "head".into(), body: "by".into() };
+    async fn assert_encoded_as(messages: &[Message<Frame>], mut golden: &[u8]) {
         let (outbox, writer) = outbox();
-        for kind in KINDS {
-            outbox.send(kind, 258, frame.clone());
+        for (kind, id, frame) in messages {
+            outbox.send(*kind, *id, frame.clone());
         }
         drop(outbox);
         let mut bytes = Vec::<u8>::new();
         writer.run(&mut bytes).await.unwrap();
-        assert_eq!(bytes, VERSION_1);
-        let mut rest = VERSION_1;
-        for expected in KINDS {
-            let (kind, id, found) = read(&mut rest, || ()).await.unwrap();
-            assert_eq!((kind, id, Frame::from(found)), (expected, 258, frame.clone()));
+        assert_eq!(bytes, golden);
+        for expected in messages {
+            let (kind, id, found) = read(&mut golden, |_| ()).await.unwrap();
+            assert_eq!(&(kind, id, Frame::from(found)), expected);
         }
     }
 
     #[tokio::test]
+    async fn version_1_of_writes_is_stable() {
+        let frame = Frame { head: "head".into(), body: "by".into() };
+        let kinds = KINDS.into_iter().filter(|kind| *kind != Kind::Call);
+        let messages: Vec<_> = kinds.map(|kind| (kind, 258, frame.clone())).collect();
+        assert_encoded_as(&messages, WRITES_1).await;
+    }
+
+    #[tokio::test]
+    async fn version_3_of_reads_is_stable() {
+        let request = framed::Request {
+            allowed: Duration::from_secs(1),
+            service: "shard".to_owned(),
+            method: "ask".to_owned(),
+            frame: Frame::of("read"),
+        };
+        let messages = [
+            (Kind::Keepalive, 0, Frame::default()),
+            (Kind::Call, 258, request.encode()),
+            (Kind::Response, 258, Frame { head: "head".into(), body: "body".into() }),
+            (Kind::Refused, 259, Frame::of("busy")),
+            (Kind::Cancel, 260, Frame::default()),
+            (Kind::Aborted, 260, Frame::of("cancelled")),
+            (Kind::Close, 0, Frame::default()),
+        ];
+        assert_encoded_as(&messages, READS_3).await;
+    }
+
+    #[tokio::test]
     async fn truncated_and_unknown_messages_are_errors() {
-        for len in 0..VERSION_1.len() / KINDS.len() {
-            assert!(read(&mut &VERSION_1[..len], || ()).await.is_err(), "{len}");
+        // The first message has a prefix of 17 bytes and a frame of 6.
+        for len in 0..23 {
+            assert!(read(&mut &WRITES_1[..len], |_| ()).await.is_err(), "{len}");
         }
-        let error = read(&mut &[11u8; 17][..], || ()).await.unwrap_err();
+        let error = read(&mut &[12u8; 17][..], |_| ()).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 

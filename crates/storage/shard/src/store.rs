@@ -97,10 +97,6 @@ pub trait ShardStore: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// From now on the drives of this node may store small shards packed. To be called only at a feature level that
-    /// no release without packing can join.
-    fn allow_packing(&self) {}
-
     /// Asks how the drives of other nodes are, where [`Self::drives`] only remembers it; `false` where there
     /// is nobody to ask. Takes a second at most. Cancel safe.
     async fn refresh(&self) -> bool {

@@ -1,11 +1,10 @@
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, Pings, READ_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
+use super::link::Closable;
 use super::mux::Multiplexed;
 use super::pulse::{Heard, Pulse};
-use crate::flow::Stopwatch;
 use crate::tls::Protocol;
-use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -24,17 +23,13 @@ use tokio_rustls::client::TlsStream;
 use tonic::body::Body;
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LATE: &str = "timed out connecting";
+pub(super) const NOT_A_NODE: &str = "this node is not a member of a cluster";
 
 pub(super) type Stream = TlsStream<BufReader<Heard>>;
 
-/// Connects with mutual TLS, without a time limit. Whatever arrives counts for the pulse.
-pub(super) async fn connect(
-    address: &str,
-    name: ServerName<'static>,
-    tls: Arc<ClientConfig>,
-    pulse: Arc<Pulse>,
-    pings: Pings,
-) -> io::Result<Stream> {
+/// Opens a socket, without a time limit. Whatever arrives counts for the pulse.
+pub(super) async fn dial(address: &str, pulse: Arc<Pulse>, pings: Pings) -> io::Result<Heard> {
     let stream = TcpStream::connect(address).await.inspect_err(|error| {
         // The machine has answered.
         if error.kind() == io::ErrorKind::ConnectionRefused {
@@ -43,8 +38,23 @@ pub(super) async fn connect(
     })?;
     stream.set_nodelay(true)?;
     pings.keep_short(&stream);
-    let stream = BufReader::with_capacity(READ_BUFFER_BYTES, Heard::new(stream, pulse));
-    TlsConnector::from(tls).connect(name, stream).await
+    Ok(Heard::new(stream, pulse))
+}
+
+/// Makes the handshake of mutual TLS, without a time limit.
+pub(super) async fn handshake(
+    socket: Heard,
+    name: ServerName<'static>,
+    tls: Arc<ClientConfig>,
+) -> io::Result<Stream> {
+    let socket = BufReader::with_capacity(READ_BUFFER_BYTES, socket);
+    TlsConnector::from(tls).connect(name, socket).await
+}
+
+/// Limits the time for opening a connection to [`CONNECT_TIMEOUT`].
+pub(super) async fn in_time<T>(opening: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let opened = tokio::time::timeout(CONNECT_TIMEOUT, opening).await;
+    opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, LATE)))
 }
 
 /// An open connection. Clones share it.
@@ -59,9 +69,6 @@ pub(super) struct Http2 {
     requests: SendRequest<Body>,
     /// Closed when the connection is.
     open: watch::Receiver<()>,
-    /// Where the bodies of one call are, when tonic gets none.
-    zero_copy_body: Option<ZeroCopyBody>,
-    progress: Option<Stopwatch>,
 }
 
 impl Connection {
@@ -75,7 +82,7 @@ impl Connection {
     ) -> BoxFuture<'a, io::Result<Self>> {
         Box::pin(async move {
             let opening = async {
-                let stream = connect(address, name, tls, pulse, pings).await?;
+                let stream = handshake(dial(address, pulse, pings).await?, name, tls).await?;
                 if Protocol::is_multiplexed(stream.get_ref().1.alpn_protocol()) {
                     return Ok(Self::Multiplexed(Multiplexed::start(stream, pings)));
                 }
@@ -99,30 +106,10 @@ impl Connection {
                     }
                     drop(is_open);
                 });
-                Ok(Self::Http2(Http2 { requests, open, zero_copy_body: None, progress: None }))
+                Ok(Self::Http2(Http2 { requests, open }))
             };
-            match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
-                Ok(opened) => opened,
-                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out connecting")),
-            }
+            in_time(opening).await
         })
-    }
-
-    /// The same for one call whose frames may have large bodies.
-    pub(super) fn for_shards(self) -> Self {
-        match self {
-            Self::Http2(http2) => {
-                Self::Http2(Http2 { zero_copy_body: Some(ZeroCopyBody::default()), ..http2 })
-            }
-            other => other,
-        }
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        match self {
-            Self::Http2(http2) => http2.requests.is_closed(),
-            Self::Multiplexed(multiplexed) => multiplexed.is_closed(),
-        }
     }
 
     /// Returns when the connection is closed. Cancel safe.
@@ -136,19 +123,17 @@ impl Connection {
     }
 }
 
-impl Http2 {
-    /// The same for one call, which reports the progress of its response.
-    pub(super) fn reporting_to(self, progress: Option<Stopwatch>) -> Self {
-        Self { progress, ..self }
-    }
-
-    pub(super) fn zero_copy_body(&self) -> Option<ZeroCopyBody> {
-        self.zero_copy_body.clone()
+impl Closable for Connection {
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Http2(http2) => http2.requests.is_closed(),
+            Self::Multiplexed(multiplexed) => multiplexed.is_closed(),
+        }
     }
 }
 
 impl tower::Service<http::Request<Body>> for Http2 {
-    type Response = http::Response<Arriving<Incoming>>;
+    type Response = http::Response<Incoming>;
     type Error = hyper::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
@@ -157,15 +142,6 @@ impl tower::Service<http::Request<Body>> for Http2 {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let zero_copy_body = self.zero_copy_body();
-        let request = request.map(|body| Leaving::over(body, zero_copy_body.as_ref()));
-        let answer = self.requests.send_request(request);
-        let progress = self.progress.clone();
-        Box::pin(async move {
-            let answer = answer.await?;
-            progress.iter().for_each(Stopwatch::progress);
-            Ok(answer
-                .map(|body| Arriving::over(body, zero_copy_body.as_ref()).reporting_to(progress)))
-        })
+        Box::pin(self.requests.send_request(request))
     }
 }

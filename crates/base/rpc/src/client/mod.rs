@@ -2,17 +2,21 @@
 
 mod address_book;
 mod connection;
+mod lane;
 pub(crate) mod limits;
 mod link;
 mod mux;
 mod outflow;
 mod peers;
-mod pool;
+mod previous_release;
 mod pulse;
-mod route;
+mod reads;
+mod shard_links;
 mod streams;
+mod unbuffered;
 
-pub use outflow::Outflow;
+pub use lane::Lane;
+pub use outflow::{Destination, Outflow};
 pub use peers::Peers;
 pub(crate) use pulse::Pulse;
-pub use route::{Lane, Route};
+pub use reads::{Expected, Fetch};

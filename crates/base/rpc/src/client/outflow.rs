@@ -1,108 +1,105 @@
 //! Flow control for the frames of a stream.
 //!
 //! A stream has no acknowledgements, and the kernel accepts seconds of a slow link. But a connection delivers in order,
-//! so the response to a later ping proves that a frame has arrived. Over gRPC, a ping is a call that any release refuses.
+//! so the response to a later ping proves that a frame has arrived.
 
-use super::limits::HTTP_FRAME_BYTES;
-use super::peers::{LINK_STALL_MAX, Peers};
-use super::route::{Lane, Route};
+use super::lane::Lane;
+use super::peers::{Call, LINK_STALL_MAX, Peers, name_of, unreachable};
 use super::streams::FramedStream;
 use crate::error::Error;
-use crate::flow::Stopwatch;
+use crate::flow::{Direction, Stopwatch};
 use crate::frame::Frame;
-use bytes::Bytes;
+use crate::service::TAKE;
 use futures::Stream;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use lakeport_env::Priority;
 use lakeport_types::{DriveId, NodeId};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A wait that is shorter than this costs no ping. A longer one costs another each time that it doubles.
 const PING_AFTER: Duration = Duration::from_millis(200);
 /// How long a body may take to leave before the first ping, and between two pings.
 const PING_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(1));
-/// The gRPC streams of a connection take turns, so each can send an HTTP/2 frame during a ping. This many are enough for
-/// the three cells that a stream buffers. A body that is still here then is held up by its drive.
+/// A frame waits for its drive's credit, which returns with each round trip while the drive works. A frame that is still
+/// here after this many is held up by its drive.
 const PINGS_MAX: usize = 12;
 
-/// The sending side of one stream. It uses a framed connection if one is open, and otherwise gRPC.
+/// The drive that a stream is for, and the method that takes it.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination {
+    pub node: NodeId,
+    pub drive: DriveId,
+    pub service: &'static str,
+    pub method: &'static str,
+}
+
+/// The sending side of one stream on a framed connection.
 #[derive(Clone)]
 pub struct Outflow {
     peers: Arc<Peers>,
-    to: NodeId,
-    route: Route,
-    /// The service and method of the stream.
-    call: (&'static str, &'static str),
-    framed: Option<FramedStream>,
+    to: Destination,
+    stream: FramedStream,
     n_admitted: usize,
     has_admitted_body: bool,
-    /// Only for gRPC: closed when the latest body has been written to the socket.
-    unsent: Option<watch::Receiver<()>>,
-    /// Only for gRPC, where nothing reports when the latest head has been written.
-    head_bytes: usize,
-}
-
-struct Unsent {
-    body: Bytes,
-    _until_dropped: watch::Sender<()>,
-}
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
 }
 
 impl Outflow {
-    /// `key` selects the connection, as in [`Lane::keyed`]. The method must refuse an empty stream, which is a ping.
-    pub fn new(
+    /// Waits for a connection, for `allowed` at most, and pauses the current [`Stopwatch`] meanwhile. A peer that is down
+    /// fails sooner. Streams with the same `key` take the same connection, so small ones share network writes.
+    pub async fn connect(
         peers: Arc<Peers>,
-        (to, drive): (NodeId, DriveId),
-        call: (&'static str, &'static str),
+        to: Destination,
         key: u64,
-    ) -> Self {
-        Self {
-            framed: peers.framed_stream(to, key, drive),
-            peers,
-            to,
-            route: Lane::Bulk.keyed(key),
-            call,
-            n_admitted: 0,
-            has_admitted_body: false,
-            unsent: None,
-            head_bytes: 0,
-        }
+        allowed: Duration,
+    ) -> Result<Self, Error> {
+        let call = Call::new(TAKE, to.service, to.method, allowed);
+        let links = peers.shard_links(to.node);
+        let stopwatch = Stopwatch::current();
+        stopwatch.attach(&peers.writes, to.node);
+        stopwatch.progress();
+        let deadline = Instant::now() + allowed;
+        let connected = links.connect(&peers, Direction::Write, Some(key), deadline).await;
+        stopwatch.resume();
+        let connection = connected
+            .map_err(|failure| unreachable(name_of(to.node), failure))
+            .inspect_err(|error| peers.conclude(to.node, Lane::Bulk, &call, Some(error)))?;
+        let stream = FramedStream::new(connection, links.credit(to.drive));
+        Ok(Self { peers, to, stream, n_admitted: 0, has_admitted_body: false })
     }
 
-    pub fn is_framed(&self) -> bool {
-        self.framed.is_some()
-    }
-
-    /// Makes the stream's one call, as [`Peers::send`] does. Each frame should have passed [`Self::admit`].
+    /// Makes the stream's one call: sends frames as the peer takes them, and waits for its response. If that comes early, the
+    /// other frames are not sent. Each frame should have passed [`Self::admit`].
     pub async fn send(
         &self,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {
-        let transport = if self.is_framed() { "framed" } else { "grpc" };
-        metrics::counter!("lakeport_internode_shard_writes_total", "transport" => transport)
+        metrics::counter!("lakeport_internode_shard_writes_total", "transport" => "framed")
             .increment(1);
-        let (peers, to) = (&self.peers, self.to);
-        match &self.framed {
-            Some(stream) => {
-                peers.send_framed(to, stream, self.call, Box::pin(frames), allowed).await
-            }
-            None => peers.send(to, self.route, self.call, frames, allowed).await,
-        }
+        self.send_boxed(Box::pin(frames), allowed).await
+    }
+
+    fn send_boxed(
+        &self,
+        frames: BoxStream<'static, Frame>,
+        allowed: Duration,
+    ) -> BoxFuture<'_, Result<Frame, Error>> {
+        Box::pin(async move {
+            let call = Call::new(TAKE, self.to.service, self.to.method, allowed);
+            let sent = self.stream.send(call.framed(Frame::default()), frames);
+            let response = call.in_time(&name_of(self.to.node), sent).await;
+            self.peers.conclude(self.to.node, Lane::Bulk, &call, response.as_ref().err());
+            response.map(Frame::from)
+        })
     }
 
     /// Waits until the peer's window has room for the body of a frame. The result must be sent or dropped at once.
-    pub async fn admit(&mut self, mut frame: Frame) -> Frame {
+    pub async fn admit(&mut self, frame: Frame) -> Frame {
         self.n_admitted += 1;
-        self.head_bytes = if self.is_framed() { 0 } else { frame.head.len() };
         if frame.body.is_empty() {
             return frame;
         }
@@ -111,12 +108,8 @@ impl Outflow {
             false => Priority::current().deferred(Priority::NEW_TRANSFER),
         };
         let (bytes, stopwatch) = (frame.len() as u64, Stopwatch::current());
-        let permit = self.peers.writes.acquire(self.to, None, bytes, priority, &stopwatch).await;
-        if !self.is_framed() {
-            let (_until_dropped, unsent) = watch::channel(());
-            self.unsent = Some(unsent);
-            frame.body = Bytes::from_owner(Unsent { body: frame.body, _until_dropped });
-        }
+        let permit =
+            self.peers.writes.acquire(self.to.node, None, bytes, priority, &stopwatch).await;
         if permit.is_tracked {
             let outflow = self.clone();
             tokio::spawn(async move {
@@ -166,27 +159,17 @@ impl Outflow {
 
     /// Whether a ping would be behind the admitted frames.
     fn is_sent(&self) -> bool {
-        match &self.framed {
-            Some(stream) => *stream.n_queued.borrow() >= self.n_admitted,
-            None => self.unsent.as_ref().is_none_or(|unsent| unsent.has_changed().is_err()),
-        }
+        *self.stream.n_queued.borrow() >= self.n_admitted
     }
 
     async fn until_sent(&self) {
-        if let Some(stream) = &self.framed {
-            let mut n_queued = stream.n_queued.subscribe();
-            while !self.is_sent() && n_queued.changed().await.is_ok() {}
-        } else if let Some(mut unsent) = self.unsent.clone() {
-            let _ = unsent.changed().await;
-        }
+        let mut n_queued = self.stream.n_queued.subscribe();
+        while !self.is_sent() && n_queued.changed().await.is_ok() {}
     }
 
     async fn ping(&self) -> bool {
         metrics::counter!("lakeport_internode_pings_total").increment(1);
-        match &self.framed {
-            Some(stream) => timeout(LINK_STALL_MAX, stream.ping()).await.unwrap_or(false),
-            None => self.peers.ping(self.to, self.route, self.call).await,
-        }
+        timeout(LINK_STALL_MAX, self.stream.ping()).await.unwrap_or(false)
     }
 
     /// Returns when the link has delivered what the peer accepts of the admitted frames; `false` if a ping fails.
@@ -200,11 +183,6 @@ impl Outflow {
                 return false;
             }
         }
-        for _ in 0..=self.head_bytes / HTTP_FRAME_BYTES as usize {
-            if !self.ping().await {
-                return false;
-            }
-        }
-        true
+        self.ping().await
     }
 }

@@ -1,88 +1,78 @@
 use super::address_book::AddressBook;
-use super::connection::{CONNECT_TIMEOUT, Connection, Http2, Stream as Socket, connect};
-use super::limits::{BULK_PINGS, QUICK_PINGS};
+use super::connection::{CONNECT_TIMEOUT, Connection, LATE, NOT_A_NODE};
+use super::lane::Lane;
+use super::limits::QUICK_PINGS;
 use super::link::{ATTEMPT_EVERY, Link, NoConnection};
-use super::pool::Pool;
 use super::pulse::Pulse;
-use super::route::{Lane, Route};
-use super::streams::{FramedStream, StreamPool};
+use super::shard_links::ShardLinks;
 use crate::error::Error;
-use crate::flow::{Direction, QueueDelay, Stopwatch, Window};
-use crate::frame::{AlignedFrame, Arrived, Frame, FrameCodec};
-use crate::framed::{self, FRAMED_CONNECTIONS_MAX};
+use crate::flow::{Direction, QueueDelay, Window};
+use crate::frame::{Frame, FrameCodec};
+use crate::framed;
 use crate::service::{ALLOWED, CALL, TAKE, message_bytes_max};
-use crate::tls::{Protocol, Tls, why_not_joined};
+use crate::tls::{Tls, why_not_joined};
 use arc_swap::ArcSwap;
 use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http::Uri;
 use http::uri::PathAndQuery;
-use lakeport_env::Priority;
-use lakeport_types::{DriveId, NodeId};
+use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 /// The other nodes, as far as this one can call them.
 pub struct Peers {
-    tls: Arc<Tls>,
+    pub(super) tls: Arc<Tls>,
     addresses: ArcSwap<BTreeMap<NodeId, String>>,
     /// Locked while `addresses` is changed.
     book: Mutex<AddressBook>,
-    links: Mutex<HashMap<(NodeId, Lane), Arc<Link>>>,
+    links: Mutex<HashMap<(NodeId, Lane), Arc<LaneLink>>>,
     pulses: Mutex<HashMap<NodeId, Arc<Pulse>>>,
-    pools: Mutex<HashMap<NodeId, Arc<Pool>>>,
-    stream_pools: Mutex<HashMap<NodeId, Arc<StreamPool>>>,
-    framed_slots: Arc<Semaphore>,
-    reads: Arc<Window>,
+    shard_links: Mutex<HashMap<NodeId, Arc<ShardLinks>>>,
+    pub(super) reads: Arc<Window>,
     pub(super) writes: Arc<Window>,
     /// Where connections for shards are worked on, and all others.
     bulk: Handle,
     quick: Handle,
 }
 
-const LATE: &str = "timed out connecting";
+type LaneLink = Link<Connection>;
+
+pub(super) const NO_ADDRESS: &str = "its address is not known";
 pub(super) const SILENT: &str = "it has stopped responding";
-/// The longest that a response may take while it makes progress: the largest frame at 0.3 Mbit/s.
-const TRANSFER_MAX: Duration = Duration::from_secs(300);
 /// The longest that a congested link may hold up a ping, or the next bytes of a response.
 pub(super) const LINK_STALL_MAX: Duration = Duration::from_secs(60);
-/// Below that, a response may stall for this many times the latency of its link.
-const STALL_LATENCIES: u32 = 8;
 
-struct Call<'a> {
+pub(super) struct Call<'a> {
     kind: &'static str,
     service: &'a str,
     method: &'a str,
+    started: Instant,
     deadline: Instant,
-    /// Is told when bytes of the response arrive.
-    progress: Option<Stopwatch>,
 }
 
 impl Peers {
     /// Calls nobody before it is told where nodes are. Belongs to the runtime that it is made in.
     pub fn new(tls: Arc<Tls>) -> Arc<Self> {
-        Self::with_quick(tls, Handle::current(), FRAMED_CONNECTIONS_MAX)
+        Self::with_quick(tls, Handle::current())
     }
 
     /// As [`Self::new`], with threads of their own for all that is no shard: a heartbeat must not wait for its
-    /// turn behind megabytes that are being encrypted either. It opens at most `framed_max` framed connections.
-    pub fn with_quick(tls: Arc<Tls>, quick: Handle, framed_max: usize) -> Arc<Self> {
+    /// turn behind megabytes that are being encrypted either.
+    pub fn with_quick(tls: Arc<Tls>, quick: Handle) -> Arc<Self> {
         Arc::new(Self {
             tls,
             addresses: ArcSwap::default(),
             book: Mutex::default(),
             links: Mutex::default(),
             pulses: Mutex::default(),
-            pools: Mutex::default(),
-            stream_pools: Mutex::default(),
-            framed_slots: Arc::new(Semaphore::new(framed_max)),
+            shard_links: Mutex::default(),
             reads: Window::new(Direction::Read),
             writes: Window::new(Direction::Write),
             bulk: Handle::current(),
@@ -102,8 +92,7 @@ impl Peers {
         let moved = |node: &NodeId| before.get(node) != now.get(node);
         self.links.lock().retain(|(node, _), _| !moved(node));
         self.pulses.lock().retain(|node, _| !moved(node));
-        self.pools.lock().retain(|node, _| !moved(node));
-        self.stream_pools.lock().retain(|node, _| !moved(node));
+        self.shard_links.lock().retain(|node, _| !moved(node));
     }
 
     /// Takes the address of a node of which nothing was known.
@@ -147,7 +136,7 @@ impl Peers {
         Box::pin(async move {
             let pulse = self.pulse(node);
             let soon = Instant::now() + ATTEMPT_EVERY;
-            let connected = self.connect(node, Lane::Calls.into(), soon, &pulse).await;
+            let connected = self.connect(node, Lane::Calls, soon, &pulse).await;
             pulse.is_silent() || connected.is_err_and(|failure| failure.is_refused)
         })
     }
@@ -165,7 +154,7 @@ impl Peers {
             let pulse = self.pulse(node);
             loop {
                 let soon = Instant::now() + CONNECT_TIMEOUT;
-                match self.connect(node, Lane::Calls.into(), soon, &pulse).await {
+                match self.connect(node, Lane::Calls, soon, &pulse).await {
                     Ok(connection) => connection.closed().await,
                     Err(failure) if failure.is_refused => return,
                     Err(_) => tokio::time::sleep(ATTEMPT_EVERY).await,
@@ -187,178 +176,56 @@ impl Peers {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
-        let answer = self.ask(to, lane.into(), (service, method), Sent::Frame(request), allowed);
-        answer.await.map(Frame::from)
+        self.ask(to, lane, Call::new(CALL, service, method, allowed), Sent::Frame(request)).await
     }
 
-    /// As [`Self::call`], for who needs the body of the answer in a buffer for drives. Over [`Lane::Bulk`] it is put
-    /// there as it arrives.
-    pub async fn call_aligned(
-        &self,
-        to: NodeId,
-        route: impl Into<Route>,
-        (service, method): (&str, &str),
-        request: Frame,
-        allowed: Duration,
-    ) -> Result<AlignedFrame, Error> {
-        let answer = self.ask(to, route.into(), (service, method), Sent::Frame(request), allowed);
-        answer.await.map(AlignedFrame::from)
-    }
-
-    /// What [`Self::call`] and [`Self::send`] share.
+    /// Makes the call of [`Self::call`] or [`Self::send`].
     fn ask<'a>(
         &'a self,
         to: NodeId,
-        route: Route,
-        (service, method): (&'a str, &'a str),
+        lane: Lane,
+        call: Call<'a>,
         sent: Sent,
-        allowed: Duration,
-    ) -> BoxFuture<'a, Result<Arrived, Error>> {
+    ) -> BoxFuture<'a, Result<Frame, Error>> {
         Box::pin(async move {
-            let kind = match sent {
-                Sent::Frame(_) => CALL,
-                Sent::Stream(_) => TAKE,
-            };
-            let call = Call::new(kind, service, method, allowed);
-            let started = Instant::now();
-            let answer = match self.connect(to, route, call.deadline, &self.pulse(to)).await {
-                Ok(connection) => self.exchange(to, route, connection, &call, sent).await,
+            let pulse = self.pulse(to);
+            let answer = match self.connect(to, lane, call.deadline, &pulse).await {
+                Ok(connection) => {
+                    let answer = async {
+                        match sent {
+                            Sent::Frame(frame) => call.unary(connection, name_of(to), frame).await,
+                            Sent::Stream(frames) => {
+                                call.streaming(connection, name_of(to), frames).await
+                            }
+                        }
+                    };
+                    unless_silent(&pulse, to, answer).await
+                }
                 Err(failure) => Err(unreachable(name_of(to), failure)),
             };
-            self.conclude(to, route, &call, started, &answer);
+            self.conclude(to, lane, &call, answer.as_ref().err());
             answer
         })
     }
 
-    async fn exchange(
-        &self,
-        to: NodeId,
-        route: Route,
-        connection: Connection,
-        call: &Call<'_>,
-        sent: Sent,
-    ) -> Result<Arrived, Error> {
-        let answer = async {
-            match sent {
-                Sent::Frame(frame) => {
-                    if route.prefers_framed
-                        && let Some(outcome) = self.call_framed(to, call, &frame).await
-                    {
-                        return outcome;
-                    }
-                    call.unary(connection, name_of(to), frame).await
-                }
-                Sent::Stream(frames) => call.streaming(connection, name_of(to), frames).await,
+    /// Counts a call that has ended, and acts on what its failure says about the peer.
+    pub(super) fn conclude(&self, to: NodeId, lane: Lane, call: &Call<'_>, error: Option<&Error>) {
+        // Connections that have no call during an outage may die unnoticed.
+        if error.is_some() && self.is_silent(to) {
+            let shard_links = self.shard_links.lock().get(&to).cloned();
+            if let Some(shard_links) = shard_links {
+                shard_links.discard_connections();
             }
-        };
-        unless_silent(&self.pulse(to), to, answer).await
-    }
-
-    fn conclude(
-        &self,
-        to: NodeId,
-        route: Route,
-        call: &Call<'_>,
-        started: Instant,
-        answer: &Result<Arrived, Error>,
-    ) {
-        // Framed connections have no pings, and may have died unnoticed.
-        if answer.is_err() && self.is_silent(to) {
-            self.pool(to).close_idle();
-            // This lane may have no call during the outage that would replace its connection.
             let calls = self.links.lock().get(&(to, Lane::Calls)).cloned();
-            if let Some(calls) = calls.filter(|_| route.lane == Lane::Raft) {
+            if let Some(calls) = calls.filter(|_| lane == Lane::Raft) {
                 calls.discard_connections();
             }
         }
-        if let Err(Error::Unreachable { .. }) = answer {
+        if let Some(Error::Unreachable { .. }) = error {
             self.reads.forget_latency(to);
             self.writes.forget_latency(to);
         }
-        record(call, route.lane, started, answer);
-    }
-
-    /// As [`Self::call_aligned`], but `allowed` counts from the last progress of the response. With `read`, its drive
-    /// and expected size, the call first waits for the peer's window. It uses the current [`Priority`] and [`Stopwatch`].
-    pub fn fetch<'a>(
-        &'a self,
-        to: NodeId,
-        route: Route,
-        (service, method): (&'a str, &'a str),
-        request: Frame,
-        (read, allowed): (Option<(DriveId, u64)>, Duration),
-    ) -> BoxFuture<'a, Result<AlignedFrame, Error>> {
-        Box::pin(async move {
-            let (watch, pulse, mut started) =
-                (Stopwatch::current(), self.pulse(to), Instant::now());
-            // Connecting comes first, so that a call to a dead peer fails without queueing.
-            let mut connected = self.connect(to, route, started + allowed, &pulse).await;
-            let permit = match read.filter(|_| connected.is_ok()) {
-                Some((drive, bytes)) => Some(
-                    self.reads.acquire(to, Some(drive), bytes, Priority::current(), &watch).await,
-                ),
-                None => {
-                    watch.attach(&self.reads, to);
-                    None
-                }
-            };
-            if permit.as_ref().is_some_and(|permit| permit.has_waited) {
-                started = Instant::now();
-                connected = self.connect(to, route, started + allowed, &pulse).await;
-            }
-            let call = Call {
-                progress: Some(watch.clone()),
-                ..Call::new(CALL, service, method, TRANSFER_MAX)
-            };
-            let answer = match connected {
-                Ok(connection) => tokio::select! {
-                    biased;
-                    answer = self.exchange(to, route, connection, &call, Sent::Frame(request)) => answer,
-                    error = self.until_stalled(to, &watch, allowed) => Err(error),
-                },
-                Err(failure) => Err(unreachable(name_of(to), failure)),
-            };
-            self.conclude(to, route, &call, started, &answer);
-            let answer = answer.map(AlignedFrame::from);
-            if let (Some(permit), Ok(frame)) = (permit, &answer) {
-                permit.complete(frame.body.len() as u64);
-            }
-            watch.resume();
-            answer
-        })
-    }
-
-    async fn until_stalled(&self, to: NodeId, watch: &Stopwatch, allowed: Duration) -> Error {
-        let started = Instant::now();
-        let mut deadline = started + allowed;
-        while Instant::now() < deadline {
-            tokio::time::sleep_until(deadline).await;
-            let latency = self.reads.latency(to).max(self.read_congestion());
-            let limit = allowed.max(LINK_STALL_MAX.min(STALL_LATENCIES * latency));
-            deadline = watch.progressed().max(started) + limit;
-        }
-        Error::Lost { peer: name_of(to), reason: "timed out waiting for the response".to_owned() }
-    }
-
-    /// Makes a round trip on a gRPC connection, and returns whether that worked. It sends an empty stream, which the method
-    /// must refuse once it has read to its end. That end takes its turn with the data of other streams, but needs no room
-    /// in the connection's HTTP/2 window, which streams to a hung drive can fill.
-    pub(super) fn ping<'a>(
-        &'a self,
-        to: NodeId,
-        route: Route,
-        (service, method): (&'a str, &'a str),
-    ) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            let call = Call::new(TAKE, service, method, LINK_STALL_MAX);
-            let Ok(connection) = self.connect(to, route, call.deadline, &self.pulse(to)).await
-            else {
-                return false;
-            };
-            let empty = Sent::Stream(Box::pin(futures::stream::empty()));
-            let answer = self.exchange(to, route, connection, &call, empty);
-            matches!(answer.await, Ok(_) | Err(Error::Refused { .. }))
-        })
+        record(call, lane, error);
     }
 
     /// Takes no lock while nothing is queued.
@@ -372,78 +239,9 @@ impl Peers {
         self.reads.congestion().max(self.writes.congestion())
     }
 
-    /// `None` if the call has to use gRPC.
-    async fn call_framed(
-        &self,
-        to: NodeId,
-        call: &Call<'_>,
-        frame: &Frame,
-    ) -> Option<Result<Arrived, Error>> {
-        let request = call.framed(frame.clone());
-        let pool = self.pool(to);
-        let Some(response) = pool.send(request.encode(), call.progress.clone()) else {
-            count_framed("no_connection");
-            pool.grow(&self.framed_slots, &self.bulk, self.open_framed(to, Protocol::Framed)?);
-            return None;
-        };
-        let (result, outcome) = match timeout_at(call.deadline, response).await {
-            Ok(Ok(frame)) => ("ok", Some(Ok(Arrived::Parted(frame)))),
-            Ok(Err(_closed)) => ("failed", None),
-            Err(late) => ("failed", Some(call.outcome(name_of(to), Err(late)))),
-        };
-        count_framed(result);
-        outcome
-    }
-
-    fn open_framed(
-        &self,
-        to: NodeId,
-        protocol: Protocol,
-    ) -> Option<BoxFuture<'static, std::io::Result<Socket>>> {
-        let (name, tls) = self.tls.client(to, protocol)?;
-        let (address, pulse) = (self.address(to)?, self.pulse(to));
-        Some(Box::pin(async move { connect(&address, name, tls, pulse, BULK_PINGS).await }))
-    }
-
-    /// `None` if the stream has to use gRPC.
-    pub(super) fn framed_stream(
-        &self,
-        to: NodeId,
-        key: u64,
-        drive: DriveId,
-    ) -> Option<FramedStream> {
-        let new = || StreamPool::new(name_of(to), self.pulse(to));
-        let pool = Arc::clone(self.stream_pools.lock().entry(to).or_insert_with(new));
-        let stream = pool.stream(key, drive);
-        if stream.is_none() {
-            pool.fill(&self.bulk, || self.open_framed(to, Protocol::Streams));
-        }
-        stream
-    }
-
-    /// As [`Self::send`], on a framed connection.
-    pub(super) fn send_framed<'a>(
-        &'a self,
-        to: NodeId,
-        stream: &'a FramedStream,
-        (service, method): (&'a str, &'a str),
-        frames: BoxStream<'static, Frame>,
-        allowed: Duration,
-    ) -> BoxFuture<'a, Result<Frame, Error>> {
-        Box::pin(async move {
-            let (call, started) = (Call::new(TAKE, service, method, allowed), Instant::now());
-            let sent = stream.send(call.framed(Frame::default()), frames);
-            let answer = match timeout_at(call.deadline, sent).await {
-                Ok(answer) => answer.map(Arrived::Whole),
-                Err(late) => call.outcome(name_of(to), Err(late)),
-            };
-            self.conclude(to, Lane::Bulk.into(), &call, started, &answer);
-            answer.map(Frame::from)
-        })
-    }
-
-    fn pool(&self, node: NodeId) -> Arc<Pool> {
-        Arc::clone(self.pools.lock().entry(node).or_insert_with(Pool::new))
+    pub(super) fn shard_links(&self, node: NodeId) -> Arc<ShardLinks> {
+        let new = || Arc::new(ShardLinks::new(node, &self.bulk));
+        Arc::clone(self.shard_links.lock().entry(node).or_insert_with(new))
     }
 
     /// Sends frames to a method of a service on a node as the node takes them, and waits for its
@@ -452,14 +250,13 @@ impl Peers {
     pub async fn send(
         &self,
         to: NodeId,
-        route: impl Into<Route>,
+        lane: Lane,
         (service, method): (&str, &str),
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {
         let frames = Sent::Stream(Box::pin(frames));
-        let answer = self.ask(to, route.into(), (service, method), frames, allowed);
-        answer.await.map(Frame::from)
+        self.ask(to, lane, Call::new(TAKE, service, method, allowed), frames).await
     }
 
     /// Calls whoever is at an address and knows the join secret.
@@ -483,12 +280,11 @@ impl Peers {
                 Ok(opened) => opened.map_err(|e| failed(&why_not_joined(&e)))?,
                 Err(_) => return Err(failed(LATE)),
             };
-            let answer = call.unary(connection, address.to_owned(), request);
-            answer.await.map(Frame::from)
+            call.unary(connection, address.to_owned(), request).await
         })
     }
 
-    fn pulse(&self, node: NodeId) -> Arc<Pulse> {
+    pub(super) fn pulse(&self, node: NodeId) -> Arc<Pulse> {
         let mut pulses = self.pulses.lock();
         Arc::clone(pulses.entry(node).or_insert_with(|| {
             let pulse = Pulse::new();
@@ -498,15 +294,15 @@ impl Peers {
         }))
     }
 
-    async fn connect(
+    pub(super) async fn connect(
         &self,
         to: NodeId,
-        Route { lane, key, .. }: Route,
+        lane: Lane,
         deadline: Instant,
         pulse: &Arc<Pulse>,
     ) -> Result<Connection, NoConnection> {
         let Some(address) = self.address(to) else {
-            return Err(NoConnection::because("its address is not known"));
+            return Err(NoConnection::because(NO_ADDRESS));
         };
         let link = {
             let mut links = self.links.lock();
@@ -515,8 +311,7 @@ impl Peers {
                     Lane::Raft | Lane::Calls => &self.quick,
                     Lane::Bulk => &self.bulk,
                 };
-                let up = metrics::gauge!("lakeport_peer_up", "peer" => to.to_string(), "lane" => lane.as_str());
-                Arc::new(Link::new(lane.n_connections(), runtime.clone(), up))
+                Arc::new(Link::new(lane.n_connections(), runtime.clone(), to, lane))
             });
             Arc::clone(link)
         };
@@ -524,32 +319,34 @@ impl Peers {
         let open = async move {
             told.ask();
             let tls = tls.client(to, lane.protocol());
-            let (name, tls) =
-                tls.ok_or_else(|| std::io::Error::other("this node is not a member of a cluster"))?;
+            let (name, tls) = tls.ok_or_else(|| std::io::Error::other(NOT_A_NODE))?;
             Connection::open(&address, name, tls, told, lane.pings()).await
         };
-        let connected = tokio::select! {
-            // An open connection needs no timer.
-            biased;
-            connected = timeout_at(deadline, link.connection(key, pulse, open)) => {
-                connected.unwrap_or_else(|_| Err(NoConnection::because(LATE)))
-            }
-            () = pulse.silence() => Err(NoConnection::because(SILENT)),
-        };
-        link.up.set(if connected.is_ok() { 1.0 } else { 0.0 });
-        match lane {
-            Lane::Raft | Lane::Calls => connected,
-            Lane::Bulk => connected.map(Connection::for_shards),
-        }
+        link.connection(None, pulse, deadline, open).await
     }
 }
 
 impl<'a> Call<'a> {
-    fn new(kind: &'static str, service: &'a str, method: &'a str, allowed: Duration) -> Self {
-        Self { kind, service, method, deadline: Instant::now() + allowed, progress: None }
+    pub(super) fn new(
+        kind: &'static str,
+        service: &'a str,
+        method: &'a str,
+        allowed: Duration,
+    ) -> Self {
+        let started = Instant::now();
+        Self { kind, service, method, started, deadline: started + allowed }
     }
 
-    fn framed(&self, frame: Frame) -> framed::Request {
+    /// Waits for a response until the call's deadline.
+    pub(super) async fn in_time<T>(
+        &self,
+        peer: &str,
+        response: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        timeout_at(self.deadline, response).await.unwrap_or_else(|_| Err(late(peer.to_owned())))
+    }
+
+    pub(super) fn framed(&self, frame: Frame) -> framed::Request {
         framed::Request {
             allowed: self.deadline.saturating_duration_since(Instant::now()),
             service: self.service.to_owned(),
@@ -563,22 +360,16 @@ impl<'a> Call<'a> {
         connection: Connection,
         peer: String,
         frame: Frame,
-    ) -> Result<Arrived, Error> {
+    ) -> Result<Frame, Error> {
         let connection = match connection {
             Connection::Http2(http2) => http2,
             Connection::Multiplexed(multiplexed) => {
-                let answer = multiplexed.call(&peer, self.framed(frame));
-                let answer = timeout_at(self.deadline, answer).await;
-                return match answer {
-                    Ok(answer) => answer.map(Arrived::Whole),
-                    Err(late) => self.outcome(peer, Err(late)),
-                };
+                return self.in_time(&peer, multiplexed.call(&peer, self.framed(frame))).await;
             }
         };
-        let codec = FrameCodec::new(connection.zero_copy_body());
-        let mut grpc = grpc(connection.reporting_to(self.progress.clone()));
+        let mut grpc = grpc(connection);
         // Boxed, or every other call would copy a future of this size.
-        let answer = Box::pin(grpc.unary(self.request(frame), self.path(), codec));
+        let answer = Box::pin(grpc.unary(self.request(frame), self.path(), FrameCodec));
         self.outcome(peer, timeout_at(self.deadline, answer).await)
     }
 
@@ -587,17 +378,16 @@ impl<'a> Call<'a> {
         connection: Connection,
         peer: String,
         frames: BoxStream<'static, Frame>,
-    ) -> Result<Arrived, Error> {
+    ) -> Result<Frame, Error> {
         let Connection::Http2(connection) = connection else {
             return Err(unreachable(peer, NoConnection::because("streams need the bulk lane")));
         };
-        let codec = FrameCodec::new(connection.zero_copy_body());
         let mut grpc = grpc(connection);
-        let answer = Box::pin(grpc.client_streaming(self.request(frames), self.path(), codec));
+        let answer = Box::pin(grpc.client_streaming(self.request(frames), self.path(), FrameCodec));
         self.outcome(peer, timeout_at(self.deadline, answer).await)
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         let mut request = Request::new(message);
@@ -605,7 +395,7 @@ impl<'a> Call<'a> {
         request
     }
 
-    fn path(&self) -> PathAndQuery {
+    pub(super) fn path(&self) -> PathAndQuery {
         let path = format!("/{}/{}/{}", self.kind, self.service, self.method);
         PathAndQuery::try_from(path).expect("names of services and methods are plain words")
     }
@@ -613,14 +403,12 @@ impl<'a> Call<'a> {
     fn outcome(
         &self,
         peer: String,
-        answer: Result<Result<Response<Arrived>, Status>, tokio::time::error::Elapsed>,
-    ) -> Result<Arrived, Error> {
+        answer: Result<Result<Response<Frame>, Status>, tokio::time::error::Elapsed>,
+    ) -> Result<Frame, Error> {
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(Error::of_status(peer, &status)),
-            Err(_) => {
-                Err(Error::Lost { peer, reason: "timed out waiting for the response".to_owned() })
-            }
+            Err(_) => Err(late(peer)),
         }
     }
 }
@@ -631,11 +419,11 @@ enum Sent {
 }
 
 /// Asks a peer, and waits for the answer unless the peer falls silent before it comes.
-async fn unless_silent(
+pub(super) async fn unless_silent<T>(
     pulse: &Pulse,
     to: NodeId,
-    answer: impl Future<Output = Result<Arrived, Error>>,
-) -> Result<Arrived, Error> {
+    answer: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     pulse.ask();
     tokio::select! {
         // An answer that is there is no unknown outcome.
@@ -648,12 +436,16 @@ async fn unless_silent(
     }
 }
 
-fn unreachable(peer: String, failure: NoConnection) -> Error {
+pub(super) fn late(peer: String) -> Error {
+    Error::Lost { peer, reason: "timed out waiting for the response".to_owned() }
+}
+
+pub(super) fn unreachable(peer: String, failure: NoConnection) -> Error {
     let reason = failure.reason;
     Error::Unreachable { peer, reason }
 }
 
-fn grpc(connection: Http2) -> tonic::client::Grpc<Http2> {
+pub(super) fn grpc<T>(connection: T) -> tonic::client::Grpc<T> {
     // HTTP/2 wants an authority; who the peer is was settled when the connection was made.
     let origin = Uri::from_static("https://node.lakeport");
     tonic::client::Grpc::with_origin(connection, origin)
@@ -661,24 +453,20 @@ fn grpc(connection: Http2) -> tonic::client::Grpc<Http2> {
         .max_encoding_message_size(message_bytes_max())
 }
 
-fn name_of(node: NodeId) -> String {
+pub(super) fn name_of(node: NodeId) -> String {
     format!("node {node}")
 }
 
-fn count_framed(result: &'static str) {
-    metrics::counter!("lakeport_internode_framed_reads_total", "result" => result).increment(1);
-}
-
-fn record(call: &Call<'_>, lane: Lane, started: Instant, answer: &Result<Arrived, Error>) {
-    let result = match answer {
-        Ok(_) => "ok",
-        Err(Error::Unreachable { .. }) => "unreachable",
-        Err(Error::Refused { .. }) => "refused",
-        Err(Error::Lost { .. }) => "lost",
+fn record(call: &Call<'_>, lane: Lane, error: Option<&Error>) {
+    let result = match error {
+        None => "ok",
+        Some(Error::Unreachable { .. }) => "unreachable",
+        Some(Error::Refused { .. }) => "refused",
+        Some(Error::Lost { .. }) => "lost",
     };
     let rpc = format!("{}.{}", call.service, call.method);
     metrics::counter!("lakeport_internode_requests_total", "rpc" => rpc.clone(), "result" => result)
         .increment(1);
     metrics::histogram!("lakeport_internode_request_duration_seconds", "rpc" => rpc, "lane" => lane.as_str())
-        .record(started.elapsed().as_secs_f64());
+        .record(call.started.elapsed().as_secs_f64());
 }

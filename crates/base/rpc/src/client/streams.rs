@@ -1,160 +1,34 @@
-//! The connections for shard writes to one peer. No write waits for one: until it is open, writes use gRPC.
+//! The calling end of a framed connection, which carries many shard reads or writes at once.
 
-use super::connection::{CONNECT_TIMEOUT, Stream};
 use super::limits::BULK_PINGS;
+use super::link::Closable;
 use super::peers::SILENT;
 use super::pulse::Pulse;
 use crate::error::Error;
-use crate::frame::{FRAME_BYTES_MAX, Frame};
-use crate::framed::{IDLE_TIMEOUT, Request, WRITE_BYTES};
-use crate::streams::{self, DRIVE_CREDIT_BYTES, Kind, Outbox, PEER_CREDIT_BYTES, Watchdog};
+use crate::flow::Stopwatch;
+use crate::frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
+use crate::framed::{Request, TOO_LARGE};
+use crate::streams::{self, DRIVE_CREDIT_BYTES, Kind, Outbox, Watchdog, Writer};
 use bytes::Buf;
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use lakeport_types::DriveId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::ReadHalf;
-use tokio::runtime::Handle;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-/// Each is encrypted by one core.
-const CONNECTIONS: usize = 4;
-/// The pause after a failed attempt: the peer is down, or runs an earlier release.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How long an unused connection is kept. It costs keepalives, but the next transfer would wait for a handshake.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The frames of a small shard, which wait for their credit together.
 const BATCH_FRAMES: usize = 3;
-
-pub(super) struct StreamPool {
-    /// The peer's name in errors.
-    peer: String,
-    pulse: Arc<Pulse>,
-    slots: Mutex<[Slot; CONNECTIONS]>,
-    credit: Arc<Semaphore>,
-    drive_credit: Mutex<HashMap<DriveId, Arc<Semaphore>>>,
-}
-
-#[derive(Default)]
-enum Slot {
-    #[default]
-    Empty,
-    /// Its task is connecting, closing, or pausing after a failure.
-    Busy,
-    Open(Arc<Connection>),
-}
-
-impl StreamPool {
-    pub(super) fn new(peer: String, pulse: Arc<Pulse>) -> Arc<Self> {
-        Arc::new(Self {
-            peer,
-            pulse,
-            slots: Mutex::default(),
-            credit: Arc::new(Semaphore::new(PEER_CREDIT_BYTES)),
-            drive_credit: Mutex::default(),
-        })
-    }
-
-    /// A stream to a drive, if the connection of `key` is open.
-    pub(super) fn stream(&self, key: u64, drive: DriveId) -> Option<FramedStream> {
-        let at = usize::try_from(key % CONNECTIONS as u64).ok()?;
-        let connection = match &self.slots.lock()[at] {
-            Slot::Open(connection) if !self.pulse.is_silent() => Arc::clone(connection),
-            _ => return None,
-        };
-        let new = || Arc::new(Semaphore::new(DRIVE_CREDIT_BYTES as usize));
-        let drive_credit = Arc::clone(self.drive_credit.lock().entry(drive).or_insert_with(new));
-        let credit = [drive_credit, Arc::clone(&self.credit)];
-        Some(FramedStream { connection, credit, n_queued: watch::Sender::new(0) })
-    }
-
-    /// Opens the missing connections in the background.
-    pub(super) fn fill(
-        self: &Arc<Self>,
-        runtime: &Handle,
-        open: impl Fn() -> Option<BoxFuture<'static, io::Result<Stream>>>,
-    ) {
-        for at in 0..CONNECTIONS {
-            match &mut self.slots.lock()[at] {
-                slot @ Slot::Empty => *slot = Slot::Busy,
-                _ => continue,
-            }
-            let (pool, opening) = (Arc::clone(self), open());
-            runtime.spawn(async move {
-                if let Some(opening) = opening
-                    && let Err(error) = pool.run(at, opening).await
-                {
-                    tracing::debug!(%error, "failed to open a connection for shard writes");
-                    sleep(RETRY_AFTER).await;
-                }
-                pool.slots.lock()[at] = Slot::Empty;
-            });
-        }
-    }
-
-    /// The life of a connection. Fails only if the peer never accepted it.
-    async fn run(
-        &self,
-        at: usize,
-        opening: BoxFuture<'static, io::Result<Stream>>,
-    ) -> io::Result<()> {
-        let accepted = async {
-            let mut socket = opening.await?;
-            streams::read(&mut socket, || ()).await?;
-            socket.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
-            Ok::<_, io::Error>(tokio::io::split(socket))
-        };
-        let (incoming, outgoing) = timeout(CONNECT_TIMEOUT, accepted).await??;
-        let ((outbox, writer), watchdog) = (streams::outbox(), Watchdog::default());
-        let connection = Arc::new(Connection {
-            peer: self.peer.clone(),
-            pulse: Arc::clone(&self.pulse),
-            outbox,
-            calls: Mutex::default(),
-            check_pulse: Notify::new(),
-        });
-        self.slots.lock()[at] = Slot::Open(Arc::clone(&connection));
-        let ended = tokio::select! {
-            ended = connection.receive(incoming, &watchdog) => ended,
-            ended = writer.run(outgoing) => ended,
-            error = watchdog.expired() => Err(error),
-            () = connection.silence() => Err(io::Error::other(SILENT)),
-            () = self.keep_alive(at, &connection) => Ok(()),
-        };
-        self.slots.lock()[at] = Slot::Busy;
-        connection.close(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
-        Ok(())
-    }
-
-    /// Returns when the connection has been idle for long, and no stream can get it any more.
-    async fn keep_alive(&self, at: usize, connection: &Arc<Connection>) {
-        let (mut last_id, mut idle) = (0, Duration::ZERO);
-        loop {
-            sleep(BULK_PINGS.every).await;
-            connection.outbox.signal(Kind::Keepalive, 0);
-            if self.pulse.is_silent() {
-                connection.check_pulse.notify_one();
-            }
-            let id = connection.calls.lock().last_id;
-            idle = if id == last_id { idle + BULK_PINGS.every } else { Duration::ZERO };
-            last_id = id;
-            let mut slots = self.slots.lock();
-            // The slot and this task have a reference each.
-            if idle >= IDLE_TIMEOUT && Arc::strong_count(connection) == 2 {
-                slots[at] = Slot::Busy;
-                return;
-            }
-        }
-    }
-}
-
 const CLOSED: &str = "the connection was closed";
 
-struct Connection {
+pub(super) struct FramedConnection {
+    /// The peer's name in errors.
     peer: String,
     pulse: Arc<Pulse>,
     outbox: Outbox,
@@ -172,22 +46,96 @@ struct Calls {
 
 /// Of the drive and of the peer.
 type Credit = [OwnedSemaphorePermit; 2];
-type Outcome = Result<Frame, Error>;
+type Outcome = Result<AlignedFrame, Error>;
 
 struct Call {
     respond: oneshot::Sender<Outcome>,
     credit: Option<Credit>,
+    /// The stopwatch of a read, which is told when bytes of the response arrive.
+    progress: Option<Stopwatch>,
 }
 
-impl Connection {
-    fn begin(&self, kind: Kind, frame: Frame) -> Result<(u64, oneshot::Receiver<Outcome>), Error> {
+impl Closable for Arc<FramedConnection> {
+    fn is_closed(&self) -> bool {
+        self.calls.lock().is_closed
+    }
+}
+
+impl FramedConnection {
+    /// Waits until the peer has accepted this node's certificate, and starts the connection's task.
+    pub(super) async fn start(
+        mut socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        peer: String,
+        pulse: Arc<Pulse>,
+    ) -> io::Result<Arc<Self>> {
+        streams::read(&mut socket, |_| ()).await?;
+        let (outbox, writer) = streams::outbox();
+        let calls = Mutex::default();
+        let connection = Arc::new(Self { peer, pulse, outbox, calls, check_pulse: Notify::new() });
+        tokio::spawn(Arc::clone(&connection).run(socket, writer));
+        Ok(connection)
+    }
+
+    async fn run(self: Arc<Self>, socket: impl AsyncRead + AsyncWrite, writer: Writer) {
+        let (incoming, outgoing) = tokio::io::split(socket);
+        let watchdog = Watchdog::default();
+        let ended = tokio::select! {
+            ended = self.receive(incoming, &watchdog) => ended,
+            ended = writer.run(outgoing) => ended,
+            error = watchdog.expired() => Err(error),
+            () = self.silence() => Err(io::Error::other(SILENT)),
+            () = self.keep_alive() => Ok(()),
+        };
+        self.close(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
+    }
+
+    /// Sends keepalives. Returns when the connection is no longer needed, and no stream can get it any more.
+    async fn keep_alive(self: &Arc<Self>) {
+        let mut last_id = 0;
+        let mut idle = Duration::ZERO;
+        loop {
+            sleep(BULK_PINGS.every).await;
+            self.outbox.signal(Kind::Keepalive, 0);
+            if self.pulse.is_silent() {
+                self.check_pulse.notify_one();
+            }
+            let mut calls = self.calls.lock();
+            let is_idle = calls.last_id == last_id && calls.open.is_empty();
+            idle = if is_idle { idle + BULK_PINGS.every } else { Duration::ZERO };
+            last_id = calls.last_id;
+            // This task has one handle, and the link another until it discards the connection.
+            let unused_handles = if idle >= IDLE_TIMEOUT { 2 } else { 1 };
+            if Arc::strong_count(self) <= unused_handles {
+                calls.is_closed = true;
+                return;
+            }
+        }
+    }
+
+    /// Sends a request and waits for its response, without a time limit. Dropping the future cancels the read.
+    pub(super) async fn read(&self, request: Request, progress: &Stopwatch) -> Outcome {
+        let request = request.encode();
+        if request.len() > FRAME_BYTES_MAX {
+            return Err(self.unsent(TOO_LARGE));
+        }
+        let (id, response) = self.begin(Kind::Call, request, Some(progress.clone()))?;
+        let _cancel = CancelOnDrop(self, id);
+        response.await.unwrap_or_else(|_| Err(self.lost(CLOSED)))
+    }
+
+    fn begin(
+        &self,
+        kind: Kind,
+        frame: Frame,
+        progress: Option<Stopwatch>,
+    ) -> Result<(u64, oneshot::Receiver<Outcome>), Error> {
         let mut calls = self.calls.lock();
         if calls.is_closed {
-            return Err(Error::Unreachable { peer: self.peer.clone(), reason: CLOSED.to_owned() });
+            return Err(self.unsent(CLOSED));
         }
         calls.last_id += 1;
         let (id, (respond, response)) = (calls.last_id, oneshot::channel());
-        calls.open.insert(id, Call { respond, credit: None });
+        calls.open.insert(id, Call { respond, credit: None, progress });
         self.pulse.ask();
         self.check_pulse.notify_one();
         self.outbox.send(kind, id, frame);
@@ -218,10 +166,20 @@ impl Connection {
         }
     }
 
-    async fn receive(&self, mut socket: ReadHalf<Stream>, watchdog: &Watchdog) -> io::Result<()> {
-        loop {
-            let (kind, id, mut frame) = streams::read(&mut socket, || ()).await?;
+    async fn receive(
+        &self,
+        mut socket: impl AsyncRead + Unpin,
+        watchdog: &Watchdog,
+    ) -> io::Result<()> {
+        let progress = |id: u64| {
             watchdog.feed();
+            let calls = self.calls.lock();
+            if let Some(stopwatch) = calls.open.get(&id).and_then(|call| call.progress.as_ref()) {
+                stopwatch.progress();
+            }
+        };
+        loop {
+            let (kind, id, mut frame) = streams::read(&mut socket, progress).await?;
             let outcome = match kind {
                 Kind::Keepalive => continue,
                 Kind::Credit => {
@@ -229,12 +187,13 @@ impl Connection {
                     self.return_credit(id, bytes as usize);
                     continue;
                 }
-                Kind::Response => Ok(Frame::from(frame)),
+                Kind::Response => Ok(frame),
                 Kind::Refused => Err(Error::Refused {
                     peer: self.peer.clone(),
                     reason: String::from_utf8_lossy(&frame.head).into_owned(),
                 }),
-                Kind::Aborted => Err(self.lost("it aborted the stream")),
+                Kind::Aborted if frame.head.is_empty() => Err(self.lost("it aborted the stream")),
+                Kind::Aborted => Err(self.lost(&String::from_utf8_lossy(&frame.head))),
                 Kind::Close => return Ok(()),
                 _ => return Err(streams::unexpected()),
             };
@@ -256,12 +215,16 @@ impl Connection {
     }
 
     fn close(&self, reason: &str) {
-        tracing::debug!(reason, peer = %self.peer, "a connection for shard writes ended");
+        tracing::debug!(reason, peer = %self.peer, "a connection for shards ended");
         let mut calls = self.calls.lock();
         calls.is_closed = true;
         for (_, call) in calls.open.drain() {
             let _ = call.respond.send(Err(self.lost(reason)));
         }
+    }
+
+    fn unsent(&self, reason: &str) -> Error {
+        Error::Unreachable { peer: self.peer.clone(), reason: reason.to_owned() }
     }
 
     fn lost(&self, reason: &str) -> Error {
@@ -270,20 +233,22 @@ impl Connection {
 }
 
 /// Cancels a stream that has no response yet.
-struct CancelOnDrop<'a>(&'a Connection, u64);
+struct CancelOnDrop<'a>(&'a FramedConnection, u64);
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        if self.0.calls.lock().open.contains_key(&self.1) {
+        if let Some(call) = self.0.calls.lock().open.get_mut(&self.1) {
+            // The stopwatch may go on to time another read.
+            call.progress = None;
             self.0.outbox.signal(Kind::Cancel, self.1);
         }
     }
 }
 
-/// One stream on an open connection.
+/// One write on an open connection.
 #[derive(Clone)]
 pub(super) struct FramedStream {
-    connection: Arc<Connection>,
+    connection: Arc<FramedConnection>,
     /// Of the drive and of the peer.
     credit: [Arc<Semaphore>; 2],
     /// Its frames that have had their credit. A later ping is behind them.
@@ -291,6 +256,10 @@ pub(super) struct FramedStream {
 }
 
 impl FramedStream {
+    pub(super) fn new(connection: Arc<FramedConnection>, credit: [Arc<Semaphore>; 2]) -> Self {
+        Self { connection, credit, n_queued: watch::Sender::new(0) }
+    }
+
     /// Sends frames as their credit allows, until the response comes. Dropping the future cancels the stream.
     pub(super) async fn send(
         &self,
@@ -301,7 +270,7 @@ impl FramedStream {
         // The peer learns of a stream only once it has credit, so those of a hung drive don't pile up there.
         let first = batches.next().await.unwrap_or_default();
         let credit = self.take_credit(&first).await?;
-        let (id, response) = connection.begin(Kind::Open, request.encode())?;
+        let (id, response) = connection.begin(Kind::Open, request.encode(), None)?;
         let _cancel = CancelOnDrop(connection, id);
         self.queue(id, first, credit);
         let sending = async {
@@ -328,7 +297,7 @@ impl FramedStream {
     /// The drive's comes first, so that waiting for a hung drive takes nothing from the others.
     async fn take_credit(&self, frames: &[Frame]) -> Result<Credit, Error> {
         if frames.iter().any(|frame| frame.len() > FRAME_BYTES_MAX) {
-            return Err(self.connection.lost("a frame exceeds the size limit"));
+            return Err(self.connection.lost(TOO_LARGE));
         }
         let bytes: u32 = frames.iter().map(|frame| streams::cost(frame.len())).sum();
         let (bytes, [drive, peer]) = (bytes.min(DRIVE_CREDIT_BYTES), self.credit.clone());
@@ -338,7 +307,7 @@ impl FramedStream {
 
     /// Returns when all that is queued on the connection has arrived; `false` if the connection ends first.
     pub(super) async fn ping(&self) -> bool {
-        match self.connection.begin(Kind::Ping, Frame::default()) {
+        match self.connection.begin(Kind::Ping, Frame::default(), None) {
             Ok((_, response)) => matches!(response.await, Ok(Ok(_))),
             Err(_) => false,
         }

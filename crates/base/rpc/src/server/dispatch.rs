@@ -1,8 +1,7 @@
 use crate::error::Refusal;
-use crate::frame::{Arrived, Frame, FrameCodec};
+use crate::frame::{Frame, FrameCodec};
 use crate::service::message_bytes_max;
 use crate::service::{ALLOWED, CALL, Caller, Frames, GrpcServer, Service, Services, TAKE};
-use crate::zero_copy_body::{Arriving, Leaving, ZeroCopyBody};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -17,11 +16,10 @@ const ALLOWED_DEFAULT: Duration = Duration::from_secs(10);
 /// whose other end is gone is found out by the connection.
 const ALLOWED_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Answers one request of a caller. `is_bulk`: it came over a connection for shards.
+/// Answers one request of a caller.
 pub(super) async fn answer(
     services: &Services,
     caller: Caller,
-    is_bulk: bool,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let path = request.uri().path().to_owned();
@@ -41,29 +39,26 @@ pub(super) async fn answer(
         return Status::from(refusal).into_http();
     }
     let method = method.to_owned();
-    let zero_copy_body = is_bulk.then(ZeroCopyBody::default);
-    let request = request.map(|body| Arriving::over(body, zero_copy_body.as_ref()));
-    let mut grpc = GrpcServer::new(FrameCodec::new(zero_copy_body.clone()))
+    let mut grpc = GrpcServer::new(FrameCodec)
         .max_decoding_message_size(message_bytes_max())
         .max_encoding_message_size(message_bytes_max());
-    let answer = match kind {
+    match kind {
         CALL => {
-            let serve = tower::service_fn(|message: Message<Arrived>| {
+            let serve = tower::service_fn(|message: Message<Frame>| {
                 let (service, method) = (Arc::clone(&service), method.clone());
                 async move { call(service, caller, method, message).await }
             });
             grpc.unary(serve, request).await
         }
         TAKE => {
-            let serve = tower::service_fn(|message: Message<Streaming<Arrived>>| {
+            let serve = tower::service_fn(|message: Message<Streaming<Frame>>| {
                 let (service, method) = (Arc::clone(&service), method.clone());
                 async move { take(service, caller, method, message).await }
             });
             grpc.client_streaming(serve, request).await
         }
         _ => refuse(&path),
-    };
-    answer.map(|body| Leaving::over(body, zero_copy_body.as_ref()))
+    }
 }
 
 fn refuse(path: &str) -> Response<Body> {
@@ -74,10 +69,10 @@ async fn call(
     service: Arc<dyn Service>,
     caller: Caller,
     method: String,
-    message: Message<Arrived>,
+    message: Message<Frame>,
 ) -> Result<Answer<Frame>, Status> {
     let allowed = allowed(&message);
-    let work = service.call(caller, &method, message.into_inner().into(), allowed);
+    let work = service.call(caller, &method, message.into_inner(), allowed);
     finish(allowed, work).await
 }
 
@@ -85,7 +80,7 @@ async fn take(
     service: Arc<dyn Service>,
     caller: Caller,
     method: String,
-    message: Message<Streaming<Arrived>>,
+    message: Message<Streaming<Frame>>,
 ) -> Result<Answer<Frame>, Status> {
     let allowed = allowed(&message);
     let frames = Frames::of_wire(message.into_inner());

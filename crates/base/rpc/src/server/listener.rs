@@ -1,10 +1,9 @@
-use super::{dispatch, framed, mux, streams};
+use super::{dispatch, mux, streams};
 use crate::client::limits::{
     BULK_PINGS, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, QUICK_PINGS, READ_BUFFER_BYTES,
     STREAM_WINDOW_BYTES,
 };
 use crate::error::Refusal;
-use crate::framed::FRAMED_CONNECTIONS_MAX;
 use crate::service::{Caller, Services};
 use crate::tls::{CallerKind, Protocol, Tls, node_of_certificate};
 use futures::future::BoxFuture;
@@ -38,13 +37,11 @@ pub(super) type Stream = TlsStream<BufReader<TcpStream>>;
 
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
-    /// Connections at once: each node opens ten to each other one, and there may be 1,000.
+    /// Connections at once: each node opens up to 14 to each other one, and there may be 1,000.
     pub connections_max: usize,
-    /// How many of them may be for framed reads, which come on top of the ten.
-    pub framed_max: usize,
     /// A peer that has not proved who it is by then is cut off.
     pub handshake_timeout: Duration,
-    /// Calls at once on one connection for gRPC or for framed writes.
+    /// Calls at once on one connection for gRPC or for shards.
     pub calls_max: u32,
     /// How long open calls may take after a stop.
     pub drain: Duration,
@@ -56,8 +53,7 @@ pub struct ServerSettings {
 impl Default for ServerSettings {
     fn default() -> Self {
         Self {
-            connections_max: 12_288,
-            framed_max: FRAMED_CONNECTIONS_MAX,
+            connections_max: 16_384,
             handshake_timeout: Duration::from_secs(5),
             calls_max: 4_096,
             drain: Duration::from_secs(5),
@@ -100,7 +96,6 @@ impl Server {
     fn serve_until(self, mut stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let slots = Arc::new(Semaphore::new(self.settings.connections_max));
-            let framed_slots = Arc::new(Semaphore::new(self.settings.framed_max));
             let (is_running, running) = watch::channel(());
             let graceful = GracefulShutdown::new();
             loop {
@@ -125,7 +120,6 @@ impl Server {
                     tls: Arc::clone(&self.tls),
                     services: self.services.clone(),
                     admit: Arc::clone(&self.admit),
-                    framed_slots: Arc::clone(&framed_slots),
                     running: running.clone(),
                 };
                 let watcher = graceful.watcher();
@@ -148,7 +142,6 @@ struct Connection {
     tls: Arc<Tls>,
     services: Services,
     admit: Admit,
-    framed_slots: Arc<Semaphore>,
     /// Closed when the server stops.
     running: watch::Receiver<()>,
 }
@@ -173,8 +166,9 @@ impl Connection {
                     tracing::debug!(%error, "failed to move a socket to the data threads");
                 }
                 let serving = match protocol {
-                    Protocol::Framed => self.serve_framed(caller, stream, watcher),
-                    Protocol::Streams => self.serve_streams(caller, stream, watcher),
+                    Protocol::Reads | Protocol::Writes => {
+                        self.serve_streams(caller, stream, watcher)
+                    }
                     Protocol::Multiplexed => self.serve_multiplexed(caller, stream, watcher),
                     _ => self.serve(caller, protocol == Protocol::Bulk, stream, watcher),
                 };
@@ -214,28 +208,6 @@ impl Connection {
         Ok((caller, protocol, stream))
     }
 
-    fn serve_framed(
-        self,
-        caller: Caller,
-        stream: Stream,
-        watcher: Watcher,
-    ) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let (Caller::Node(node), Ok(_slot)) = (caller, self.framed_slots.try_acquire_owned())
-            else {
-                return;
-            };
-            BULK_PINGS.keep_short(stream.get_ref().0.get_ref());
-            if let Err(error) =
-                framed::serve(stream, node, (&self.services, &self.admit), self.running).await
-            {
-                tracing::debug!(%error, ?caller, "framed connection of a peer ended");
-            }
-            // A graceful stop waits for this.
-            drop(watcher);
-        })
-    }
-
     fn serve_streams(
         self,
         caller: Caller,
@@ -244,10 +216,11 @@ impl Connection {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Caller::Node(node) = caller else { return };
+            BULK_PINGS.keep_short(stream.get_ref().0.get_ref());
             let (handlers, streams_max) = ((self.services, self.admit), self.settings.calls_max);
             let serving = streams::serve(stream, node, handlers, streams_max, self.running);
             if let Err(error) = serving.await {
-                tracing::debug!(%error, ?caller, "a peer's connection for shard writes ended");
+                tracing::debug!(%error, ?caller, "a peer's connection for shards ended");
             }
             // A graceful stop waits for this.
             drop(watcher);
@@ -289,7 +262,7 @@ impl Connection {
                         Caller::Joining => true,
                     };
                     let answer = if is_member {
-                        dispatch::answer(&services, caller, is_bulk, request).await
+                        dispatch::answer(&services, caller, request).await
                     } else {
                         Status::from(Refusal::NotAllowed(
                             "the calling node is not a member of the cluster",
@@ -308,7 +281,7 @@ impl Connection {
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .max_frame_size(HTTP_FRAME_BYTES)
                 .max_concurrent_streams(self.settings.calls_max)
-                // Peers give up many reads at once when this node has stood still for a moment. That is no attack, and
+                // Peers give up many calls at once when this node has stood still for a moment. That is no attack, and
                 // a connection that ends for it takes with it all that others write.
                 .max_pending_accept_reset_streams(self.settings.calls_max as usize)
                 .max_local_error_reset_streams(None::<usize>)

@@ -1,7 +1,6 @@
 //! The cluster listener.
 
 mod dispatch;
-mod framed;
 mod listener;
 mod mux;
 mod streams;

@@ -1,11 +1,12 @@
-//! Serves a connection for shard writes. Reading it never waits for a service, so a hung drive blocks only its own streams.
+//! Serves a connection for shard reads or writes. Reading it never waits for a service, so a hung drive blocks only its own streams.
 
 use super::listener::{Admit, Stream};
 use crate::error::Refusal;
-use crate::frame::{AlignedFrame, Frame};
-use crate::framed::Request;
-use crate::service::{Caller, Frames, Services};
+use crate::frame::{AlignedFrame, FRAME_BYTES_MAX, Frame};
+use crate::framed::{Request, TOO_LARGE, WRITE_BYTES};
+use crate::service::{Caller, Frames, Service, Services};
 use crate::streams::{self, Kind, Outbox, PEER_CREDIT_BYTES, Watchdog};
+use bytes::Bytes;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -20,13 +21,15 @@ use tokio::time::{sleep, timeout};
 const RETURNED_BYTES_MIN: u32 = 64 * 1024;
 /// How long a server that stops waits for the client to read the last responses and close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-const NOT_A_MEMBER: &str = "the calling node is not a member of the cluster";
+/// Responses to reads that may be in the outbox, where they can't be cancelled. Two cells and their heads keep the writer busy.
+const QUEUED_BYTES_MAX: u32 = 3 << 20;
 
 /// A frame with its share of the connection's buffer, or `None` at the end of the stream.
 type Item = Option<(AlignedFrame, OwnedSemaphorePermit)>;
 
 struct OpenStream {
-    items: mpsc::UnboundedSender<Item>,
+    /// `None` for a read.
+    items: Option<mpsc::UnboundedSender<Item>>,
     /// Dropping it ends the stream's task.
     _cancel: oneshot::Sender<()>,
 }
@@ -38,24 +41,26 @@ struct Connection {
     outbox: Outbox,
     open: Mutex<HashMap<u64, OpenStream>>,
     slots: Arc<Semaphore>,
+    /// The unused part of [`QUEUED_BYTES_MAX`].
+    queue_room: Arc<Semaphore>,
 }
 
 /// Returns when the connection ends, or after its open streams once `running` is closed.
 pub(super) async fn serve(
-    socket: Stream,
+    mut socket: Stream,
     node: NodeId,
     (services, admit): (Services, Admit),
     streams_max: u32,
     mut running: watch::Receiver<()>,
 ) -> io::Result<()> {
-    if !admit(node) {
-        return Err(io::Error::other(NOT_A_MEMBER));
-    }
+    socket.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
     let (incoming, outgoing) = tokio::io::split(socket);
     let ((outbox, writer), watchdog) = (streams::outbox(), Watchdog::default());
     outbox.signal(Kind::Keepalive, 0);
     let (open, slots) = (Mutex::default(), Arc::new(Semaphore::new(streams_max as usize)));
-    let connection = Arc::new(Connection { node, services, admit, outbox, open, slots });
+    let queue_room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX as usize));
+    let connection =
+        Arc::new(Connection { node, services, admit, outbox, open, slots, queue_room });
     let stopped = async {
         let _ = running.changed().await;
         // New streams find no slot from here on.
@@ -82,7 +87,7 @@ impl Connection {
         // The client's credit keeps this from running out.
         let buffer = Arc::new(Semaphore::new(PEER_CREDIT_BYTES));
         // On a slow link, the client's keepalive may be far behind the bytes that are arriving.
-        let progress = || {
+        let progress = |_| {
             if watchdog.feed() {
                 self.outbox.signal(Kind::Keepalive, 0);
             }
@@ -92,9 +97,14 @@ impl Connection {
             match kind {
                 Kind::Keepalive => {}
                 Kind::Ping => self.outbox.signal(Kind::Response, id),
-                Kind::Open => {
-                    let request = Request::decode(Frame::of(frame.head));
-                    if let Err(refusal) = self.start(id, request.ok_or_else(streams::unexpected)?) {
+                Kind::Open | Kind::Call => {
+                    let request = Request::decode(frame.into()).ok_or_else(streams::unexpected)?;
+                    let started = if kind == Kind::Call {
+                        self.start_read(id, request)
+                    } else {
+                        self.start_write(id, request)
+                    };
+                    if let Err(refusal) = started {
                         self.outbox.send(Kind::Refused, id, Frame::of(refusal.to_string()));
                     }
                 }
@@ -111,38 +121,103 @@ impl Connection {
 
     /// Drops what arrives after a stream's response.
     fn deliver(&self, id: u64, item: Item) {
-        if let Some(stream) = self.open.lock().get(&id) {
-            let _ = stream.items.send(item);
+        if let Some(items) = self.open.lock().get(&id).and_then(|stream| stream.items.as_ref()) {
+            let _ = items.send(item);
         }
     }
 
-    fn start(self: &Arc<Self>, id: u64, request: Request) -> Result<(), Refusal> {
-        let Request { allowed, service: name, method, .. } = request;
+    /// Finds the service of a request, if the caller is still a member.
+    fn service(&self, name: &str) -> Result<Arc<dyn Service>, Refusal> {
         if !(self.admit)(self.node) {
-            return Err(Refusal::NotAllowed(NOT_A_MEMBER));
+            return Err(Refusal::NotAllowed("the calling node is not a member of the cluster"));
         }
-        let Some(service) = self.services.get(&name) else {
-            return Err(Refusal::NotNow(format!("service {name} has not started yet")));
-        };
+        let service = self.services.get(name);
+        service.ok_or_else(|| Refusal::NotNow(format!("service {name} has not started yet")))
+    }
+
+    fn start_read(self: &Arc<Self>, id: u64, request: Request) -> Result<(), Refusal> {
+        let service = self.service(&request.service)?;
+        let Request { allowed, method, frame, .. } = request;
+        let caller = Caller::Node(self.node);
+        let queue_room = Arc::clone(&self.queue_room);
+        self.spawn(id, None, allowed, async move {
+            let Frame { head, body } = service.call(caller, &method, frame, allowed).await?;
+            let bytes = streams::cost(head.len() + body.len()).min(QUEUED_BYTES_MAX);
+            let _room = queue_room.acquire_many_owned(bytes).await.expect("it is never closed");
+            Ok(Frame { head, body: Bytes::from_owner(QueuedBody { body, _room }) })
+        })
+    }
+
+    fn start_write(self: &Arc<Self>, id: u64, request: Request) -> Result<(), Refusal> {
+        let service = self.service(&request.service)?;
+        let Request { allowed, method, .. } = request;
+        let caller = Caller::Node(self.node);
+        let (sender, items) = mpsc::unbounded_channel();
+        let inflow = Inflow { id, items, outbox: self.outbox.clone(), owed: 0, has_ended: false };
+        self.spawn(id, Some(sender), allowed, async move {
+            service.take(caller, &method, Frames::of_framed(inflow), allowed).await
+        })
+    }
+
+    /// Runs a stream's work until it ends, is cancelled or runs out of time, and then sends the stream's last message.
+    fn spawn(
+        self: &Arc<Self>,
+        id: u64,
+        items: Option<mpsc::UnboundedSender<Item>>,
+        allowed: Duration,
+        work: impl Future<Output = Result<Frame, Refusal>> + Send + 'static,
+    ) -> Result<(), Refusal> {
         let Ok(_slot) = Arc::clone(&self.slots).try_acquire_owned() else {
             return Err(Refusal::NotNow("the node is stopping or has too many streams".to_owned()));
         };
-        let ((sender, items), (_cancel, cancelled)) =
-            (mpsc::unbounded_channel(), oneshot::channel::<()>());
-        self.open.lock().insert(id, OpenStream { items: sender, _cancel });
-        let inflow = Inflow { id, items, outbox: self.outbox.clone(), owed: 0, has_ended: false };
-        let responder = Responder { connection: Arc::clone(self), id, outcome: None, _slot };
-        let caller = Caller::Node(self.node);
+        let (_cancel, cancelled) = oneshot::channel::<()>();
+        self.open.lock().insert(id, OpenStream { items, _cancel });
+        let ending = Ending::aborted("the handler panicked");
+        let responder = Responder { connection: Arc::clone(self), id, ending, _slot };
         tokio::spawn(async move {
-            let work = service.take(caller, &method, Frames::of_framed(inflow), allowed);
-            let outcome = tokio::select! {
+            let ending = tokio::select! {
                 biased;
-                _ = cancelled => None,
-                outcome = timeout(allowed, work) => outcome.ok(),
+                _ = cancelled => Ending::aborted("the caller cancelled"),
+                outcome = timeout(allowed, work) => match outcome {
+                    Ok(outcome) => Ending::of(outcome),
+                    Err(_) => Ending::aborted("the caller's deadline has passed"),
+                },
             };
-            responder.finish(outcome);
+            responder.finish(ending);
         });
         Ok(())
+    }
+}
+
+/// A response's body, which keeps its room in the outbox until it has been written.
+struct QueuedBody {
+    body: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for QueuedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+/// The last message of a stream.
+struct Ending {
+    kind: Kind,
+    frame: Frame,
+}
+
+impl Ending {
+    fn of(outcome: Result<Frame, Refusal>) -> Self {
+        match outcome {
+            Ok(frame) if frame.len() > FRAME_BYTES_MAX => Self::aborted(TOO_LARGE),
+            Ok(frame) => Self { kind: Kind::Response, frame },
+            Err(refusal) => Self { kind: Kind::Refused, frame: Frame::of(refusal.to_string()) },
+        }
+    }
+
+    fn aborted(reason: &'static str) -> Self {
+        Self { kind: Kind::Aborted, frame: Frame::of(reason) }
     }
 }
 
@@ -154,25 +229,21 @@ fn cost(frame: &AlignedFrame) -> u32 {
 struct Responder {
     connection: Arc<Connection>,
     id: u64,
-    outcome: Option<Result<Frame, Refusal>>,
+    ending: Ending,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Responder {
-    fn finish(mut self, outcome: Option<Result<Frame, Refusal>>) {
-        self.outcome = outcome;
+    fn finish(mut self, ending: Ending) {
+        self.ending = ending;
     }
 }
 
 impl Drop for Responder {
     fn drop(&mut self) {
         self.connection.open.lock().remove(&self.id);
-        let (kind, frame) = match self.outcome.take() {
-            Some(Ok(frame)) => (Kind::Response, frame),
-            Some(Err(refusal)) => (Kind::Refused, Frame::of(refusal.to_string())),
-            None => (Kind::Aborted, Frame::default()),
-        };
-        self.connection.outbox.send(kind, self.id, frame);
+        let frame = std::mem::take(&mut self.ending.frame);
+        self.connection.outbox.send(self.ending.kind, self.id, frame);
     }
 }
 

@@ -30,35 +30,32 @@ struct Current {
 struct Ends {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// For connections that carry shards.
     bulk_client: Arc<ClientConfig>,
-    framed_client: Arc<ClientConfig>,
-    streams_client: Arc<ClientConfig>,
+    reads_client: Arc<ClientConfig>,
+    writes_client: Arc<ClientConfig>,
     multiplexed_client: Arc<ClientConfig>,
 }
 
 /// The ALPN name of gRPC connections.
 const HTTP2: &[u8] = b"h2";
-/// Offered beside it by who is going to send or fetch shards. It is never chosen: a server that does not know it
-/// takes no notice.
+/// Offered beside `h2` for large messages, which the server handles on other threads. It is never chosen.
 const BULK: &[u8] = b"lakeport-bulk";
-/// Offered alone, so the handshake fails with a server that does not know it.
-const FRAMED: &[u8] = b"lakeport-framed/2";
-/// Offered alone too.
-const STREAMS: &[u8] = b"lakeport-streams/1";
-/// Offered beside `h2`, which a server of an earlier release chooses.
+/// The other names are offered alone, so the handshake fails with a server that does not know them.
+const READS: &[u8] = b"lakeport-framed/3";
+const WRITES: &[u8] = b"lakeport-streams/1";
 const MULTIPLEXED: &[u8] = b"lakeport-calls/1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// gRPC with small messages.
+    /// gRPC with small messages, for joining.
     Quick,
-    /// gRPC with shards.
+    /// gRPC with large messages.
     Bulk,
-    Framed,
+    /// Framed shard reads.
+    Reads,
     /// Framed shard writes.
-    Streams,
-    /// Small messages without HTTP/2. A client falls back to [`Self::Quick`].
+    Writes,
+    /// Raft and small calls.
     Multiplexed,
 }
 
@@ -70,10 +67,10 @@ impl Protocol {
     pub(crate) fn of(hello: &ClientHello<'_>) -> Self {
         let offers =
             |name: &[u8]| hello.alpn().into_iter().flatten().any(|offered| offered == name);
-        if offers(FRAMED) {
-            Self::Framed
-        } else if offers(STREAMS) {
-            Self::Streams
+        if offers(READS) {
+            Self::Reads
+        } else if offers(WRITES) {
+            Self::Writes
         } else if offers(MULTIPLEXED) {
             Self::Multiplexed
         } else if offers(BULK) {
@@ -163,8 +160,8 @@ impl Tls {
             Protocol::Quick => &member.ends.client,
             Protocol::Multiplexed => &member.ends.multiplexed_client,
             Protocol::Bulk => &member.ends.bulk_client,
-            Protocol::Framed => &member.ends.framed_client,
-            Protocol::Streams => &member.ends.streams_client,
+            Protocol::Reads => &member.ends.reads_client,
+            Protocol::Writes => &member.ends.writes_client,
         };
         Some((name, Arc::clone(config)))
     }
@@ -194,19 +191,19 @@ impl Ends {
         let client = client_config(&roots, certified, &provider)?;
         let mut bulk_client = client.clone();
         bulk_client.alpn_protocols.push(BULK.to_vec());
-        let mut framed_client = client.clone();
-        framed_client.alpn_protocols = vec![FRAMED.to_vec()];
-        let mut streams_client = client.clone();
-        streams_client.alpn_protocols = vec![STREAMS.to_vec()];
+        let mut reads_client = client.clone();
+        reads_client.alpn_protocols = vec![READS.to_vec()];
+        let mut writes_client = client.clone();
+        writes_client.alpn_protocols = vec![WRITES.to_vec()];
         let mut multiplexed_client = client.clone();
-        multiplexed_client.alpn_protocols.insert(0, MULTIPLEXED.to_vec());
+        multiplexed_client.alpn_protocols = vec![MULTIPLEXED.to_vec()];
         let server = server_config(&roots, certified, &provider)?;
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),
             bulk_client: Arc::new(bulk_client),
-            framed_client: Arc::new(framed_client),
-            streams_client: Arc::new(streams_client),
+            reads_client: Arc::new(reads_client),
+            writes_client: Arc::new(writes_client),
             multiplexed_client: Arc::new(multiplexed_client),
         })
     }
@@ -225,7 +222,7 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_single_cert(own.chain.clone(), own.key.clone_key())?;
     config.alpn_protocols =
-        vec![FRAMED.to_vec(), STREAMS.to_vec(), MULTIPLEXED.to_vec(), HTTP2.to_vec()];
+        vec![READS.to_vec(), WRITES.to_vec(), MULTIPLEXED.to_vec(), HTTP2.to_vec()];
     Ok(config)
 }
 

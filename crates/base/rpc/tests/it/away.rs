@@ -1,8 +1,12 @@
 //! What a caller learns of a node that is not there any more.
 
-use crate::support::{LONG, Line, THERE, authority, caller, echo, process, until_heard};
-use lakeport_rpc::Error;
+use crate::support::{LONG, Line, THERE, authority, caller, echo, fetch, process, until_heard};
+use lakeport_rpc::{Destination, Error, Frame, Outflow};
+use lakeport_types::DriveId;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::time::timeout;
+use uuid::Uuid;
 
 const ANYWHERE: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
@@ -25,6 +29,26 @@ async fn a_process_that_has_ended_is_gone_at_once() {
     let (_running, _) = process(&authority, address).await;
     until_heard(&peers).await;
     assert!(!peers.is_away(THERE).await);
+}
+
+#[tokio::test]
+async fn shards_do_not_wait_for_a_process_that_has_ended() {
+    let authority = authority();
+    let (running, address) = process(&authority, ANYWHERE).await;
+    let peers = caller(&authority, address);
+    drop(running);
+    timeout(LONG, peers.until_gone(THERE)).await.unwrap();
+
+    let read = peers.fetch(fetch("any", Frame::default(), 2 * LONG));
+    let drive = DriveId(Uuid::from_u128(1));
+    let to = Destination { node: THERE, drive, service: "echo", method: "any" };
+    let write = Outflow::connect(Arc::clone(&peers), to, 0, 2 * LONG);
+    for error in
+        [timeout(LONG, read).await.unwrap().err(), timeout(LONG, write).await.unwrap().err()]
+    {
+        let error = error.unwrap();
+        assert!(error.is_undone() && error.to_string().contains("refused"), "{error}");
+    }
 }
 
 /// Who had asked a node that lost its power waited for as long as the call was allowed to take: ten seconds for

@@ -1,4 +1,4 @@
-//! Frames with large bodies, as shards travel.
+//! Frames with large bodies, as snapshots travel.
 
 use crate::support::{LONG, THERE, authority, caller, process};
 use bytes::Bytes;
@@ -20,9 +20,6 @@ async fn a_body_comes_back_as_it_left() {
             let echo = ("echo", "any");
             let answer = peers.call(THERE, lane, echo, frame.clone(), LONG).await;
             assert!(answer.unwrap() == frame, "{lane:?}, {len} bytes");
-            let answer = peers.call_aligned(THERE, lane, echo, frame.clone(), LONG);
-            let answer = answer.await.unwrap();
-            assert!(answer.head == frame.head && answer.body[..] == frame.body[..]);
         }
     }
 }

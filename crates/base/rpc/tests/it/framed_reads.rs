@@ -1,27 +1,28 @@
-//! Calls over framed connections, and their fallback to gRPC.
+//! Reads over framed connections.
 
-use crate::support::{LONG, Line, THERE, authority, node, until_heard};
+use crate::support::{LONG, Line, THERE, authority, caller, fetch, node, until_heard};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use lakeport_rpc::{
-    Caller, Error, Frame, Peers, Refusal, Route, Server, ServerSettings, Service, Services,
+    Caller, Error, FRAME_BYTES_MAX, Frame, Peers, Refusal, Server, ServerSettings, Service,
+    Services, Stopwatch,
 };
 use lakeport_types::NodeId;
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tokio::task::{self, JoinHandle};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// Echoes frames. gRPC runs each call in a new task, and a framed connection runs all of its calls in one.
+/// The connections that a node has for its reads from one peer.
+const CONNECTIONS: usize = 4;
+
+/// Echoes frames, unless the method asks for a fault.
 #[derive(Default)]
 struct Probe {
-    calls_by_task: Mutex<HashMap<task::Id, usize>>,
+    n_calls: AtomicUsize,
     /// Each waiting call holds a receiver.
     release: watch::Sender<()>,
     is_removed: AtomicBool,
@@ -37,23 +38,16 @@ impl Service for Probe {
         _: Duration,
     ) -> Result<Frame, Refusal> {
         assert_eq!(caller, Caller::Node(NodeId(1)));
-        *self.calls_by_task.lock().entry(task::id()).or_default() += 1;
+        self.n_calls.fetch_add(1, Relaxed);
         match method {
             "refuse" => return Err(Refusal::NotNow("busy".to_owned())),
+            "panic" => panic!("as the test asked"),
+            "oversize" => return Ok(Frame::of(vec![0; FRAME_BYTES_MAX + 1])),
             "wait" => self.release.subscribe().changed().await.unwrap(),
             _ => {}
         }
         Ok(frame)
     }
-}
-
-async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    let holds = async {
-        while !condition().await {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(LONG, holds).await.unwrap();
 }
 
 struct Pair {
@@ -64,160 +58,165 @@ struct Pair {
 }
 
 impl Pair {
-    async fn with_limits(opened: usize, accepted: usize) -> Self {
-        let (authority, services, probe) =
-            (authority(), Services::default(), Arc::new(Probe::default()));
+    async fn new() -> Self {
+        let authority = authority();
+        let services = Services::default();
+        let probe = Arc::new(Probe::default());
         services.add("echo", probe.clone());
         let settings = ServerSettings {
-            framed_max: accepted,
             drain: 2 * LONG,
-            bulk: Some(Handle::current()),
+            bulk: Some(tokio::runtime::Handle::current()),
             ..ServerSettings::default()
         };
         let member = Arc::clone(&probe);
-        let admit = Arc::new(move |_| !member.is_removed.load(Ordering::Relaxed));
-        let server = Server::bind(
-            "127.0.0.1:0".parse().unwrap(),
-            settings,
-            node(THERE, &authority),
-            services,
-            admit,
-        );
+        let admit = Arc::new(move |_| !member.is_removed.load(Relaxed));
+        let address = "127.0.0.1:0".parse().unwrap();
+        let server = Server::bind(address, settings, node(THERE, &authority), services, admit);
         let server = server.await.unwrap();
         let line = Line::to(server.address().unwrap()).await;
-        let peers = Peers::with_quick(node(NodeId(1), &authority), Handle::current(), opened);
-        peers.set_address(THERE, &line.address.to_string());
+        let peers = caller(&authority, line.address);
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.serve(async { stopped.await.unwrap_or_default() }));
         Self { peers, probe, line, server: Some((stop, serving)) }
     }
 
-    /// With one idle framed connection, which is also the limit.
     async fn connected() -> Self {
-        let pair = Self::with_limits(1, 8).await;
-        pair.until_framed(1).await;
+        let pair = Self::new().await;
+        pair.read_on_each_connection().await;
         pair
     }
 
-    async fn read(&self, method: &str, len: usize, allowed: Duration) -> Result<(), Error> {
-        let frame = Frame {
-            head: Bytes::from(len.to_string()),
-            body: (0..=250u8).cycle().take(len).collect(),
-        };
-        let call = self.peers.call_aligned(
-            THERE,
-            Route::SHARD_READ,
-            ("echo", method),
-            frame.clone(),
-            allowed,
-        );
-        assert!(Frame::from(call.await?) == frame, "{len} bytes");
+    async fn read(&self, method: &'static str, len: usize, allowed: Duration) -> Result<(), Error> {
+        let mut body = (0..=250u8).collect::<Vec<_>>().repeat(len.div_ceil(251));
+        body.truncate(len);
+        let frame = Frame { head: Bytes::from(len.to_string()), body: body.into() };
+        let response = self.peers.fetch(fetch(method, frame.clone(), allowed)).await?;
+        assert!(Frame::from(response) == frame, "{len} bytes");
         Ok(())
     }
 
-    /// The calls of each framed connection that has had several.
-    fn framed_calls(&self) -> Vec<usize> {
-        self.probe.calls_by_task.lock().values().copied().filter(|n| *n > 1).collect()
-    }
-
-    async fn burst(&self) {
-        for outcome in join_all((0..8).map(|len| self.read("echo", len, LONG))).await {
-            outcome.unwrap();
-        }
-    }
-
-    async fn until_framed(&self, n_connections: usize) {
-        until(async || {
-            self.burst().await;
-            self.framed_calls().len() >= n_connections
-        })
-        .await;
+    async fn read_on_each_connection(&self) {
+        try_join_all((0..CONNECTIONS).map(|len| self.read("echo", len, LONG))).await.unwrap();
     }
 
     async fn until_waiting(&self, n_calls: usize) {
-        until(async || self.probe.release.receiver_count() == n_calls).await;
+        let waiting = async {
+            while self.probe.release.receiver_count() != n_calls {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(LONG, waiting).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn one_connection_carries_bodies_of_all_sizes() {
+async fn the_first_reads_wait_for_their_connections_and_share_them() {
+    let pair = Pair::new().await;
+    let lengths = [0, 1, 4_096, 16_383, 65_537, 1 << 20, (4 << 20) + 7].repeat(5);
+    try_join_all(lengths.iter().map(|len| pair.read("echo", *len, LONG))).await.unwrap();
+    assert_eq!(pair.probe.n_calls.load(Relaxed), lengths.len());
+    assert_eq!(pair.line.n_connections(), CONNECTIONS);
+}
+
+#[tokio::test]
+async fn the_deadline_ends_the_wait_for_a_connection() {
+    let pair = Pair::new().await;
+    pair.line.cut();
+    let error = pair.read("echo", 1, Duration::from_millis(20)).await.unwrap_err();
+    assert!(error.is_undone() && error.to_string().contains("timed out connecting"), "{error}");
+}
+
+#[tokio::test]
+async fn an_error_frame_says_whether_the_peer_acted_and_nothing_is_repeated() {
     let pair = Pair::connected().await;
-    let before = pair.framed_calls()[0];
-    for len in [0, 1, 4_096, 1 << 20, (4 << 20) + 7] {
-        pair.read("echo", len, LONG).await.unwrap();
+    for (method, is_undone, reason) in
+        [("refuse", true, "busy"), ("panic", false, "panicked"), ("oversize", false, "size limit")]
+    {
+        let before = pair.probe.n_calls.load(Relaxed);
+        let error = pair.read(method, 1, LONG).await.unwrap_err();
+        assert!(error.is_undone() == is_undone && error.to_string().contains(reason), "{error}");
+        assert_eq!(pair.probe.n_calls.load(Relaxed), before + 1);
     }
-    assert_eq!(pair.framed_calls(), [before + 5]);
+    let unsent = pair.read("echo", FRAME_BYTES_MAX, LONG).await.unwrap_err();
+    assert!(unsent.is_undone() && unsent.to_string().contains("size limit"), "{unsent}");
+    pair.read_on_each_connection().await;
+    assert_eq!(pair.line.n_connections(), CONNECTIONS);
 }
 
 #[tokio::test]
-async fn calls_beyond_the_limit_of_either_end_use_grpc() {
-    for (opened, accepted) in [(2, 8), (8, 2), (8, 0)] {
-        let pair = Pair::with_limits(opened, accepted).await;
-        pair.until_framed(opened.min(accepted)).await;
-        for _ in 0..10 {
-            sleep(Duration::from_millis(15)).await;
-            pair.burst().await;
-        }
-        assert_eq!(pair.framed_calls().len(), opened.min(accepted));
+async fn a_removed_node_is_refused_on_open_and_on_new_connections() {
+    for pair in [Pair::connected().await, Pair::new().await] {
+        let before = pair.probe.n_calls.load(Relaxed);
+        pair.probe.is_removed.store(true, Relaxed);
+        let error = pair.read("echo", 1, LONG).await.unwrap_err();
+        assert!(error.is_undone() && error.to_string().contains("not a member"), "{error}");
+        assert_eq!(pair.probe.n_calls.load(Relaxed), before);
     }
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_its_reason() {
-    let error = Pair::connected().await.read("refuse", 1, LONG).await.unwrap_err();
-    assert!(matches!(&error, Error::Refused { reason, .. } if reason.contains("busy")), "{error}");
-}
-
-#[tokio::test]
-async fn a_removed_node_is_refused_on_its_open_connection() {
-    let pair = Pair::connected().await;
-    let before = pair.probe.calls_by_task.lock().clone();
-    pair.probe.is_removed.store(true, Ordering::Relaxed);
-    let error = pair.read("echo", 1, LONG).await.unwrap_err();
-    assert!(matches!(error, Error::Refused { .. }), "{error}");
-    assert_eq!(*pair.probe.calls_by_task.lock(), before);
-}
-
-#[tokio::test]
-async fn a_cancelled_or_late_call_ends_on_the_server_and_frees_its_slot() {
+async fn a_cancelled_or_late_read_ends_on_the_server_and_keeps_the_connection() {
     let pair = Pair::connected().await;
     tokio::select! {
         outcome = pair.read("wait", 100, 2 * LONG) => panic!("{outcome:?}"),
         () = pair.until_waiting(1) => {}
     }
     pair.until_waiting(0).await;
-    pair.until_framed(2).await;
 
     let error = pair.read("wait", 100, Duration::from_millis(50)).await.unwrap_err();
     assert!(matches!(error, Error::Lost { .. }), "{error}");
     pair.until_waiting(0).await;
-    pair.until_framed(3).await;
+    pair.read_on_each_connection().await;
+    assert_eq!(pair.line.n_connections(), CONNECTIONS);
 }
 
 #[tokio::test]
-async fn connections_to_a_silent_peer_are_replaced() {
-    let pair = Arc::new(Pair::with_limits(3, 8).await);
-    pair.until_framed(3).await;
+async fn reads_of_a_hung_drive_block_no_other() {
+    let pair = Pair::new().await;
+    let hung = try_join_all((0..500).map(|_| pair.read("wait", 1, LONG)));
+    let others = async {
+        pair.until_waiting(500).await;
+        pair.read_on_each_connection().await;
+        pair.probe.release.send_replace(());
+    };
+    tokio::join!(hung, others).0.unwrap();
+}
+
+/// Hedging takes the time on a stopwatch for the drive's.
+#[tokio::test]
+async fn the_stopwatch_runs_again_after_a_read() {
+    let pair = Pair::connected().await;
+    let stopwatch = Stopwatch::start();
+    stopwatch.scope(pair.read("echo", 1 << 20, LONG)).await.unwrap();
+    let before = stopwatch.elapsed();
+    sleep(Duration::from_millis(10)).await;
+    assert!(stopwatch.elapsed() >= before + Duration::from_millis(10));
+}
+
+#[tokio::test]
+async fn a_silent_peer_fails_reads_before_their_deadline_and_its_connections_are_replaced() {
+    let pair = Pair::connected().await;
     pair.line.cut();
-    let error = timeout(LONG, pair.read("echo", 1, 2 * LONG)).await.unwrap().unwrap_err();
-    assert!(matches!(error, Error::Lost { .. }), "{error}");
+    let sent = timeout(LONG, pair.read("echo", 1, 2 * LONG)).await.unwrap().unwrap_err();
+    assert!(matches!(sent, Error::Lost { .. }), "{sent}");
+    let later = join_all((0..CONNECTIONS).map(|_| pair.read("echo", 1, 2 * LONG)));
+    for outcome in timeout(LONG, later).await.unwrap() {
+        assert!(matches!(outcome, Err(Error::Unreachable { .. })), "{outcome:?}");
+    }
     pair.line.repair();
     until_heard(&pair.peers).await;
-    // Reads on the dead gRPC connections hang. None is cancelled, since that would also close a dead framed one.
-    until(async || {
-        for len in 0..4 {
-            let pair = Arc::clone(&pair);
-            tokio::spawn(async move { pair.read("echo", len, 2 * LONG).await });
+    // An attempt that began during the outage may still fail.
+    let all_work = async {
+        while try_join_all((0..CONNECTIONS).map(|_| pair.read("echo", 1, LONG))).await.is_err() {
+            sleep(Duration::from_millis(10)).await;
         }
-        pair.framed_calls().len() >= 6
-    })
-    .await;
+    };
+    timeout(LONG, all_work).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_stop_finishes_open_calls_and_closes_idle_connections() {
-    let mut pair = Pair::with_limits(2, 8).await;
-    pair.until_framed(2).await;
+async fn a_stop_finishes_open_reads_and_closes_idle_connections() {
+    let mut pair = Pair::connected().await;
     let (stop, mut serving) = pair.server.take().unwrap();
     let stopping = async {
         pair.until_waiting(1).await;

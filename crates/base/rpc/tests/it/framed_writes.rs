@@ -5,8 +5,8 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use lakeport_rpc::{
-    Caller, Error, FRAME_BYTES_MAX, Frame, Frames, Outflow, Peers, Refusal, Server, ServerSettings,
-    Service, Services,
+    Caller, Destination, Error, FRAME_BYTES_MAX, Frame, Frames, Outflow, Peers, Refusal, Server,
+    ServerSettings, Service, Services,
 };
 use lakeport_types::DriveId;
 use std::sync::Arc;
@@ -98,29 +98,28 @@ impl Pair {
 
     async fn connected() -> Self {
         let pair = Self::new().await;
-        until(|| pair.outflow("take", 1).is_framed()).await;
+        pair.write("take", 1, &[]).await.unwrap().unwrap();
         pair
     }
 
     /// All streams use the same connection.
-    fn outflow(&self, method: &'static str, drive: u128) -> Outflow {
-        let to = (THERE, DriveId(Uuid::from_u128(drive)));
-        Outflow::new(Arc::clone(&self.peers), to, ("sink", method), 0)
-    }
-
     fn write(
         &self,
         method: &'static str,
         drive: u128,
         lengths: &[usize],
     ) -> JoinHandle<Result<(), Error>> {
-        let (outflow, n_taken) = (self.outflow(method, drive), Arc::clone(&self.n_taken));
+        let drive = DriveId(Uuid::from_u128(drive));
+        let to = Destination { node: THERE, drive, service: "sink", method };
+        let peers = Arc::clone(&self.peers);
+        let n_taken = Arc::clone(&self.n_taken);
         let (expected, lengths) = (format!("{lengths:?}"), lengths.to_vec());
         let frames = stream::iter(lengths).map(move |len| {
             n_taken.fetch_add(1, Relaxed);
             frame(len)
         });
         tokio::spawn(async move {
+            let outflow = Outflow::connect(peers, to, 0, LONG).await?;
             let sent = outflow.send(frames, 2 * LONG);
             // As a shard's writer does, it pings while it waits.
             let response = outflow.within(LONG, Box::pin(sent)).await.expect("the stream ends")?;
@@ -135,17 +134,26 @@ impl Pair {
 
     /// Needs all of the drive's credit.
     async fn assert_no_credit_is_lost(&self) {
-        assert!(self.outflow("take", 1).is_framed());
         self.write("take", 1, &[9 * MIB]).await.unwrap().unwrap();
     }
 }
 
 #[tokio::test]
-async fn the_first_stream_uses_grpc_and_opens_the_connections() {
+async fn the_first_streams_wait_for_their_connection_and_share_it() {
     let pair = Pair::new().await;
-    assert!(!pair.outflow("take", 1).is_framed());
-    pair.write("take", 1, &[0, MIB, 7]).await.unwrap().unwrap();
-    until(|| pair.outflow("take", 1).is_framed()).await;
+    for outcome in join_all((1..=5).map(|drive| pair.write("take", drive, &[0, MIB, 7]))).await {
+        outcome.unwrap().unwrap();
+    }
+    assert_eq!(pair.line.n_connections(), 1);
+}
+
+#[tokio::test]
+async fn a_stream_without_a_connection_was_not_sent() {
+    let pair = Pair::new().await;
+    pair.line.cut();
+    let error = pair.write("take", 1, &[MIB]).await.unwrap().unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+    assert_eq!(pair.n_taken.load(Relaxed), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,8 +168,8 @@ async fn concurrent_streams_arrive_whole_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_hung_drive_takes_bounded_memory_and_blocks_no_other() {
-    let pair = Pair::connected().await;
+async fn a_hung_drive_takes_bounded_memory_and_blocks_no_other_from_the_first_moment() {
+    let pair = Pair::new().await;
     let hung: Vec<_> = (0..8).map(|_| pair.write("wait", 1, &[MIB; 100])).collect();
     until(|| pair.sink.release.receiver_count() > 0).await;
     pair.write("take", 2, &[MIB; 70]).await.unwrap().unwrap();
@@ -203,7 +211,12 @@ async fn a_dead_link_gives_an_unknown_outcome_and_is_replaced() {
     let error = pair.write("take", 1, &[MIB; 20]).await.unwrap().unwrap_err();
     assert!(!error.is_undone(), "{error}");
     pair.line.repair();
-    until(|| pair.outflow("take", 1).is_framed()).await;
+    let reconnected = async {
+        while pair.write("take", 1, &[1]).await.unwrap().is_err() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LONG, reconnected).await.unwrap();
     pair.assert_no_credit_is_lost().await;
 }
 

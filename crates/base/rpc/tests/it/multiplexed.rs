@@ -1,6 +1,6 @@
 //! Concurrent calls on a multiplexed connection.
 
-use crate::support::{LONG, THERE, authority, caller, node};
+use crate::support::{LONG, THERE, authority, caller, fetch, node};
 use async_trait::async_trait;
 use futures::future::join_all;
 use lakeport_rpc::{
@@ -144,15 +144,15 @@ async fn a_stop_finishes_open_calls() {
 async fn an_idle_raft_connection_shows_that_a_peer_with_a_slow_drive_is_alive() {
     let pair = Pair::start().await;
     pair.call("echo", 1).await.unwrap();
-    let read = pair.peers.call(THERE, Lane::Bulk, ("echo", "wait"), Frame::default(), LONG);
+    // Each of the connections for reads is opened, so that no handshake shows that the peer is alive.
+    for _ in 0..4 {
+        pair.peers.fetch(fetch("echo", Frame::default(), LONG)).await.unwrap();
+    }
+    let read = pair.peers.fetch(fetch("wait", Frame::default(), LONG));
     let later = async {
         pair.until_waiting(1).await;
-        // The connection's own set-up has ended, so nothing arrives on it after this request.
-        sleep(Duration::from_millis(100)).await;
-        let (wait, allowed) = (("echo", "wait"), Duration::from_secs(2));
-        let late =
-            pair.peers.call_aligned(THERE, Lane::Bulk.keyed(0), wait, Frame::default(), allowed);
-        late.await.unwrap_err();
+        // Longer than a peer may be silent.
+        sleep(Duration::from_secs(2)).await;
         pair.echo.release.send_replace(());
     };
     tokio::join!(read, later).0.unwrap();

@@ -122,7 +122,7 @@ async fn a_typed_method_speaks_the_json_of_earlier_releases() {
     let untyped =
         |method, json| peers.call(THERE, Lane::Calls, ("typed", method), Frame::of(json), LONG);
     assert_eq!(untyped("next", "6").await.unwrap().head, "[1,7]");
-    assert_eq!(untyped("next", "").await.unwrap().head, "[1,1]");
+    assert_eq!(untyped("next", "null").await.unwrap().head, "[1,1]");
     assert!(untyped("other", "6").await.unwrap_err().is_undone());
     let malformed = untyped("next", r#""hunter2""#).await.unwrap_err();
     assert!(malformed.is_undone() && !malformed.to_string().contains("hunter2"), "{malformed}");

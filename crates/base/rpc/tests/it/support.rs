@@ -1,12 +1,13 @@
 use async_trait::async_trait;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_rpc::{
-    Authority, Caller, Error, Frame, Lane, Peers, Refusal, Server, ServerSettings, Service,
+    Authority, Caller, Error, Fetch, Frame, Lane, Peers, Refusal, Server, ServerSettings, Service,
     Services, Tls,
 };
 use lakeport_types::{ClusterId, NodeId};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -93,6 +94,11 @@ pub(crate) async fn echo(peers: &Peers) -> Result<Frame, Error> {
     answer.expect("the caller is told in time")
 }
 
+/// A read from the service `echo` that does not wait for the window.
+pub(crate) fn fetch(method: &'static str, request: Frame, allowed: Duration) -> Fetch {
+    Fetch { node: THERE, service: "echo", method, request, expected: None, allowed }
+}
+
 /// Until the node answers again.
 pub(crate) async fn until_heard(peers: &Peers) {
     let heard = async {
@@ -107,6 +113,7 @@ pub(crate) async fn until_heard(peers: &Peers) {
 pub(crate) struct Line {
     pub(crate) address: SocketAddr,
     is_dead: watch::Sender<bool>,
+    n_connections: Arc<AtomicUsize>,
 }
 
 impl Line {
@@ -114,12 +121,20 @@ impl Line {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (is_dead, state) = watch::channel(false);
+        let n_connections = Arc::new(AtomicUsize::new(0));
+        let n_accepted = Arc::clone(&n_connections);
         tokio::spawn(async move {
             while let Ok((here, _)) = listener.accept().await {
+                n_accepted.fetch_add(1, Ordering::Relaxed);
                 tokio::spawn(carry(here, there, state.clone()));
             }
         });
-        Self { address, is_dead }
+        Self { address, is_dead, n_connections }
+    }
+
+    /// The connections that were opened so far.
+    pub(crate) fn n_connections(&self) -> usize {
+        self.n_connections.load(Ordering::Relaxed)
     }
 
     /// What is open stays open, and carries nothing any more.

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -23,12 +23,11 @@ use tokio::time::{Instant, timeout};
 pub struct LocalShards {
     drives: Arc<RwLock<BTreeMap<DriveId, Arc<Slot>>>>,
     limits: Limits,
-    may_pack: Arc<AtomicBool>,
 }
 
 impl LocalShards {
     pub fn new(limits: Limits) -> Self {
-        Self { drives: Arc::default(), limits, may_pack: Arc::default() }
+        Self { drives: Arc::default(), limits }
     }
 
     /// Serves a drive. One of the same id that was served before is let go of, not closed.
@@ -108,14 +107,8 @@ impl ShardStore for LocalShards {
         let permit = slot.writer_permit()?;
         let writer = slot.drive.begin(shard, place, purpose);
         let mut writer = writer.map_err(|e| Error::of_drive(drive, e))?;
-        if self.may_pack.load(Ordering::Relaxed) {
-            writer.allow_packing();
-        }
+        writer.allow_packing();
         Ok(Box::new(LocalWrite::new(slot, permit, writer)))
-    }
-
-    fn allow_packing(&self) {
-        self.may_pack.store(true, Ordering::Relaxed);
     }
 
     async fn read(

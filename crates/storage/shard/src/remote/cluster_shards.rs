@@ -221,10 +221,6 @@ impl ShardStore for ClusterShards {
         self.peers.read_congestion()
     }
 
-    fn allow_packing(&self) {
-        self.here.allow_packing();
-    }
-
     async fn refresh(&self) -> bool {
         self.look().await;
         true

@@ -15,7 +15,7 @@ use lakeport_checksum::BLOCK;
 use lakeport_drive::{Answer, Blocks, Purpose, ShardPlacement, ShardStat, Trailer};
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, ask, reply};
-use lakeport_rpc::{Lane, Peers, Route};
+use lakeport_rpc::{Expected, Fetch, Frame, Lane, Peers};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId, ShardId, WriteId};
 use prost::Message;
 use std::sync::Arc;
@@ -30,54 +30,72 @@ pub(super) struct RemoteNode<'a> {
     pub(super) limits: &'a Limits,
 }
 
+fn request(drive: Option<DriveId>, kind: ask::Kind) -> Frame {
+    let ask = wire::Ask { drive_id: drive.map(drive_bytes).unwrap_or_default(), kind: Some(kind) };
+    frame_of(&ask, Bytes::new())
+}
+
+fn decode(head: Bytes) -> Result<reply::Kind, String> {
+    let reply = wire::Reply::decode(head).map_err(|e| e.to_string())?;
+    Ok(reply.kind.ok_or("empty response")?)
+}
+
+/// Interprets the reply to a question about a shard. A failure on the way says nothing about the shard.
+fn verdict(reply: Result<reply::Kind, String>) -> Result<reply::Kind, Answer> {
+    match reply {
+        Ok(reply::Kind::No(no)) => Err(take_answer(no)),
+        Ok(kind) => Ok(kind),
+        Err(reason) => Err(Answer::Unknown { reason }),
+    }
+}
+
 impl RemoteNode<'_> {
+    /// Makes a small call.
     async fn ask(
         &self,
-        drive: Option<DriveId>,
-        kind: ask::Kind,
-        (route, allowed): (impl Into<Route>, Duration),
-    ) -> Result<(reply::Kind, AlignedBuf), String> {
-        let route: Route = route.into();
-        let is_bulk = matches!(kind, ask::Kind::Read(_) | ask::Kind::Trailer(_));
-        // A trailer has a thousandth of its object's size, and does not wait for the window.
-        let bytes = match &kind {
-            ask::Kind::Read(read) => Some(u64::from(read.n_blocks) * BLOCK as u64),
-            _ => None,
-        };
-        let ask =
-            wire::Ask { drive_id: drive.map(drive_bytes).unwrap_or_default(), kind: Some(kind) };
-        let request = frame_of(&ask, Bytes::new());
-        let (peers, call) = (self.peers, (SERVICE, ASK));
-        let answer = match is_bulk {
-            true => peers.fetch(self.node, route, call, request, (drive.zip(bytes), allowed)).await,
-            false => peers.call_aligned(self.node, route, call, request, allowed).await,
-        };
-        let answer = answer.map_err(|e| e.to_string())?;
-        let reply = wire::Reply::decode(answer.head).map_err(|e| e.to_string())?;
-        let kind = reply.kind.ok_or("empty response")?;
-        Ok((kind, answer.body))
+        lane: Lane,
+        request: Frame,
+        allowed: Duration,
+    ) -> Result<reply::Kind, String> {
+        let answer = self.peers.call(self.node, lane, (SERVICE, ASK), request, allowed).await;
+        decode(answer.map_err(|e| e.to_string())?.head)
     }
 
-    /// A question about a shard: whatever goes wrong on the way says nothing of it.
+    /// Asks a question about a shard that has a small answer.
     async fn about(
         &self,
         drive: DriveId,
         kind: ask::Kind,
-        how: (impl Into<Route>, Duration),
+        allowed: Duration,
+    ) -> Result<reply::Kind, Answer> {
+        verdict(self.ask(Lane::Calls, request(Some(drive), kind), allowed).await)
+    }
+
+    /// Reads blocks or a trailer over a framed connection.
+    async fn fetch(
+        &self,
+        drive: DriveId,
+        kind: ask::Kind,
+        expected: Option<Expected>,
     ) -> Result<(reply::Kind, AlignedBuf), Answer> {
-        match self.ask(Some(drive), kind, how).await {
-            Ok((reply::Kind::No(no), _)) => Err(take_answer(no)),
-            Ok(answer) => Ok(answer),
-            Err(reason) => Err(Answer::Unknown { reason }),
-        }
+        let fetch = Fetch {
+            node: self.node,
+            service: SERVICE,
+            method: ASK,
+            request: request(Some(drive), kind),
+            expected,
+            allowed: self.limits.read_deadline,
+        };
+        let answer = self.peers.fetch(fetch).await;
+        let answer = answer.map_err(|error| Answer::Unknown { reason: error.to_string() })?;
+        Ok((verdict(decode(answer.head))?, answer.body))
     }
 
     async fn order(&self, drive: DriveId, kind: ask::Kind) -> Result<(), Error> {
-        let how = (Lane::Calls, self.limits.flush_deadline);
         let failed = |reason: String| Error::Failed { drive, reason };
-        match self.ask(Some(drive), kind, how).await {
-            Ok((reply::Kind::Done(_), _)) => Ok(()),
-            Ok((reply::Kind::Failure(failure), _)) => Err(take_error(drive, failure)),
+        match self.ask(Lane::Calls, request(Some(drive), kind), self.limits.flush_deadline).await {
+            Ok(reply::Kind::Done(_)) => Ok(()),
+            Ok(reply::Kind::Failure(failure)) => Err(take_error(drive, failure)),
             Ok(_) => Err(failed("malformed response".to_owned())),
             Err(reason) => Err(failed(reason)),
         }
@@ -109,8 +127,8 @@ impl RemoteNode<'_> {
     ) -> Result<Blocks, Answer> {
         let read =
             ask::Kind::Read(wire::Read { shard: Some(put_shard(shard)), first_block, n_blocks });
-        let how = (Route::SHARD_READ, self.limits.read_deadline);
-        match self.about(drive, read, how).await? {
+        let expected = Expected { drive, bytes: u64::from(n_blocks) * BLOCK as u64 };
+        match self.fetch(drive, read, Some(expected)).await? {
             (reply::Kind::Blocks(blocks), data) => Ok(Blocks {
                 data,
                 hashes: take_hashes(&blocks.hashes).map_err(garbled)?,
@@ -122,8 +140,8 @@ impl RemoteNode<'_> {
 
     pub(super) async fn trailer(&self, drive: DriveId, shard: ShardId) -> Result<Trailer, Answer> {
         let ask = ask::Kind::Trailer(put_shard(shard));
-        let how = (Lane::Bulk, self.limits.read_deadline);
-        match self.about(drive, ask, how).await? {
+        // A trailer has a thousandth of its object's size, and does not wait for the window.
+        match self.fetch(drive, ask, None).await? {
             (reply::Kind::Trailer(trailer), _) => take_trailer(&trailer).map_err(garbled),
             _ => Err(garbled(Malformed("trailer"))),
         }
@@ -131,18 +149,16 @@ impl RemoteNode<'_> {
 
     pub(super) async fn stat(&self, drive: DriveId, shard: ShardId) -> Result<ShardStat, Answer> {
         let ask = ask::Kind::Stat(put_shard(shard));
-        let how = (Lane::Calls, self.limits.read_deadline);
-        match self.about(drive, ask, how).await? {
-            (reply::Kind::Stat(stat), _) => take_stat(Some(stat)).map_err(garbled),
+        match self.about(drive, ask, self.limits.read_deadline).await? {
+            reply::Kind::Stat(stat) => take_stat(Some(stat)).map_err(garbled),
             _ => Err(garbled(Malformed("state"))),
         }
     }
 
     pub(super) async fn verify(&self, drive: DriveId, shard: ShardId) -> Result<(), Answer> {
         let ask = ask::Kind::Verify(put_shard(shard));
-        let how = (Lane::Calls, self.limits.verify_deadline);
-        match self.about(drive, ask, how).await? {
-            (reply::Kind::Done(_), _) => Ok(()),
+        match self.about(drive, ask, self.limits.verify_deadline).await? {
+            reply::Kind::Done(_) => Ok(()),
             _ => Err(garbled(Malformed("verdict"))),
         }
     }
@@ -165,9 +181,8 @@ impl RemoteNode<'_> {
             after_write_id: after.unwrap_or_default(),
             max: u32::try_from(max).unwrap_or(u32::MAX),
         });
-        let how = (Lane::Calls, self.limits.flush_deadline);
-        match self.about(drive, list, how).await? {
-            (reply::Kind::Listed(listed), _) => {
+        match self.about(drive, list, self.limits.flush_deadline).await? {
+            reply::Kind::Listed(listed) => {
                 let found = listed.found.into_iter();
                 let found = found.map(|f| Ok((take_shard(f.shard)?, take_stat(f.stat)?)));
                 found.collect::<Result<_, Malformed>>().map_err(garbled)
@@ -190,10 +205,9 @@ impl RemoteNode<'_> {
 
     /// How its drives are; `None` when it does not say.
     pub(super) async fn drives(&self) -> Option<Vec<DriveStatus>> {
-        let how = (Lane::Raft, STATUS_DEADLINE);
-        let requested = self.ask(None, ask::Kind::Drives(wire::Drives {}), how);
-        match requested.await {
-            Ok((reply::Kind::Drives(list), _)) => {
+        let request = request(None, ask::Kind::Drives(wire::Drives {}));
+        match self.ask(Lane::Raft, request, STATUS_DEADLINE).await {
+            Ok(reply::Kind::Drives(list)) => {
                 let drives = list.drives.into_iter().map(take_status);
                 drives.collect::<Result<_, _>>().ok()
             }

@@ -143,7 +143,7 @@ impl ShardService {
         })
     }
 
-    /// Writes a shard as it arrives. What is not finished is given up. An empty stream is a ping, and is refused.
+    /// Writes a shard as it arrives. What is not finished is given up. An empty stream is refused, which 0.3.0 uses as a ping.
     async fn write(&self, mut frames: Frames) -> Result<reply::Kind, Refusal> {
         let Some((piece::Kind::Begin(begin), _)) = next_piece(&mut frames).await? else {
             return Err(Malformed("begin").into());

@@ -11,7 +11,7 @@ use lakeport_checksum::Hash;
 use lakeport_drive::Trailer;
 use lakeport_env::AlignedBuf;
 use lakeport_proto::shard::{self as wire, piece, reply};
-use lakeport_rpc::{Frame, Outflow, Peers};
+use lakeport_rpc::{Destination, Frame, Outflow, Peers};
 use lakeport_types::{DriveId, NodeId, ShardId};
 use prost::Message;
 use std::sync::Arc;
@@ -37,15 +37,27 @@ pub(super) struct RemoteWrite {
     node: NodeId,
     drive: DriveId,
     shard: ShardId,
-    outflow: Outflow,
     /// Pieces from before the call began.
     held: Vec<Frame>,
     held_cell: Option<SemaphorePermit<'static>>,
-    /// None before the call begins, and after the last piece.
-    pieces: Option<mpsc::Sender<Frame>>,
-    /// The node's one answer, once the call has begun. It comes early when something went wrong.
-    answer: Option<JoinHandle<Response>>,
+    /// The call of a shard that is streamed, once it has begun.
+    call: Option<OpenCall>,
     limits: Limits,
+}
+
+struct OpenCall {
+    outflow: Outflow,
+    /// `None` after the last piece.
+    pieces: Option<mpsc::Sender<Frame>>,
+    /// The node's one answer. It comes early when something went wrong.
+    answer: JoinHandle<Response>,
+}
+
+impl Drop for OpenCall {
+    /// Breaks the stream off, unless it has ended.
+    fn drop(&mut self) {
+        self.answer.abort();
+    }
 }
 
 fn piece(kind: piece::Kind, body: Bytes) -> Frame {
@@ -62,40 +74,40 @@ impl RemoteWrite {
         limits: Limits,
     ) -> Self {
         Self {
-            outflow: Outflow::new(
-                Arc::clone(&peers),
-                (node, drive),
-                (SERVICE, WRITE),
-                shard.write.counter,
-            ),
             peers,
             node,
             drive,
             shard,
             held: vec![piece(piece::Kind::Begin(begin), Bytes::new())],
             held_cell: None,
-            pieces: None,
-            answer: None,
+            call: None,
             limits,
         }
     }
 
-    /// The held pieces, once the node's window has room for them.
-    async fn admit_held(&mut self) -> Vec<Frame> {
+    /// Waits for the connection that `key` selects.
+    async fn connect(&self, key: u64, after: Duration) -> Result<Outflow, Error> {
+        let to =
+            Destination { node: self.node, drive: self.drive, service: SERVICE, method: WRITE };
+        let connected = Outflow::connect(Arc::clone(&self.peers), to, key, after).await;
+        connected.map_err(|error| self.failed(error))
+    }
+
+    /// Returns the held pieces, once the node's window has room for them.
+    async fn admit_held(&mut self, outflow: &mut Outflow) -> Vec<Frame> {
         let mut held = std::mem::take(&mut self.held);
         for piece in &mut held {
-            *piece = self.outflow.admit(std::mem::take(piece)).await;
+            *piece = outflow.admit(std::mem::take(piece)).await;
         }
         held
     }
 
     /// Begins the call for a shard that is streamed.
-    async fn open(&mut self) {
+    async fn open(&mut self) -> Result<(), Error> {
         // Unlike small shards, those of one large write are spread over the connections.
         let key = self.shard.write.counter.wrapping_add(self.shard.index.into());
-        self.outflow =
-            Outflow::new(Arc::clone(&self.peers), (self.node, self.drive), (SERVICE, WRITE), key);
-        let held = self.admit_held().await;
+        let mut outflow = self.connect(key, self.limits.append_deadline).await?;
+        let held = self.admit_held(&mut outflow).await;
         let (pieces, waiting) = mpsc::channel(PIECES_AHEAD);
         let later =
             stream::unfold(
@@ -103,9 +115,10 @@ impl RemoteWrite {
                 |mut waiting| async move { Some((waiting.recv().await?, waiting)) },
             );
         let frames = stream::iter(held).chain(later);
-        let outflow = self.outflow.clone();
-        self.pieces = Some(pieces);
-        self.answer = Some(tokio::spawn(async move { outflow.send(frames, ALLOWED).await }));
+        let sender = outflow.clone();
+        let answer = tokio::spawn(async move { sender.send(frames, ALLOWED).await });
+        self.call = Some(OpenCall { outflow, pieces: Some(pieces), answer });
+        Ok(())
     }
 
     fn failed(&self, reason: impl ToString) -> Error {
@@ -115,15 +128,15 @@ impl RemoteWrite {
     /// Hands a piece on. A cell is the upload's until the connection has taken it: many uploads to a node that takes
     /// little would hold more memory than they may.
     async fn send(&mut self, piece: Frame, is_cell: bool, after: Duration) -> Result<(), Error> {
-        let Some(pieces) = &self.pieces else {
+        let Some(OpenCall { outflow, pieces: Some(pieces), .. }) = &mut self.call else {
             return Err(Error::Misuse { rule: "a finished shard cannot be appended to" });
         };
-        let piece = self.outflow.admit(piece).await;
+        let piece = outflow.admit(piece).await;
         let sending = async {
             pieces.send(piece).await.map_err(drop)?;
             if is_cell { pieces.reserve().await.map(drop).map_err(drop) } else { Ok(()) }
         };
-        let sent = self.outflow.within(after, sending).await;
+        let sent = outflow.within(after, sending).await;
         match sent {
             Some(Ok(())) => Ok(()),
             // Nobody takes more: the answer is there, and says why.
@@ -138,14 +151,13 @@ impl RemoteWrite {
     /// Waits for the response. If the call has not begun, it consists of the held pieces.
     async fn outcome(&mut self, after: Duration) -> Result<(), Error> {
         let drive = self.drive;
-        let held = self.admit_held().await;
-        let responding = async {
-            match &mut self.answer {
-                Some(answer) => answer.await,
-                None => Ok(self.outflow.send(stream::iter(held), ALLOWED).await),
-            }
+        let response = if let Some(call) = &mut self.call {
+            call.outflow.within(after, &mut call.answer).await
+        } else {
+            let mut outflow = self.connect(self.shard.write.counter, after).await?;
+            let held = self.admit_held(&mut outflow).await;
+            outflow.within(after, outflow.send(stream::iter(held), ALLOWED)).await.map(Ok)
         };
-        let response = self.outflow.within(after, responding).await;
         let frame = match response {
             Some(Ok(Ok(frame))) => frame,
             Some(Ok(Err(error))) => return Err(self.failed(error)),
@@ -168,7 +180,7 @@ impl ShardWrite for RemoteWrite {
     async fn append(&mut self, data: AlignedBuf, blocks: Vec<Hash>) -> Result<(), Error> {
         let append = piece::Kind::Append(wire::Append { hashes: put_hashes(&blocks) });
         let piece = piece(append, Bytes::from_owner(data));
-        if self.answer.is_none() {
+        if self.call.is_none() {
             if self.held_cell.is_none()
                 && piece.body.len() <= HELD_BYTES_MAX
                 && let Ok(permit) = HELD_CELLS.try_acquire()
@@ -177,7 +189,7 @@ impl ShardWrite for RemoteWrite {
                 self.held_cell = Some(permit);
                 return Ok(());
             }
-            self.open().await;
+            self.open().await?;
         }
         self.send(piece, true, self.limits.append_deadline).await
     }
@@ -185,28 +197,24 @@ impl ShardWrite for RemoteWrite {
     async fn finish(mut self: Box<Self>, trailer: Trailer) -> Result<(), Error> {
         let finish = piece(piece::Kind::Finish(put_trailer(&trailer)), Bytes::new());
         let after = self.limits.flush_deadline;
-        match self.answer {
+        match self.call {
             Some(_) => self.send(finish, false, after).await?,
             None => self.held.push(finish),
         }
-        self.pieces = None;
+        if let Some(call) = &mut self.call {
+            call.pieces = None;
+        }
         self.outcome(after).await
     }
 
     async fn abort(mut self: Box<Self>) {
+        let Some(call) = &mut self.call else {
+            return;
+        };
         // The stream ends without an end of the shard: the other node gives it up, and says so.
-        self.pieces = None;
-        if self.answer.as_ref().is_some_and(|answer| !answer.is_finished()) {
+        call.pieces = None;
+        if !call.answer.is_finished() {
             let _ = self.outcome(self.limits.append_deadline).await;
-        }
-    }
-}
-
-impl Drop for RemoteWrite {
-    /// Breaks the stream off, unless it has ended.
-    fn drop(&mut self) {
-        if let Some(answer) = &self.answer {
-            answer.abort();
         }
     }
 }

@@ -121,20 +121,23 @@ async fn append_cells(
     (writer, Ok(()))
 }
 
-/// A ping that waited for the HTTP/2 window would pause the deadlines, and keep its room in the node's window.
+/// The writes are the first to that node, and all of them take the same connection.
 #[tokio::test]
-async fn streams_that_fill_a_connection_time_out_and_leave_the_others_usable() {
+async fn large_writes_to_a_hung_drive_time_out_and_never_block_a_healthy_one() {
     let [hung, healthy] = [1, 2].map(|n| DriveId(Uuid::from_u128(n)));
     let limits = Limits { append_deadline: Duration::from_secs(2), ..Limits::default() };
     let (there, store) = far(&[hung, healthy], limits).await;
     there.write_fault(hung, Some(WriteFault::HangAppend));
     let writes = async {
-        let blocked = (1..=6).map(|n| append_cells(&store, hung, 4 * n));
-        let still_open = futures::future::join_all(blocked).await;
+        let blocked =
+            futures::future::join_all((1..=12).map(|n| append_cells(&store, hung, 4 * n)));
+        let (still_open, meanwhile) = tokio::join!(blocked, append_cells(&store, healthy, 100));
+        meanwhile.1.unwrap();
         for (_, result) in &still_open {
             assert!(matches!(result, Err(Error::Deadline { .. })), "{result:?}");
         }
-        append_cells(&store, healthy, 1).await.1.unwrap();
+        append_cells(&store, healthy, 104).await.1.unwrap();
     };
-    tokio::time::timeout(Duration::from_secs(45), writes).await.expect("pings pass");
+    let writes = tokio::time::timeout(Duration::from_secs(45), Box::pin(writes));
+    writes.await.expect("pings pass the blocked writes");
 }

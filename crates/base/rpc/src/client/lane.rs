@@ -10,38 +10,11 @@ pub enum Lane {
     Raft,
     /// Small calls that somebody waits for.
     Calls,
-    /// Shards, and all streams.
+    /// Snapshots, other streams, and calls whose handlers must not run on Raft's threads.
     Bulk,
 }
 
-/// Which of a peer's connections a call takes.
-#[derive(Clone, Copy, Debug)]
-pub struct Route {
-    pub(super) lane: Lane,
-    /// `None` takes them in turn.
-    pub(super) key: Option<u64>,
-    pub(super) prefers_framed: bool,
-}
-
-impl Route {
-    /// For a call that changes nothing. It takes a framed connection if one is idle. If none is,
-    /// or that fails, it takes [`Lane::Bulk`], so **the peer may see it twice**.
-    pub const SHARD_READ: Self = Self { lane: Lane::Bulk, key: None, prefers_framed: true };
-}
-
-impl From<Lane> for Route {
-    fn from(lane: Lane) -> Self {
-        Self { lane, key: None, prefers_framed: false }
-    }
-}
-
 impl Lane {
-    /// Calls with the same key take the same connection. Small ones that begin together then share network writes and
-    /// wake-ups.
-    pub fn keyed(self, key: u64) -> Route {
-        Route { key: Some(key), ..Route::from(self) }
-    }
-
     /// One TCP stream carries 3 to 5 GB/s at best and uses one core; several keep a lost packet from
     /// holding up everything.
     pub(super) fn n_connections(self) -> usize {
