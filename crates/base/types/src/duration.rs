@@ -4,35 +4,22 @@ use std::time::Duration;
 #[error("'{0}' is not a duration: use a number and a unit, such as 90d, 24h, 30m or 45s")]
 pub struct ParseDurationError(pub String);
 
+/// 1,000 years, which keeps sums with dates in range.
+const DURATION_MAX: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+
 /// Parses `90d`, `24h`, `30m`, `45s`, `2w` and sums of them (`1h30m`). Zero is refused.
+///
+/// `humantime`'s other forms are refused: callers count whole seconds, and its `1M` is a month of 30.44 days.
 pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
-    let fail = || ParseDurationError(text.to_owned());
-    let mut total: u64 = 0;
-    let mut number: Option<u64> = None;
-    for c in text.trim().chars() {
-        if let Some(digit) = c.to_digit(10) {
-            let next =
-                number.unwrap_or(0).checked_mul(10).and_then(|n| n.checked_add(digit.into()));
-            number = Some(next.ok_or_else(fail)?);
-            continue;
+    let trimmed = text.trim();
+    let has_known_units = trimmed.chars().all(|c| c.is_ascii_digit() || "smhdw".contains(c))
+        && !trimmed.contains("ms");
+    match humantime::parse_duration(trimmed) {
+        Ok(duration) if has_known_units && !duration.is_zero() && duration <= DURATION_MAX => {
+            Ok(duration)
         }
-        let unit_s: u64 = match c {
-            's' => 1,
-            'm' => 60,
-            'h' => 3_600,
-            'd' => 86_400,
-            'w' => 604_800,
-            _ => return Err(fail()),
-        };
-        let part = number.take().and_then(|n| n.checked_mul(unit_s)).ok_or_else(fail)?;
-        total = total.checked_add(part).ok_or_else(fail)?;
+        _ => Err(ParseDurationError(text.to_owned())),
     }
-    // 1,000 years: nothing beyond it is meant, and it keeps sums with dates in range.
-    const MAX_S: u64 = 1_000 * 365 * 86_400;
-    if number.is_some() || total == 0 || total > MAX_S {
-        return Err(fail());
-    }
-    Ok(Duration::from_secs(total))
 }
 
 #[cfg(test)]
@@ -52,6 +39,21 @@ mod tests {
         check("2w", Some(14 * 86_400));
         for bad in ["", "0s", "d", "5", "-1d", "1y", "99999999999999999999d", "1.5h", "400000d"] {
             check(bad, None);
+        }
+    }
+
+    #[test]
+    fn units_may_repeat_in_any_order() {
+        check(" 1s1w0d1s\n", Some(604_802));
+        check("007m", Some(420));
+        check("365000d", Some(365_000 * 86_400));
+    }
+
+    #[test]
+    fn other_forms_of_humantime_are_refused() {
+        for text in ["0", "500ms", "1000ms", "1M", "1 0s", "1h 30m", "2days"] {
+            assert!(humantime::parse_duration(text).is_ok(), "{text}");
+            check(text, None);
         }
     }
 }

@@ -46,19 +46,9 @@ fn is_of(name: &str, service: &str) -> bool {
     found.is_some_and(|(found, _)| found.eq_ignore_ascii_case(service))
 }
 
-/// How many letters have to be added, left out or changed to make one text of the other, without regard to case.
+/// The edit distance, ignoring case.
 fn distance(a: &str, b: &str) -> usize {
-    // From what was read of `a` to each beginning of `b`.
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (read, x) in a.bytes().enumerate() {
-        let mut before = std::mem::replace(&mut row[0], read + 1);
-        for (at, y) in b.bytes().enumerate() {
-            let changed = before + usize::from(!x.eq_ignore_ascii_case(&y));
-            before = row[at + 1];
-            row[at + 1] = changed.min(before + 1).min(row[at] + 1);
-        }
-    }
-    row[b.len()]
+    strsim::levenshtein(&a.to_ascii_lowercase(), &b.to_ascii_lowercase())
 }
 
 #[cfg(test)]

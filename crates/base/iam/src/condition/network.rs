@@ -1,55 +1,28 @@
+use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// Addresses with a common beginning, as policies write them.
+/// An address range in CIDR notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    address: IpAddr,
-    prefix_bits: u8,
-}
+pub struct Network(IpNet);
 
 impl Network {
     /// S3 counts wider networks as public.
     pub(super) fn is_narrow(self) -> bool {
-        self.prefix_bits >= if self.address.is_ipv4() { 8 } else { 32 }
+        self.0.prefix_len() >= if self.0.addr().is_ipv4() { 8 } else { 32 }
     }
 
-    /// Reads `address` or `address/bits`.
+    /// Reads `address` or `address/bits`. Unlike `IpNet`'s parser, it refuses leading zeros, which some tools read as octal.
     pub fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = match text.split_once('/') {
-            Some((address, bits)) => (address, Some(bits)),
-            None => (text, None),
+        let Some((address, bits)) = text.split_once('/') else {
+            return Some(Self(text.parse::<IpAddr>().ok()?.into()));
         };
-        let address: IpAddr = address.parse().ok()?;
-        let width = match address {
-            IpAddr::V4(_) => 32,
-            IpAddr::V6(_) => 128,
-        };
-        let prefix_bits = match bits {
-            None => width,
-            // "+8" and "08" are numbers to Rust, and typos here.
-            Some(b) if b.len() > 1 && !b.starts_with(|c: char| ('1'..='9').contains(&c)) => {
-                return None;
-            }
-            Some(bits) => bits.parse().ok().filter(|b| *b <= width)?,
-        };
-        Some(Self { address, prefix_bits })
+        let prefix_len = bits.parse().ok().filter(|len: &u8| len.to_string() == bits)?;
+        IpNet::new(address.parse().ok()?, prefix_len).ok().map(Self)
     }
 
-    /// Whether an address is in it. An IPv4 address mapped into IPv6 is the IPv4 address.
+    /// Whether the range contains an address. An IPv4 address mapped into IPv6 is the IPv4 address.
     pub fn contains(self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                let bits = u32::from(self.prefix_bits);
-                let mask = u32::MAX.checked_shl(32 - bits).unwrap_or(0);
-                u32::from(own) & mask == u32::from(other) & mask
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                let bits = u32::from(self.prefix_bits);
-                let mask = u128::MAX.checked_shl(128 - bits).unwrap_or(0);
-                u128::from(own) & mask == u128::from(other) & mask
-            }
-            _ => false,
-        }
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -70,6 +43,7 @@ mod tests {
     fn networks() {
         check("10.0.0.0/8", "10.255.0.1", true);
         check("10.0.0.0/8", "11.0.0.1", false);
+        check("10.1.2.3/8", "10.0.0.1", true);
         check("10.1.2.3", "10.1.2.3", true);
         check("10.1.2.3", "10.1.2.4", false);
         check("0.0.0.0/0", "255.255.255.255", true);
@@ -90,6 +64,7 @@ mod tests {
             "10.0.0.0/",
             "10.0.0.0/+8",
             "10.0.0.0/08",
+            "010.0.0.0/8",
             "::/129",
             "a",
         ] {

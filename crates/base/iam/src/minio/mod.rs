@@ -225,11 +225,6 @@ pub fn is_built_in(name: &str, document: &Value) -> bool {
     is_unlimited && (actions.collect::<BTreeSet<_>>().iter()).eq(expected.split(' '))
 }
 
-/// Whether a document spells `Id` as MinIO does. Nodes below feature level 12 can't parse that.
-pub fn has_minio_id(document: &str) -> bool {
-    serde_json::from_str::<Value>(document).is_ok_and(|document| document.get("ID").is_some())
-}
-
 /// Warnings for the author of a policy that relies on MinIO's matching of `BUCKET/*` to the bucket itself.
 pub fn listing_warnings(document: &str) -> Vec<String> {
     let document: Value = serde_json::from_str(document).unwrap_or_default();
