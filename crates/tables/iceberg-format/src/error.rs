@@ -9,12 +9,8 @@ use std::fmt::Display;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Invalid JSON, or JSON that is too deep, too long or has a duplicate key.
-    #[error("invalid JSON at byte {at}: {reason}")]
-    Json {
-        /// The byte offset where parsing stopped.
-        at: usize,
-        reason: &'static str,
-    },
+    #[error("invalid JSON: {reason}")]
+    Json { reason: String },
     /// A field that is missing, has the wrong type, or violates the specification.
     #[error("{path}: {reason}")]
     Invalid {

@@ -1,6 +1,7 @@
 //! The parts of table metadata that grow, with their limits and the ways to shrink them.
 
 use crate::error::Error;
+use crate::json::to_text;
 use crate::limits::{METADATA_BYTES_MAX, REFS_MAX, SNAPSHOTS_MAX, VERSIONS_MAX};
 use crate::table::TableMetadata;
 
@@ -108,13 +109,7 @@ impl TableMetadata {
     }
 
     pub(crate) fn schema_bytes(&self) -> usize {
-        let mut text = String::new();
-        let lengths = self.schemas.iter().map(|schema| {
-            text.clear();
-            schema.json().write(&mut text);
-            text.len()
-        });
-        lengths.sum()
+        self.schemas.iter().map(|schema| to_text(schema.json()).len()).sum()
     }
 
     /// The metadata file of a commit to `base`, unless it is too long.

@@ -3,6 +3,9 @@
 //!
 //! A manifest has hundreds of values for each data file, most of which are not needed. So there is no generic value
 //! type, only a [`Cursor`] over a block that decodes what it is asked for and skips the rest.
+//!
+//! `benches/avro` compares this module with `apache-avro`. Generated manifests are named by their hash, so every node,
+//! also one of the previous release, must write the same bytes.
 
 mod container;
 mod cursor;

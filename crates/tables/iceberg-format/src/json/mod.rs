@@ -1,4 +1,4 @@
-//! Lossless JSON.
+//! Lossless JSON values, which `serde_json` parses and prints.
 //!
 //! Iceberg metadata has much that a catalog does not use and must preserve: default values, types of later format
 //! versions, unknown fields. `serde_json::Value` rounds non-integer numbers, and an `initial-default` that changes by
@@ -12,7 +12,7 @@ mod write;
 
 pub(crate) use object::FromJson;
 pub use object::Object;
-pub(crate) use write::{ObjectWriter, check_length};
+pub(crate) use write::{check_length, objects, to_text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json {

@@ -1,211 +1,121 @@
 use super::{Json, Object};
 use crate::error::Error;
 use crate::limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use std::collections::HashSet;
+use std::fmt;
 
 impl Json {
     /// Fails if the text is not JSON, is longer than [`METADATA_BYTES_MAX`] or deeper than
     /// [`JSON_DEPTH_MAX`], or has an object with a duplicate key.
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
-        let fault = |at, reason| Err(Error::Json { at, reason });
-        if text.len() > METADATA_BYTES_MAX {
-            return fault(METADATA_BYTES_MAX, "too long");
-        }
-        let text = match std::str::from_utf8(text) {
-            Ok(text) => text,
-            Err(e) => return fault(e.valid_up_to(), "not UTF-8"),
-        };
-        let mut reader = Reader { text, at: 0, depth: 0 };
-        let value = reader.value()?;
-        match reader.peek() {
-            None => Ok(value),
-            Some(_) => reader.fault("trailing characters"),
-        }
+        check_size(text, METADATA_BYTES_MAX)?;
+        let text = std::str::from_utf8(text).map_err(invalid)?;
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let value = Builder { rest: text, depth: 0 }.deserialize(&mut parser).map_err(invalid)?;
+        parser.end().map_err(invalid)?;
+        Ok(value)
     }
 
     /// Reads the body of a request, which is an object.
     pub(crate) fn parse_request(body: &[u8]) -> Result<Object, Error> {
-        if body.len() > REQUEST_BYTES_MAX {
-            let at = REQUEST_BYTES_MAX;
-            return Err(Error::Json { at, reason: "too long" });
-        }
+        check_size(body, REQUEST_BYTES_MAX)?;
         Self::parse_object(body)
     }
 
     pub(crate) fn parse_object(text: &[u8]) -> Result<Object, Error> {
         match Self::parse(text)? {
             Self::Object(object) => Ok(object),
-            _ => Err(Error::Json { at: 0, reason: "expected an object" }),
+            _ => Err(invalid("expected an object")),
         }
     }
 }
 
-struct Reader<'a> {
-    text: &'a str,
-    at: usize,
+fn invalid(reason: impl fmt::Display) -> Error {
+    Error::Json { reason: reason.to_string() }
+}
+
+fn check_size(text: &[u8], max: usize) -> Result<(), Error> {
+    if text.len() > max {
+        return Err(invalid(format_args!("too long: the limit is {max} bytes")));
+    }
+    Ok(())
+}
+
+/// Builds a [`Json`] from what `serde_json` parses.
+///
+/// A number keeps its text only if it is requested as a [`RawValue`], before its type is known. Requesting every value
+/// that way would scan the text once for each level of nesting, so the builder looks ahead at each value's first byte.
+struct Builder<'a> {
+    /// The text after the last scalar, key or opening bracket.
+    rest: &'a str,
     depth: usize,
 }
 
-impl Reader<'_> {
-    fn value(&mut self) -> Result<Json, Error> {
-        match self.peek() {
-            Some(b'{') => self.nested(Self::object).map(Json::Object),
-            Some(b'[') => self.nested(Self::array).map(Json::Array),
-            Some(b'"') => self.string().map(Json::String),
-            Some(b'-' | b'0'..=b'9') => self.number().map(Json::Number),
-            Some(_) => self.word(),
-            None => self.fault("unexpected end"),
+impl<'de> DeserializeSeed<'de> for &mut Builder<'de> {
+    type Value = Json;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Json, D::Error> {
+        // `serde_json` has checked this punctuation already, or fails below.
+        self.rest = self.rest.trim_start_matches([',', ':', ']', '}', ' ', '\n', '\r', '\t']);
+        if let Some(inside) = self.rest.strip_prefix(['[', '{']) {
+            if self.depth == JSON_DEPTH_MAX {
+                return Err(de::Error::custom("nested too deeply"));
+            }
+            self.rest = inside;
+            self.depth += 1;
+            let container = parser.deserialize_any(&mut *self)?;
+            self.depth -= 1;
+            return Ok(container);
         }
+        let text = <&RawValue>::deserialize(parser)?.get();
+        self.rest = &self.rest[text.len()..];
+        Ok(match text {
+            "null" => Json::Null,
+            "true" => Json::Bool(true),
+            "false" => Json::Bool(false),
+            _ if !text.starts_with('"') => Json::Number(text.into()),
+            _ if !text.contains('\\') => Json::text(&text[1..text.len() - 1]),
+            _ => {
+                let unescaped = serde_json::from_str(text);
+                Json::String(
+                    unescaped.map_err(|_| de::Error::custom("invalid escape in a string"))?,
+                )
+            }
+        })
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Builder<'de> {
+    type Value = Json;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array or an object")
     }
 
-    /// The next byte that is not whitespace.
-    fn peek(&mut self) -> Option<u8> {
-        let rest = &self.text.as_bytes()[self.at..];
-        let spaces = rest.iter().take_while(|b| b" \t\r\n".contains(b)).count();
-        self.at += spaces;
-        rest.get(spaces).copied()
-    }
-
-    fn skip(&mut self, byte: u8) -> bool {
-        let is_there = self.peek() == Some(byte);
-        self.at += usize::from(is_there);
-        is_there
-    }
-
-    fn nested<T>(&mut self, read: impl Fn(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
-        if self.depth == JSON_DEPTH_MAX {
-            return self.fault("nested too deeply");
-        }
-        self.at += 1;
-        self.depth += 1;
-        let value = read(self)?;
-        self.depth -= 1;
-        Ok(value)
-    }
-
-    fn array(&mut self) -> Result<Vec<Json>, Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        if self.skip(b']') {
-            return Ok(items);
+        while let Some(item) = array.next_element_seed(&mut *self)? {
+            items.push(item);
         }
-        loop {
-            items.push(self.value()?);
-            if self.skip(b']') {
-                items.shrink_to_fit();
-                return Ok(items);
-            }
-            if !self.skip(b',') {
-                return self.fault("expected ',' or ']'");
-            }
-        }
+        items.shrink_to_fit();
+        Ok(Json::Array(items))
     }
 
-    fn object(&mut self) -> Result<Object, Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Json, A::Error> {
         let mut fields = Vec::new();
-        if self.skip(b'}') {
-            return Ok(Object(fields));
-        }
-        loop {
-            if self.peek() != Some(b'"') {
-                return self.fault("expected a name in quotes");
-            }
-            let name = self.string()?;
-            if !self.skip(b':') {
-                return self.fault("expected ':'");
-            }
-            fields.push((name, self.value()?));
-            if self.skip(b'}') {
-                break;
-            }
-            if !self.skip(b',') {
-                return self.fault("expected ',' or '}'");
-            }
+        while let Some(key) = object.next_key_seed(&mut *self)? {
+            let Json::String(name) = key else {
+                return Err(de::Error::custom("key must be a string"));
+            };
+            fields.push((name, object.next_value_seed(&mut *self)?));
         }
         if has_name_twice(&fields) {
-            return self.fault("duplicate key in an object");
+            return Err(de::Error::custom("duplicate key in an object"));
         }
         fields.shrink_to_fit();
-        Ok(Object(fields))
-    }
-
-    fn string(&mut self) -> Result<Box<str>, Error> {
-        let start = self.at;
-        let bytes = self.text.as_bytes();
-        let mut is_plain = true;
-        let mut at = start + 1;
-        loop {
-            match bytes.get(at) {
-                None => return self.fault("unterminated string"),
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    is_plain = false;
-                    at += 2;
-                }
-                Some(0..0x20) => {
-                    self.at = at;
-                    return self.fault("a control character in a string");
-                }
-                Some(_) => at += 1,
-            }
-        }
-        self.at = at + 1;
-        if is_plain {
-            return Ok(self.text[start + 1..at].into());
-        }
-        match serde_json::from_str::<String>(&self.text[start..=at]) {
-            Ok(text) => Ok(text.into()),
-            Err(_) => Err(Error::Json { at: start, reason: "invalid escape in a string" }),
-        }
-    }
-
-    /// `-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?`
-    fn number(&mut self) -> Result<Box<str>, Error> {
-        let start = self.at;
-        self.step(b"-");
-        let leads_with_zero = self.step(b"0");
-        let is_whole = if leads_with_zero { self.digits() == 0 } else { self.digits() > 0 };
-        let has_fraction = !self.step(b".") || self.digits() > 0;
-        let has_exponent = !self.step(b"eE") || {
-            self.step(b"+-");
-            self.digits() > 0
-        };
-        if is_whole && has_fraction && has_exponent {
-            Ok(self.text[start..self.at].into())
-        } else {
-            self.fault("not a number")
-        }
-    }
-
-    /// Advances by one byte if it is one of `bytes`.
-    fn step(&mut self, bytes: &[u8]) -> bool {
-        let next = self.text.as_bytes().get(self.at);
-        let is_there = next.is_some_and(|b| bytes.contains(b));
-        self.at += usize::from(is_there);
-        is_there
-    }
-
-    fn digits(&mut self) -> usize {
-        let rest = &self.text.as_bytes()[self.at..];
-        let n = rest.iter().take_while(|b| b.is_ascii_digit()).count();
-        self.at += n;
-        n
-    }
-
-    fn word(&mut self) -> Result<Json, Error> {
-        let words =
-            [("null", Json::Null), ("true", Json::Bool(true)), ("false", Json::Bool(false))];
-        let rest = &self.text.as_bytes()[self.at..];
-        for (word, value) in words {
-            if rest.starts_with(word.as_bytes()) {
-                self.at += word.len();
-                return Ok(value);
-            }
-        }
-        self.fault("not a value")
-    }
-
-    fn fault<T>(&self, reason: &'static str) -> Result<T, Error> {
-        Err(Error::Json { at: self.at, reason })
+        Ok(Json::Object(Object(fields)))
     }
 }
 

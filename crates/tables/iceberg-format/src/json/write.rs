@@ -1,68 +1,48 @@
 use super::{Json, Object};
 use crate::error::Error;
 use crate::limits::METADATA_BYTES_MAX;
+use serde::ser::{Error as _, Serialize, Serializer};
+use serde_json::value::RawValue;
 use std::fmt;
 
 impl fmt::Display for Json {
     /// Compact JSON.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut out = String::new();
-        self.write(&mut out);
-        f.write_str(&out)
+        f.write_str(&to_text(self))
     }
 }
 
-impl Json {
-    pub(crate) fn write(&self, out: &mut String) {
+/// Works only with `serde_json`, which writes a [`RawValue`] unchanged.
+impl Serialize for Json {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::Null => out.push_str("null"),
-            Self::Bool(true) => out.push_str("true"),
-            Self::Bool(false) => out.push_str("false"),
-            Self::Number(text) => out.push_str(text),
-            Self::String(text) => quote(text, out),
-            Self::Array(items) => {
-                write_list(out, items, |item, out| item.write(out));
+            Self::Null => serializer.serialize_unit(),
+            Self::Bool(value) => serializer.serialize_bool(*value),
+            Self::Number(text) => {
+                let number: &RawValue = serde_json::from_str(text).map_err(S::Error::custom)?;
+                number.serialize(serializer)
             }
-            Self::Object(object) => object.write(out),
+            Self::String(text) => serializer.serialize_str(text),
+            Self::Array(items) => serializer.collect_seq(items),
+            Self::Object(object) => object.serialize(serializer),
         }
     }
 }
 
-impl Object {
-    pub(crate) fn write(&self, out: &mut String) {
-        let mut writer = ObjectWriter::new(out);
-        for (name, value) in &self.0 {
-            value.write(writer.field(name));
-        }
-        writer.end();
+impl Serialize for Object {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
     }
 }
 
-/// Writes a string with its quotes and escapes.
-fn quote(text: &str, out: &mut String) {
-    let is_plain = |b: u8| b >= 0x20 && b != b'"' && b != b'\\';
-    if text.bytes().all(is_plain) {
-        out.push('"');
-        out.push_str(text);
-        out.push('"');
-    } else {
-        out.push_str(&serde_json::Value::from(text).to_string());
-    }
+/// Writes metadata, or a part of it, as compact JSON.
+pub(crate) fn to_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("keys are strings, and numbers come from JSON or integers")
 }
 
-fn write_list<T>(
-    out: &mut String,
-    items: impl IntoIterator<Item = T>,
-    write: impl Fn(T, &mut String),
-) {
-    out.push('[');
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
-            out.push(',');
-        }
-        write(item, out);
-    }
-    out.push(']');
+/// The JSON of each part, to be written as an array.
+pub(crate) fn objects<T>(parts: &[T], json: fn(&T) -> &Object) -> Vec<&Object> {
+    parts.iter().map(json).collect()
 }
 
 /// Refuses a metadata file that would be too long to read back.
@@ -74,62 +54,5 @@ pub(crate) fn check_length(metadata: String) -> Result<String, Error> {
             found,
             max: METADATA_BYTES_MAX,
         }),
-    }
-}
-
-/// Writes the fields of an object one by one.
-pub(crate) struct ObjectWriter<'a> {
-    out: &'a mut String,
-    is_first: bool,
-}
-
-impl<'a> ObjectWriter<'a> {
-    pub(crate) fn new(out: &'a mut String) -> Self {
-        out.push('{');
-        Self { out, is_first: true }
-    }
-
-    /// Begins a field. The caller writes its value into the returned buffer.
-    pub(crate) fn field(&mut self, name: &str) -> &mut String {
-        if !std::mem::take(&mut self.is_first) {
-            self.out.push(',');
-        }
-        quote(name, self.out);
-        self.out.push(':');
-        self.out
-    }
-
-    pub(crate) fn number(&mut self, name: &str, number: impl Into<i64>) {
-        let number = number.into().to_string();
-        self.field(name).push_str(&number);
-    }
-
-    pub(crate) fn text(&mut self, name: &str, text: &str) {
-        quote(text, self.field(name));
-    }
-
-    pub(crate) fn objects<'o>(
-        &mut self,
-        name: &str,
-        objects: impl IntoIterator<Item = &'o Object>,
-    ) {
-        write_list(self.field(name), objects, Object::write);
-    }
-
-    /// A field whose value is a map of strings.
-    pub(crate) fn texts<'t>(
-        &mut self,
-        name: &str,
-        texts: impl IntoIterator<Item = (&'t String, &'t String)>,
-    ) {
-        let mut inner = ObjectWriter::new(self.field(name));
-        for (name, text) in texts {
-            inner.text(name, text);
-        }
-        inner.end();
-    }
-
-    pub(crate) fn end(self) {
-        self.out.push('}');
     }
 }

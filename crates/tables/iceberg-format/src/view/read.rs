@@ -1,13 +1,11 @@
 use super::{VersionLogEntry, ViewMetadata, ViewVersion};
 use crate::error::Error;
-use crate::json::{Json, Object, ObjectWriter};
+use crate::json::{Json, Object, objects, to_text};
 use crate::limits::{LOG_MAX, VERSIONS_MAX};
 use crate::schema::Schema;
 use crate::snapshot::texts;
 use crate::table::{read_properties, without_trailing_slash};
-use serde::ser::Error as _;
-use serde::{Serialize, Serializer};
-use serde_json::value::RawValue;
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -70,29 +68,26 @@ impl ViewMetadata {
 
     /// The metadata file, uncompressed and without spaces.
     pub fn to_json(&self) -> String {
-        let mut out = String::new();
-        let mut writer = ObjectWriter::new(&mut out);
-        writer.text("view-uuid", &self.uuid.to_string());
-        writer.number("format-version", FORMAT_VERSION);
-        writer.text("location", &self.location);
-        writer.objects("schemas", self.schemas.iter().map(|s| s.json()));
-        writer.number("current-version-id", self.current_version_id);
-        writer.objects("versions", self.versions.iter().map(|v| v.json()));
-        writer.objects("version-log", self.version_log.iter().map(|e| &*e.json));
-        writer.texts("properties", &self.properties);
-        for (name, value) in self.other.iter() {
-            value.write(writer.field(name));
-        }
-        writer.end();
-        out
+        to_text(self)
     }
 }
 
-/// For responses that embed the metadata. It works only with `serde_json`.
+/// The content of the metadata file. It works only with `serde_json`.
 impl Serialize for ViewMetadata {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let json = RawValue::from_string(self.to_json());
-        json.map_err(S::Error::custom)?.serialize(serializer)
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("view-uuid", &self.uuid)?;
+        map.serialize_entry("format-version", &FORMAT_VERSION)?;
+        map.serialize_entry("location", &self.location)?;
+        map.serialize_entry("schemas", &objects(&self.schemas, |s| s.json()))?;
+        map.serialize_entry("current-version-id", &self.current_version_id)?;
+        map.serialize_entry("versions", &objects(&self.versions, |v| v.json()))?;
+        map.serialize_entry("version-log", &objects(&self.version_log, |e| &e.json))?;
+        map.serialize_entry("properties", &self.properties)?;
+        for (name, value) in self.other.iter() {
+            map.serialize_entry(name, value)?;
+        }
+        map.end()
     }
 }
 

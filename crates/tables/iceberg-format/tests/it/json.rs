@@ -1,4 +1,4 @@
-//! Compares the JSON reader with `serde_json`'s.
+//! Compares lossless JSON with `serde_json::Value`.
 
 use lakeport_iceberg_format::{JSON_DEPTH_MAX, Json};
 use proptest::prelude::*;
@@ -49,6 +49,8 @@ fn numbers_keep_their_text() {
         ["0.1", "1.50", "-0", "1E+2", "0.30000000000000004", "18446744073709551616", "1e999"]
     {
         assert_eq!(Json::parse(text.as_bytes()).unwrap().to_string(), text);
+        let nested = format!(r#"{{"z]":[[],{{}},{text}],"a":{text},"\"{{":"[:"}}"#);
+        assert_eq!(Json::parse(nested.as_bytes()).unwrap().to_string(), nested);
     }
 }
 
@@ -63,13 +65,17 @@ fn refusals() {
         ("[".repeat(1_000_000), "nested too deeply"),
         (r#"{"a":1,"b":2,"a":3}"#.to_owned(), "duplicate key"),
         (many, "duplicate key"),
-        ("[1,]".to_owned(), "not a value"),
-        ("01".to_owned(), "not a number"),
-        ("\"a".to_owned(), "unterminated string"),
-        ("\"\\".to_owned(), "unterminated string"),
+        ("[1,]".to_owned(), "trailing comma"),
+        ("[,[1]]".to_owned(), "expected value"),
+        (r#"{"a":}"é""#.to_owned(), "expected value"),
+        ("{1:2}".to_owned(), "key must be a string"),
+        (r#"{"a":1,"\u0061":2}"#.to_owned(), "duplicate key"),
+        ("01".to_owned(), "invalid number"),
+        ("\"a".to_owned(), "EOF while parsing a string"),
+        ("\"\\".to_owned(), "EOF while parsing a string"),
         (r#""\ud800""#.to_owned(), "escape"),
         ("1 2".to_owned(), "trailing characters"),
-        (String::new(), "unexpected end"),
+        (String::new(), "EOF while parsing a value"),
     ] {
         let error = Json::parse(text.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
