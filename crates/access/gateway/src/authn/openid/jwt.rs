@@ -2,15 +2,18 @@
 //!
 //! Nothing that is read here can be trusted before [`KeySet::check`](super::keys::KeySet::check)
 //! has verified [`Jwt::signed`].
+//!
+//! Claims are checked here. `jsonwebtoken::Validation` reads the system's clock, and knows neither `azp` nor `iat`.
 
 use super::error::WebIdentityError;
-use super::keys::{Algorithm, Signed};
+use super::keys::{Signed, algorithm_named};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::dangerous::insecure_decode_claims;
 use lakeport_types::TimestampMs;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
@@ -30,6 +33,7 @@ pub(super) struct Jwt<'a> {
     pub(super) claims: Map<String, Value>,
 }
 
+/// `jsonwebtoken::Header` would refuse the algorithm name `Ed25519`.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
@@ -45,12 +49,11 @@ impl<'a> Jwt<'a> {
             return Err(WebIdentityError::Invalid("it is too long"));
         }
         let (message, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
-        let (header, claims) = message.split_once('.').ok_or_else(malformed)?;
-        let header: Header = decoded(header).ok_or_else(malformed)?;
-        let claims = decoded(claims).ok_or_else(malformed)?;
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed())?;
-        let algorithm = Algorithm::from_name(&header.alg);
-        let algorithm = algorithm
+        let (header, _) = message.split_once('.').ok_or_else(malformed)?;
+        let header = URL_SAFE_NO_PAD.decode(header).map_err(|_| malformed())?;
+        let header: Header = serde_json::from_slice(&header).map_err(|_| malformed())?;
+        let claims = insecure_decode_claims(token).map_err(|_| malformed())?;
+        let algorithm = algorithm_named(&header.alg)
             .ok_or(WebIdentityError::Invalid("its signature algorithm (alg) is not supported"))?;
         if header.crit.is_some() {
             return Err(WebIdentityError::Invalid("it requires an unsupported extension (crit)"));
@@ -153,11 +156,6 @@ impl<'a> Jwt<'a> {
     }
 }
 
-fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
-    let json = URL_SAFE_NO_PAD.decode(part).ok()?;
-    serde_json::from_slice(&json).ok()
-}
-
 /// The value at a dotted path whose names may have dots themselves. The longest name is tried first.
 pub(crate) fn find<'a>(object: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     object.get(path).or_else(|| {
@@ -198,7 +196,7 @@ mod tests {
         let good = token(&json!({"alg": "ES256", "kid": "k"}), &json!({"iss": "i"}));
         let jwt = Jwt::read(&good).unwrap();
         assert_eq!(jwt.signed.key_id.as_deref(), Some("k"));
-        assert_eq!(jwt.signed.signature, b"sig");
+        assert_eq!(jwt.signed.signature, "c2ln");
         assert_eq!(jwt.signed.message, good.strip_suffix(".c2ln").unwrap().as_bytes());
         for header in [
             json!({"alg": "none"}),
@@ -213,6 +211,27 @@ mod tests {
         for bad in ["", "a.b", "a.b.c", "a.b.c.d.e", &long] {
             assert!(Jwt::read(bad).is_err());
         }
+    }
+
+    /// If this fails, more of `jsonwebtoken` can replace the code above.
+    #[test]
+    fn jsonwebtoken_differs_on_ed25519_azp_and_iat() {
+        use jsonwebtoken::{DecodingKey, EncodingKey, Validation};
+        let named = token(&json!({"alg": "Ed25519"}), &json!({}));
+        assert!(Jwt::read(&named).is_ok());
+        assert!(jsonwebtoken::decode_header(&named).is_err());
+
+        let mut validation = Validation::default();
+        validation.set_audience(&["lake"]);
+        let accepts = |claims: Value| {
+            let key = EncodingKey::from_secret(&[7; 32]).unwrap();
+            let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key);
+            let key = DecodingKey::from_secret(&[7; 32]).unwrap();
+            jsonwebtoken::decode::<Value>(token.unwrap(), &key, &validation).is_ok()
+        };
+        let far = 1_u64 << 40;
+        assert!(accepts(json!({"exp": far, "aud": "lake", "iat": far})));
+        assert!(!accepts(json!({"exp": far, "aud": "account", "azp": "lake"})));
     }
 
     #[test]

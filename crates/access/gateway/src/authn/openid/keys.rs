@@ -1,48 +1,20 @@
 //! Public keys of identity providers (RFC 7517), and the signatures that they prove (RFC 7518).
 
-use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
-    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaPublicKeyComponents, UnparsedPublicKey,
-    VerificationAlgorithm,
-};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
+use serde_json::Value;
 
 /// Keys of one provider that are remembered. They have a few, and a token that names none is tried with
 /// all of them.
 const KEYS_MAX: usize = 64;
 
-/// How tokens may be signed. What anybody could sign is not among it: `none`, and codes whose key would
-/// be the public one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Algorithm {
-    Rs256,
-    Rs384,
-    Rs512,
-    Ps256,
-    Ps384,
-    Ps512,
-    Es256,
-    Es384,
-    EdDsa,
-}
-
-impl Algorithm {
-    pub(super) fn from_name(name: &str) -> Option<Self> {
-        Some(match name {
-            "RS256" => Self::Rs256,
-            "RS384" => Self::Rs384,
-            "RS512" => Self::Rs512,
-            "PS256" => Self::Ps256,
-            "PS384" => Self::Ps384,
-            "PS512" => Self::Ps512,
-            "ES256" => Self::Es256,
-            "ES384" => Self::Es384,
-            "EdDSA" | "Ed25519" => Self::EdDsa,
-            _ => return None,
-        })
+/// The accepted signature algorithm of this name. `none` and HMAC are refused: anybody could sign with the public key.
+pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
+    match name {
+        // RFC 9864's name, which `jsonwebtoken` lacks.
+        "Ed25519" => Some(Algorithm::EdDSA),
+        _ => name.parse().ok().filter(|known: &Algorithm| known.family() != AlgorithmFamily::Hmac),
     }
 }
 
@@ -53,7 +25,8 @@ pub(super) struct Signed<'a> {
     /// The key that it says it was signed with.
     pub(super) key_id: Option<String>,
     pub(super) message: &'a [u8],
-    pub(super) signature: Vec<u8>,
+    /// In Base64, as the token has it.
+    pub(super) signature: &'a str,
 }
 
 /// What a set of keys says to a signature.
@@ -66,51 +39,26 @@ pub(super) enum Verdict {
 }
 
 #[derive(Debug)]
-enum Material {
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// Points, uncompressed.
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
-}
-
-#[derive(Debug)]
 struct PublicKey {
     id: Option<String>,
     /// The one that it is for; `None`: any that fits.
     algorithm: Option<Algorithm>,
-    material: Material,
+    key: DecodingKey,
 }
 
 #[derive(Debug)]
 pub(super) struct KeySet(Vec<PublicKey>);
-
-/// A key as it is written.
-#[derive(Deserialize)]
-struct Written {
-    kty: String,
-    kid: Option<String>,
-    #[serde(rename = "use")]
-    usage: Option<String>,
-    alg: Option<String>,
-    crv: Option<String>,
-    n: Option<String>,
-    e: Option<String>,
-    x: Option<String>,
-    y: Option<String>,
-}
 
 impl KeySet {
     /// Reads a set; `None` when it is none. Keys of kinds that sign nothing here are left out, so it may be empty.
     pub(super) fn read(json: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Document {
-            keys: Vec<serde_json::Value>,
+            /// Not a `JwkSet`, which one malformed key would fail as a whole.
+            keys: Vec<Value>,
         }
         let document: Document = serde_json::from_slice(json).ok()?;
-        let written = document.keys.into_iter();
-        let written = written.filter_map(|key| serde_json::from_value::<Written>(key).ok());
-        let keys = written.filter_map(PublicKey::read).take(KEYS_MAX);
+        let keys = document.keys.iter().filter_map(PublicKey::read).take(KEYS_MAX);
         Some(Self(keys.collect()))
     }
 
@@ -136,71 +84,44 @@ impl KeySet {
 }
 
 impl PublicKey {
-    fn read(written: Written) -> Option<Self> {
-        if written.usage.is_some_and(|usage| usage != "sig") {
+    fn read(json: &Value) -> Option<Self> {
+        let jwk = Jwk::deserialize(json).ok()?;
+        let is_supported = match &jwk.algorithm {
+            AlgorithmParameters::RSA(_) => true,
+            AlgorithmParameters::EllipticCurve(key) => {
+                matches!(key.curve, EllipticCurve::P256 | EllipticCurve::P384)
+            }
+            AlgorithmParameters::OctetKeyPair(key) => key.curve == EllipticCurve::Ed25519,
+            _ => false,
+        };
+        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+        if !is_supported || !signs {
             return None;
         }
-        let algorithm = match written.alg.as_deref() {
-            // One that is for something else, such as encryption.
-            Some(name) => Some(Algorithm::from_name(name)?),
+        let algorithm = match json["alg"].as_str() {
+            // A key for another algorithm, such as one for encryption, is left out.
+            Some(name) => Some(algorithm_named(name)?),
             None => None,
         };
-        let bytes = |text: Option<String>| URL_SAFE_NO_PAD.decode(text?).ok();
-        let (x, y) = (bytes(written.x), bytes(written.y));
-        let material = match (written.kty.as_str(), written.crv.as_deref()) {
-            ("RSA", _) => Material::Rsa(RsaPublicKeyComponents {
-                n: without_zeros(bytes(written.n)?),
-                e: without_zeros(bytes(written.e)?),
-            }),
-            ("EC", Some("P-256")) => Material::P256(point(x?, y?)),
-            ("EC", Some("P-384")) => Material::P384(point(x?, y?)),
-            ("OKP", Some("Ed25519")) => Material::Ed25519(x?),
-            _ => return None,
-        };
-        Some(Self { id: written.kid, algorithm, material })
+        let mut key = DecodingKey::from_jwk(&jwk).ok()?;
+        if let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() {
+            key = DecodingKey::from_rsa_raw_components(without_zeros(n), without_zeros(e));
+        }
+        Some(Self { id: jwk.common.key_id, algorithm, key })
     }
 
     fn proves(&self, signed: &Signed<'_>) -> bool {
-        use Algorithm as A;
-        if self.algorithm.is_some_and(|only| only != signed.algorithm) {
-            return false;
-        }
-        let (message, signature) = (signed.message, signed.signature.as_slice());
-        let by_curve = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
-            UnparsedPublicKey::new(algorithm, key).verify(message, signature)
-        };
-        let verified = match (&self.material, signed.algorithm) {
-            (Material::Rsa(key), algorithm) => {
-                let parameters = match algorithm {
-                    A::Rs256 => &RSA_PKCS1_2048_8192_SHA256,
-                    A::Rs384 => &RSA_PKCS1_2048_8192_SHA384,
-                    A::Rs512 => &RSA_PKCS1_2048_8192_SHA512,
-                    A::Ps256 => &RSA_PSS_2048_8192_SHA256,
-                    A::Ps384 => &RSA_PSS_2048_8192_SHA384,
-                    A::Ps512 => &RSA_PSS_2048_8192_SHA512,
-                    A::Es256 | A::Es384 | A::EdDsa => return false,
-                };
-                key.verify(parameters, message, signature)
-            }
-            (Material::P256(key), A::Es256) => by_curve(&ECDSA_P256_SHA256_FIXED, key),
-            (Material::P384(key), A::Es384) => by_curve(&ECDSA_P384_SHA384_FIXED, key),
-            (Material::Ed25519(key), A::EdDsa) => by_curve(&ED25519, key),
-            _ => return false,
-        };
-        verified.is_ok()
+        let Signed { algorithm, message, signature, .. } = *signed;
+        // `verify` fails if the key is of another family than the algorithm.
+        self.algorithm.is_none_or(|only| only == algorithm)
+            && jsonwebtoken::crypto::verify(signature, message, &self.key, algorithm)
+                .unwrap_or(false)
     }
 }
 
-/// Some write numbers with the sign that Java gives them.
-fn without_zeros(mut number: Vec<u8>) -> Vec<u8> {
-    let n_zeros = number.iter().take_while(|byte| **byte == 0).count();
-    number.drain(..n_zeros);
-    number
-}
-
-fn point(x: Vec<u8>, y: Vec<u8>) -> Vec<u8> {
-    const UNCOMPRESSED: u8 = 4;
-    [vec![UNCOMPRESSED], x, y].concat()
+/// Strips the sign byte that Java gives numbers, which aws-lc refuses.
+fn without_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
 #[cfg(test)]
@@ -212,8 +133,11 @@ mod tests {
         ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair,
         Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512,
         RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512, RsaEncoding, RsaKeyPair,
+        RsaPublicKeyComponents,
     };
-    use serde_json::{Value, json};
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use serde_json::json;
 
     const MESSAGE: &[u8] = b"header.claims";
 
@@ -225,22 +149,26 @@ mod tests {
         KeySet::read(json!({ "keys": keys }).to_string().as_bytes()).unwrap()
     }
 
-    fn signed(algorithm: &str, key_id: Option<&str>, signature: &[u8]) -> Signed<'static> {
-        Signed {
-            algorithm: Algorithm::from_name(algorithm).unwrap(),
+    fn verdict(keys: &KeySet, algorithm: &str, key_id: Option<&str>, signature: &[u8]) -> Verdict {
+        keys.check(&Signed {
+            algorithm: algorithm_named(algorithm).unwrap(),
             key_id: key_id.map(str::to_owned),
             message: MESSAGE,
-            signature: signature.to_vec(),
-        }
+            signature: &text(signature),
+        })
     }
 
     fn check_good(keys: &KeySet, algorithm: &str, signature: &[u8]) {
-        let good = signed(algorithm, Some("k"), signature);
-        assert_eq!(keys.check(&good), Verdict::Good, "{algorithm}");
+        assert_eq!(verdict(keys, algorithm, Some("k"), signature), Verdict::Good, "{algorithm}");
         let mut forged = signature.to_vec();
         forged[8] ^= 1;
-        let forged = signed(algorithm, Some("k"), &forged);
-        assert_eq!(keys.check(&forged), Verdict::Forged, "{algorithm}");
+        assert_eq!(verdict(keys, algorithm, Some("k"), &forged), Verdict::Forged, "{algorithm}");
+        for other in ["RS256", "PS256", "ES256", "ES384", "EdDSA"] {
+            if algorithm_named(other) != algorithm_named(algorithm) {
+                let found = verdict(keys, other, Some("k"), signature);
+                assert_eq!(found, Verdict::Forged, "{algorithm} as {other}");
+            }
+        }
     }
 
     #[test]
@@ -278,12 +206,14 @@ mod tests {
         let x = text(pair.public_key().as_ref());
         let keys = set(json!([{"kty": "OKP", "kid": "k", "crv": "Ed25519", "x": x}]));
         check_good(&keys, "EdDSA", pair.sign(MESSAGE).as_ref());
+        let key = json!({"kty": "OKP", "kid": "k", "alg": "Ed25519", "crv": "Ed25519", "x": x});
+        check_good(&set(json!([7, key])), "Ed25519", pair.sign(MESSAGE).as_ref());
     }
 
     #[test]
     fn what_anybody_could_sign_is_not_taken() {
         for name in ["none", "None", "", "HS256", "HS384", "HS512", "rs256"] {
-            assert_eq!(Algorithm::from_name(name), None, "{name}");
+            assert_eq!(algorithm_named(name), None, "{name}");
         }
     }
 
@@ -293,7 +223,7 @@ mod tests {
         let x = text(pair.public_key().as_ref());
         let signature = pair.sign(MESSAGE);
         let key = |id: Value| json!({"kty": "OKP", "kid": id, "crv": "Ed25519", "x": x});
-        let verdict = |keys: &KeySet, id| keys.check(&signed("EdDSA", id, signature.as_ref()));
+        let verdict = |keys: &KeySet, id| verdict(keys, "EdDSA", id, signature.as_ref());
         let named = set(json!([key(json!("a"))]));
         assert_eq!(verdict(&named, Some("a")), Verdict::Good);
         assert_eq!(verdict(&named, Some("b")), Verdict::UnknownKey);
@@ -314,6 +244,9 @@ mod tests {
             json!({"kty": "RSA", "use": "enc", "n": "AQAB", "e": "AQAB"}),
             json!({"kty": "RSA", "alg": "RSA-OAEP", "n": "AQAB", "e": "AQAB"}),
             json!({"kty": "EC", "crv": "P-256", "x": "AQAB"}),
+            json!({"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"}),
+            json!({"kty": "OKP", "crv": "X25519", "x": "AQAB"}),
+            json!({"kty": "RSA", "alg": "HS256", "n": "AQAB", "e": "AQAB"}),
             json!("x"),
         ] {
             let rendered = key.to_string();
