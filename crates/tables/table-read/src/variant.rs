@@ -2,6 +2,8 @@
 //!
 //! A shredded variant keeps parts of its value in typed Parquet columns. The result has all of it in the binary `value`,
 //! with the stored `metadata`, whose dictionary has the names of shredded fields too. Errors quote no value.
+//!
+//! `parquet-variant-compute` is not used, because its validation refuses DuckDB's objects and nesting deeper than 128.
 
 mod json;
 
@@ -19,7 +21,8 @@ pub(crate) const METADATA: &str = "metadata";
 const VALUE: &str = "value";
 pub(crate) const TYPED_VALUE: &str = "typed_value";
 
-/// The basic types, in the low two bits of a value's first byte. That of other primitives is 0.
+/// The basic types, in the low two bits of a value's first byte.
+const PRIMITIVE: u8 = 0;
 const SHORT_STRING: u8 = 1;
 const OBJECT: u8 = 2;
 const ARRAY: u8 = 3;

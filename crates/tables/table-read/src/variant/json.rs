@@ -1,26 +1,32 @@
 //! Renders variants as JSON text. Numbers keep all their digits, and what JSON lacks becomes a string.
+//!
+//! `parquet-variant` decodes the scalars other than decimals. Its own JSON is used where it is the documented one.
 
 use super::{
-    ARRAY, Dictionary, Invalid, OBJECT, SHORT_STRING, TOO_LARGE, TRUNCATED, UNNAMED, read_numbers,
+    ARRAY, Dictionary, Invalid, OBJECT, PRIMITIVE, TOO_LARGE, TRUNCATED, UNNAMED, read_numbers,
     read_object,
 };
 use arrow::array::{Array, ArrayRef, AsArray, StringArray, StructArray};
 use arrow::buffer::{Buffer, OffsetBuffer};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use chrono::{DateTime, SecondsFormat};
+use chrono::{DateTime, SecondsFormat, Utc};
+use parquet_variant::{EMPTY_VARIANT_METADATA, Variant};
+use parquet_variant_json::VariantToJson;
 use serde::Serialize;
 use std::sync::Arc;
-use uuid::Uuid;
 
 /// Bounds the recursion. Spark parses no deeper JSON either.
 const DEPTH_MAX: usize = 1_000;
 /// The text of one batch. Names repeat and values may overlap, so a small variant can stand for any amount of it.
 const TEXT_BYTES_MAX: usize = 256 << 20;
-const DAY_SECS: i64 = 86_400;
+
+/// The specification's ids of the decimal types.
+const DECIMAL4: u8 = 8;
+const DECIMAL8: u8 = 9;
+const DECIMAL16: u8 = 10;
 
 const NOT_UTF8: Invalid = "a string is not UTF-8";
-const OUT_OF_RANGE: Invalid = "a date or time is out of range";
+/// Replaces the errors of `parquet-variant`, which quote values.
+const BAD_SCALAR: Invalid = "a value is truncated, out of range, not UTF-8 or of an unknown type";
 
 /// `rows` are unshredded. A null stays null, and the variant null becomes `null`.
 pub(super) fn to_text(rows: &StructArray) -> Result<ArrayRef, Invalid> {
@@ -50,10 +56,9 @@ fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Invalid> {
     bytes.first_chunk().copied().ok_or(TRUNCATED)
 }
 
-/// The bytes that follow their length.
-fn sized(mut bytes: &[u8]) -> Result<&[u8], Invalid> {
-    let len = read_numbers(&mut bytes, 1, 4)?[0];
-    bytes.get(..len).ok_or(TRUNCATED)
+/// ISO 8601, with as many groups of three decimals as the time needs.
+fn timestamp(time: DateTime<Utc>) -> String {
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 impl Writer<'_> {
@@ -66,7 +71,6 @@ impl Writer<'_> {
         }
         let (&header, mut rest) = value.split_first().ok_or(TRUNCATED)?;
         match header & 3 {
-            SHORT_STRING => self.string(rest.get(..usize::from(header >> 2)).ok_or(TRUNCATED)?)?,
             OBJECT => {
                 let (fields, data) = read_object(value)?;
                 self.out.push(b'{');
@@ -90,58 +94,35 @@ impl Writer<'_> {
                 }
                 self.out.push(b']');
             }
-            _ => self.primitive(header >> 2, rest)?,
+            PRIMITIVE if (DECIMAL4..=DECIMAL16).contains(&(header >> 2)) => {
+                self.decimal(header >> 2, rest)?
+            }
+            _ => self.scalar(value)?,
         }
         Ok(())
     }
 
-    /// The numbers are the specification's ids of primitive types.
-    fn primitive(&mut self, id: u8, bytes: &[u8]) -> Result<(), Invalid> {
-        let (int, long) =
-            (fixed(bytes).map(i32::from_le_bytes), fixed(bytes).map(i64::from_le_bytes));
-        match id {
-            0 => self.json(()),
-            1 | 2 => self.json(id == 1),
-            3 => self.json(i8::from_le_bytes(fixed(bytes)?)),
-            4 => self.json(i16::from_le_bytes(fixed(bytes)?)),
-            5 => self.json(int?),
-            6 => self.json(long?),
-            7 => self.float(f64::from_le_bytes(fixed(bytes)?)),
-            8..=10 => self.decimal(id, bytes),
-            11 => {
-                let midnight = DateTime::from_timestamp(i64::from(int?) * DAY_SECS, 0);
-                self.json(midnight.ok_or(OUT_OF_RANGE)?.date_naive().to_string())
+    fn scalar(&mut self, value: &[u8]) -> Result<(), Invalid> {
+        let scalar = Variant::try_new_with_metadata(EMPTY_VARIANT_METADATA, value);
+        match scalar.map_err(|_| BAD_SCALAR)? {
+            Variant::Float(number) => self.float(number),
+            Variant::Double(number) => self.float(number),
+            Variant::Time(time) => self.json(time.to_string()),
+            Variant::TimestampMicros(time) | Variant::TimestampNanos(time) => {
+                self.json(timestamp(time))
             }
-            12 | 13 | 18 | 19 => {
-                let time = match id {
-                    12 | 13 => DateTime::from_timestamp_micros(long?).ok_or(OUT_OF_RANGE)?,
-                    _ => DateTime::from_timestamp_nanos(long?),
-                };
-                let text = time.to_rfc3339_opts(SecondsFormat::AutoSi, true);
-                self.json(if matches!(id, 12 | 18) {
-                    text.as_str()
-                } else {
-                    text.trim_end_matches('Z')
-                })
+            Variant::TimestampNtzMicros(time) | Variant::TimestampNtzNanos(time) => {
+                self.json(timestamp(time.and_utc()).trim_end_matches('Z'))
             }
-            14 => self.float(f32::from_le_bytes(fixed(bytes)?)),
-            15 => self.json(STANDARD.encode(sized(bytes)?)),
-            16 => self.string(sized(bytes)?),
-            17 => {
-                let time = DateTime::from_timestamp_micros(long?);
-                let time = time.filter(|time| (0..DAY_SECS).contains(&time.timestamp()));
-                self.json(time.ok_or(OUT_OF_RANGE)?.time().to_string())
-            }
-            20 => self.json(Uuid::from_bytes(fixed(bytes)?).to_string()),
-            _ => Err("a value has an unknown type"),
+            other => other.to_json(&mut self.out).map_err(|_| TOO_LARGE),
         }
     }
 
     fn decimal(&mut self, id: u8, bytes: &[u8]) -> Result<(), Invalid> {
         let (&scale, bytes) = bytes.split_first().ok_or(TRUNCATED)?;
         let unscaled = match id {
-            8 => i128::from(i32::from_le_bytes(fixed(bytes)?)),
-            9 => i128::from(i64::from_le_bytes(fixed(bytes)?)),
+            DECIMAL4 => i128::from(i32::from_le_bytes(fixed(bytes)?)),
+            DECIMAL8 => i128::from(i64::from_le_bytes(fixed(bytes)?)),
             _ => i128::from_le_bytes(fixed(bytes)?),
         };
         let scale = usize::from(scale);
@@ -175,7 +156,13 @@ impl Writer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::variant::{NULL, write_container};
+    use crate::variant::{NULL, fields, write_container};
+    use arrow::array::BinaryArray;
+
+    /// A primitive value, by the specification's id of its type.
+    fn of(id: u8, bytes: &[u8]) -> Vec<u8> {
+        [&[id << 2][..], bytes].concat()
+    }
 
     fn text(value: &[u8]) -> Result<String, Invalid> {
         let mut writer = Writer::default();
@@ -187,7 +174,6 @@ mod tests {
 
     #[test]
     fn values_are_exact_and_truncated_ones_are_refused() {
-        let of = |id: u8, bytes: &[u8]| [&[id << 2][..], bytes].concat();
         for (value, expected) in [
             (of(0, &[]), "null"),
             (of(2, &[]), "false"),
@@ -198,6 +184,9 @@ mod tests {
             (of(12, &(-1_i64).to_le_bytes()), r#""1969-12-31T23:59:59.999999Z""#),
             (of(14, &0.1_f32.to_le_bytes()), "0.1"),
             (of(15, &[1, 0, 0, 0, 0xff]), r#""/w==""#),
+            (of(16, &[2, 0, 0, 0, 0xc3, 0xa9]), r#""é""#),
+            (of(20, &[0xab; 16]), r#""abababab-abab-abab-abab-abababababab""#),
+            (of(11, &2_932_897_i32.to_le_bytes()), r#""+10000-01-01""#),
             (of(17, &1_500_000_i64.to_le_bytes()), r#""00:00:01.500""#),
             (of(19, &1_i64.to_le_bytes()), r#""1970-01-01T00:00:00.000000001""#),
             (vec![ARRAY, 2, 0, 1, 3, 0x04, 0x05, b'\n'], r#"[true,"\n"]"#),
@@ -205,8 +194,49 @@ mod tests {
         ] {
             assert_eq!(text(&value).unwrap(), expected);
             for end in 0..value.len() {
-                assert_eq!(text(&value[..end]), Err(TRUNCATED), "{expected}");
+                assert!(text(&value[..end]).unwrap_err().contains("truncated"), "{expected}");
             }
+        }
+    }
+
+    /// If this fails, more of `parquet-variant-json` can replace the code above.
+    #[test]
+    fn the_library_prints_some_scalars_differently() {
+        for (value, ours, theirs) in [
+            (of(7, &f64::NAN.to_le_bytes()), r#""NaN""#, "NaN"),
+            (of(8, &[2, 150, 0, 0, 0]), "1.50", "1.5"),
+            (of(12, &[0; 8]), r#""1970-01-01T00:00:00Z""#, r#""1970-01-01T00:00:00+00:00""#),
+            (of(13, &[0; 8]), r#""1970-01-01T00:00:00""#, r#""1970-01-01T00:00:00.000000""#),
+            (of(17, &[0; 8]), r#""00:00:00""#, r#""00:00:00.0""#),
+        ] {
+            assert_eq!(text(&value).unwrap(), ours);
+            let variant = Variant::try_new_with_metadata(EMPTY_VARIANT_METADATA, &value).unwrap();
+            assert_eq!(variant.to_json_string().unwrap(), theirs);
+        }
+    }
+
+    /// `unshred_variant` and `variant_to_json` of `parquet-variant-compute` run this validation on every row.
+    #[test]
+    fn variants_that_the_library_refuses_are_read() {
+        // From DuckDB 1.5.5, which marks its dictionary as sorted, and sorts neither it nor an object's fields.
+        let duckdb_metadata = b"\x11\x05\x00\x01\x02\x03\x04\x05zamyb";
+        let duckdb_value = b"\x02\x03\x00\x01\x02\x00\x05\n\x1b\x14\x01\0\0\0\x14\x02\0\0\0\
+            \x02\x02\x03\x04\x00\x05\n\x14\x01\0\0\0\x14\x02\0\0\0";
+        let mut deep = vec![NULL];
+        for _ in 0..200 {
+            write_container(None, &[0], &std::mem::take(&mut deep), &mut deep).unwrap();
+        }
+        let deep_text = format!("{}null{}", "[".repeat(200), "]".repeat(200));
+        let empty = parquet_variant::EMPTY_VARIANT_METADATA_BYTES;
+        for (metadata, value, expected) in [
+            (&duckdb_metadata[..], &duckdb_value[..], r#"{"z":1,"a":2,"m":{"y":1,"b":2}}"#),
+            (empty, &deep[..], deep_text.as_str()),
+            (empty, &of(8, &[10, 1, 0, 0, 0])[..], "0.0000000001"),
+        ] {
+            assert!(Variant::try_new(metadata, value).is_err(), "{expected}");
+            let column = |bytes| Arc::new(BinaryArray::from(vec![bytes])) as ArrayRef;
+            let rows = StructArray::new(fields(), vec![column(metadata), column(value)], None);
+            assert_eq!(to_text(&rows).unwrap().as_string::<i32>().value(0), expected);
         }
     }
 
