@@ -5,7 +5,6 @@
 
 mod avro;
 mod extent;
-mod footer;
 mod hints;
 mod jwt;
 mod sigv4;
@@ -21,8 +20,8 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 6] =
-    [avro::TARGET, extent::TARGET, footer::TARGET, hints::TARGET, jwt::TARGET, sigv4::TARGET];
+pub const TARGETS: [Target; 5] =
+    [avro::TARGET, extent::TARGET, hints::TARGET, jwt::TARGET, sigv4::TARGET];
 
 #[cfg(test)]
 mod tests {
