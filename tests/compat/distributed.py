@@ -217,9 +217,6 @@ def read_shares(store: Store, known: dict[str, Any]) -> Iterator[str]:
             ids = [row["id"] for row in reader.pandas(table)]
             statuses = {asked: reader.ask(table, version=asked).status_code for asked in (version, version + 1)}
             yield f"published {share}.{table} version {version} ids {ids} queries by version {statuses}"
-    # From level 14 the delete succeeds, which would break the table for the shares that are not pinned.
-    if store.cli_json("admin", "cluster", "info", "it")[0]["featureLevel"] < 14:
-        yield f"delete of a pinned file {outcome(store.s3().delete_object, **PINNED_FILE)}"
 
 
 def read_ranges(store: Store) -> Iterator[str]:
@@ -234,7 +231,8 @@ def read_ranges(store: Store) -> Iterator[str]:
 def read_site(store: Store) -> Iterator[str]:
     found = status(store)
     yield f"role {found['role']} epoch {found['epoch']} replicas {[(one['name'], one['endpoint']) for one in found['replicas']]}"
-    yield f"zone {store.cli_json('admin', 'node', 'info', 'it', '1')[0]['zone']} of {store.health()['zones']['names']}"
+    node = store.cli_json("admin", "node", "info", "it", "1")[0]
+    yield f"zone {node.get('zone')} of {store.health().get('zones', {}).get('names')}"
     rules = store.s3().get_bucket_notification_configuration(Bucket="split")["QueueConfigurations"]
     yield f"notification rules {json.dumps(rules, sort_keys=True)}"
     for name in WEBHOOKS:

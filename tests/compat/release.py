@@ -1,15 +1,13 @@
-"""What a release promises: the store that it wrote opens later, and its interface stays.
+"""What a release promises: its store and its backups open for ever, and the next release has its documented interface.
 
-To record a release, run this with its binary. It writes releases/COMMIT/, which test_releases.py holds every later
-binary to:
+To record a release, run this with its binary. It writes releases/COMMIT/ and replaces interface.txt, which test_releases.py
+checks later binaries against:
 
     LAKEPORT_BIN=… python tests/compat/release.py COMMIT
 """
 
 import contextlib
-import functools
 import hashlib
-import itertools
 import json
 import re
 import subprocess
@@ -25,12 +23,13 @@ import requests
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from compat import distributed, governed, retained
+from compat import backed_up, distributed, governed, resumed, retained
 from deltalake import DeltaTable, write_deltalake
 from harness.store import BINARY, Store
 from pyiceberg.catalog import load_catalog
 
 RELEASES = Path(__file__).parent / "releases"
+INTERFACE = Path(__file__).parent / "interface.txt"
 USER_KEY, USER_SECRET = "reader-key", "reader-secret-for-tests"
 # Commands that only read. Their JSON fields are part of the interface.
 REPORTS = """
@@ -110,7 +109,7 @@ def write_identities(store: Store) -> None:
 def read_objects(store: Store) -> Iterator[str]:
     s3 = store.s3()
     for bucket in (entry["Name"] for entry in s3.list_buckets()["Buckets"]):
-        if bucket in governed.BUCKETS + retained.BUCKETS:
+        if bucket in governed.BUCKETS + retained.BUCKETS + resumed.BUCKETS:
             continue
         listing = s3.list_object_versions(Bucket=bucket)
         for marker in listing.get("DeleteMarkers", []):
@@ -158,38 +157,53 @@ def read_identities(store: Store) -> Iterator[str]:
     yield f"setting {store.cli_json('admin', 'config', 'get', 'it', 'delta_sharing.presigned_url_expiry')[0]['value']}"
 
 
-def contents(store: Store, standby: Store | None) -> Iterator[str]:
-    """Everything that the sites hold, as clients read it. Events are not among it, since they can be read only once."""
-    token = (store.home / "token").read_text()
+def contents(store: Store) -> Iterator[str]:
+    """Everything that the primary holds, as clients read it. Events are not among it, since they can be read only once."""
     yield from read_objects(store)
-    yield from read_tables(store, token)
+    yield from read_tables(store, (store.home / "token").read_text())
     yield from read_identities(store)
-    if known := part(store, "governed"):
-        yield from governed.contents(store, known)
-    if standby:
-        yield from distributed.contents(store, part(store, "distributed"))
-        lines = itertools.chain(read_objects(standby), read_tables(standby, token), read_identities(standby),
-                                governed.read_encrypted(standby), governed.read_shares(standby, known["profiles"]),
-                                distributed.contents(standby, part(store, "distributed")))
-        yield from (f"standby {line}" for line in lines)
-    if standby and (known := part(store, "retained")):
-        yield from retained.contents(store, known)
-        yield from (f"standby {line}" for line in retained.read_shares(standby, known["tokens"]))
+    for module in governed, distributed, retained, resumed:
+        if known := part(store, module.__name__.removeprefix("compat.")):
+            yield from module.contents(store, known)
 
 
-@functools.cache
-def run_help(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([BINARY, *words, "--help"], capture_output=True, text=True, timeout=60)
+def standby_contents(store: Store, standby: Store) -> Iterator[str]:
+    yield from read_objects(standby)
+    yield from read_tables(standby, (store.home / "token").read_text())
+    yield from read_identities(standby)
+    yield from governed.read_encrypted(standby)
+    yield from governed.read_shares(standby, part(store, "governed")["profiles"])
+    yield from distributed.contents(standby, part(store, "distributed"))
+    if known := part(store, "retained"):
+        yield from retained.read_shares(standby, known["tokens"])
+    if known := part(store, "resumed"):
+        yield from resumed.read_shares(standby, known["tokens"])
+
+
+def expected(folder: Path, source: str) -> list[str]:
+    """The recorded lines of `primary`, `standby` or `events`."""
+    lines: dict[str, list[str]] = {"primary": [], "standby": [], "events": []}
+    for line in (folder / "contents.txt").read_text().splitlines():
+        # Only stores below feature level 14 refused that delete.
+        if "delete of a pinned file" in line:
+            continue
+        if line.startswith("standby "):
+            lines["standby"].append(line.removeprefix("standby "))
+        else:
+            lines["events" if line.startswith("event ") else "primary"].append(line)
+    return lines[source]
 
 
 def commands(*words: str) -> Iterator[str]:
     """Commands, flags, their defaults and environment variables, from the help."""
-    text, command = run_help(*words).stdout, " ".join(words)
+    text = subprocess.run([BINARY, *words, "--help"], capture_output=True, text=True, timeout=60).stdout
+    command = " ".join(words)
     yield f"command {command}".rstrip()
     for option in re.split(r"\n(?= {2}(?:-\w, | {4})--)", text.partition("\nOptions:")[2])[1:]:
         names = re.findall(r"--?[\w-]+", re.split(r"<|\[|\n| {2}", option.strip())[0])
         if names[-1] != "--help" and not (words and names[-1] in ("--json", "--quiet", "--no-color", "--insecure", "--ca-file")):
-            yield from (f"flag {command} {name}" for name in names)
+            aliases = re.findall(r"--[\w-]+", "".join(re.findall(r"\[alias(?:es)?:([^\]]*)", option)))
+            yield from (f"flag {command} {name}" for name in names + aliases)
             yield from (f"{kind} {command} {names[-1]} {value}" for kind, value in re.findall(r"\[(default|env):\s+([^\]=]*)", option))
     for name in re.findall(r"^  ([a-z][\w-]*)", text.partition("\nCommands:\n")[2].partition("\n\n")[0], re.MULTILINE):
         if name != "help":
@@ -210,8 +224,7 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
 def interface(store: Store) -> Iterator[str]:
     """What programs may rely on, one fact a line."""
     yield from commands()
-    later = {"governed": governed.REPORTS, "distributed": distributed.REPORTS, "retained": retained.REPORTS}
-    reports = REPORTS + "".join(text for module, text in later.items() if part(store, module))
+    reports = REPORTS + governed.REPORTS + distributed.REPORTS + retained.REPORTS + resumed.REPORTS
     for report in re.split(r" · |\n+", reports.strip()):
         yield from (f"json {report} {field}" for field in fields(store.cli_json(*report.split())))
     for setting in store.cli_json("admin", "config", "list", "it"):
@@ -231,20 +244,35 @@ def metric_names(commit: str) -> set[str]:
     return set(re.findall(r"`(lakeport_[a-z0-9_]*[a-z0-9])`", page.stdout))
 
 
+def extract(folder: Path, home: Path, *patterns: str) -> None:
+    """Extracts a recorded store, or only the members that match."""
+    options = ["--extract", "--no-same-owner", "--wildcards", "--no-wildcards-match-slash"]
+    subprocess.run(["tar", *options, "--file", folder / "store.tar.xz", "--directory", home, *patterns], check=True)
+
+
+@contextlib.contextmanager
+def surroundings(store: Store) -> Iterator[Store | None]:
+    """Takes the addresses that a recorded store connects to, and runs its LDAP directory. Yields its standby, which is not started."""
+    if not part(store, "distributed"):
+        yield None
+        return
+    directory = retained.directory(store.home) if part(store, "retained") else contextlib.nullcontext()
+    with distributed.standby_of(store) as standby, directory:
+        yield standby
+
+
 @contextlib.contextmanager
 def opened(folder: Path, home: Path, env: dict[str, str]) -> Iterator[tuple[Store, Store | None]]:
     """A recorded store and its standby, if it has one."""
-    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", folder / "store.tar.xz", "--directory", home], check=True)
-    with contextlib.closing(Store(home, env=env)) as store:
-        if not part(store, "distributed"):
-            yield store.start(), None
-            return
-        directory = retained.directory(home) if part(store, "retained") else contextlib.nullcontext()
-        with distributed.standby_of(store) as standby, directory:
+    extract(folder, home)
+    with contextlib.closing(Store(home, env=env)) as store, surroundings(store) as standby:
+        if standby:
             standby.env |= env
             standby.start()
-            distributed.connect(store.start(), standby)
-            yield store, standby
+        store.start()
+        if standby:
+            distributed.connect(store, standby)
+        yield store, standby
 
 
 def write(folder: Path, home: Path) -> None:
@@ -255,6 +283,9 @@ def write(folder: Path, home: Path) -> None:
         (home / "token").write_text(write_tables(store))
         # Gives the token a last use.
         list(read_tables(store, (home / "token").read_text()))
+        store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "366d")
+        (home / "resumed.json").write_text(json.dumps(resumed.write(store)))
+        # From here on, the audit table gets a commit every second, which makes the archive grow.
         (home / "governed.json").write_text(json.dumps(governed.write(store)))
         (home / "retained.json").write_text(json.dumps(retained.write(store, slapd)))
         (home / "distributed.json").write_text(json.dumps(distributed.write(store, standby)))
@@ -265,8 +296,19 @@ def write(folder: Path, home: Path) -> None:
     # With the largest dictionary, what several drives have in common is stored once.
     options += ["--use-compress-program", "xz -9"]
     drives = [drive.relative_to(home) for drive in (*store.drives, *standby.drives)]
-    members = [*drives, "state/lakeport/keys", "standby/state/lakeport/keys", "token", "governed.json", "distributed.json", "retained.json"]
+    members = [*drives, "origin/d1", "state/lakeport/keys", "standby/state/lakeport/keys", "token"]
+    members += [f"{module}.json" for module in ("governed", "distributed", "retained", "resumed")]
     subprocess.run(["tar", *options, "--file", folder.resolve() / "store.tar.xz", *members], cwd=home, check=True)
+
+
+def write_backups(folder: Path) -> None:
+    """Backs up a copy of the recorded store, at the feature level of its release."""
+    level = (folder / "feature-level").read_text().strip()
+    with tempfile.TemporaryDirectory(prefix="lakeport-release-") as home:
+        extract(folder, Path(home))
+        with contextlib.closing(Store(Path(home), env={"LAKEPORT_HOLD_FEATURE_LEVEL": level})) as store, surroundings(store):
+            assert store.start().cli_json("admin", "cluster", "info", "it")[0]["featureLevel"] == int(level)
+            backed_up.write(store, folder, int(level))
 
 
 def record(commit: str) -> None:
@@ -274,15 +316,17 @@ def record(commit: str) -> None:
     folder.mkdir(parents=True)
     with tempfile.TemporaryDirectory(prefix="lakeport-release-") as home:
         write(folder, Path(home))
+    write_backups(folder)
     # Reading delivers the events and the standby's backlog, so a copy is read.
     with tempfile.TemporaryDirectory(prefix="lakeport-release-") as home, opened(folder, Path(home), {}) as (store, standby):
-        lines = list(contents(store, standby))
+        assert standby
+        lines = [*contents(store), *(f"standby {line}" for line in standby_contents(store, standby))]
         with distributed.receiving(store) as receiver:
             lines += distributed.events(store, receiver)
         facts = {fact for fact in interface(store) if not any(field in fact for field in UNSTABLE_FIELDS)}
     facts |= {f"metric {name}" for name in metric_names(commit)}
     (folder / "contents.txt").write_text("".join(f"{line}\n" for line in lines))
-    (folder / "interface.txt").write_text("".join(f"{line}\n" for line in sorted(facts)))
+    INTERFACE.write_text("".join(f"{line}\n" for line in sorted(facts)))
     (RELEASES.parent / "last-release").write_text(f"{commit}\n")
 
 

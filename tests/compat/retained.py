@@ -7,6 +7,7 @@ import contextlib
 import io
 import json
 import time
+import uuid
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -44,7 +45,9 @@ def directory(home: Path) -> Iterator[Slapd]:
     slapd = Slapd(home / "slapd")
     slapd.port = LDAP_PORT
     with slapd:
-        slapd.add_group("staff", slapd.add_user("ana"), slapd.add_user("bob"))
+        # The store follows entries by their ids, so every run has the same ones.
+        ids = {name: str(uuid.uuid5(uuid.NAMESPACE_X500, name)) for name in ("ana", "bob", "staff")}
+        slapd.add_group("staff", *(slapd.add_user(name, entryUUID=ids[name]) for name in ("ana", "bob")), entryUUID=ids["staff"])
         yield slapd
 
 
@@ -66,7 +69,6 @@ def stream(reader: Reader, table: str, query: dict[str, int]) -> dict[str, Any]:
 
 def write_streams(store: Store) -> dict[str, Any]:
     """Streams stop inside a version, and then the writers delete that version's files."""
-    store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "366d")
     owner = Owner(store, staff(), partition="region", name="streamed").share()
     owner.append(staff(10))
     reader = owner.recipient()
@@ -101,6 +103,13 @@ def write_shares(store: Store) -> dict[str, str]:
     return tokens
 
 
+def passed_second() -> str:
+    """Returns a time that is after all earlier writes, and waits until it is before all later ones."""
+    second = int(time.time()) + 2
+    wait_for(lambda: time.time() > second + 1, "that time has passed")
+    return f"{datetime.fromtimestamp(second, UTC):%FT%TZ}"
+
+
 def write_window(store: Store) -> str:
     """Returns a time before the mistakes."""
     s3 = store.s3()
@@ -108,11 +117,10 @@ def write_window(store: Store) -> str:
     store.cli("admin", "recovery-window", "set", "it/undo", "365d")
     for key, body in UNDONE.items():
         s3.put_object(Bucket="undo", Key=key, Body=body)
-    before = int(time.time()) + 2
-    wait_for(lambda: time.time() > before + 1, "that time has passed")
+    before = passed_second()
     s3.delete_object(Bucket="undo", Key="deleted")
     s3.put_object(Bucket="undo", Key="overwritten", Body=b"second")
-    return f"{datetime.fromtimestamp(before, UTC):%FT%TZ}"
+    return before
 
 
 def write_ldap(store: Store, slapd: Slapd) -> dict[str, list[str]]:

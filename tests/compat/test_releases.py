@@ -1,17 +1,23 @@
-"""The binary opens the store that each release wrote, and still has each release's interface."""
+"""The binary opens the store that each release wrote, and has the last release's documented interface."""
 
 import re
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+import requests
 from botocore.exceptions import ClientError
-from compat import distributed, governed, release, retained
-from harness.rule_owner import counted
+from compat import distributed, governed, release, resumed, retained
+from harness import last_release
+from harness.rule_owner import TABLES, counted
 from harness.rule_readers import Reader
 from harness.sites import catalog, replication, wait_current
 from harness.store import BINARY, wait_for
 from harness.view_owner import staff
+from harness.written_files import column_orders
+
+# A store below this feature level rises to it before it serves.
+OLDEST_LEVEL = 20
 
 
 @pytest.fixture(scope="module", params=sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
@@ -21,7 +27,7 @@ def recorded(request):
 
 @pytest.fixture(scope="module")
 def sites(recorded, tmp_path_factory):
-    hold = {"LAKEPORT_HOLD_FEATURE_LEVEL": (recorded / "feature-level").read_text().strip()}
+    hold = {"LAKEPORT_HOLD_FEATURE_LEVEL": str(level_of(recorded))}
     with release.opened(recorded, tmp_path_factory.mktemp("store"), hold) as both:
         yield both
 
@@ -41,17 +47,23 @@ def known(store):
     return release.part(store, "retained") or pytest.skip("this release had no rules and no recovery windows")
 
 
-def expected(recorded, events=False):
-    return [line for line in (recorded / "contents.txt").read_text().splitlines() if line.startswith("event ") == events]
+@pytest.fixture
+def tokens(store):
+    return release.part(store, "resumed").get("tokens") or pytest.skip("this release had no erasures of rows and no mirrors")
+
+
+def level_of(recorded):
+    return int((recorded / "feature-level").read_text())
+
+
+def cluster(store):
+    return store.cli_json("admin", "cluster", "info", "it")[0]
 
 
 def raise_feature_level(store):
-    def cluster():
-        return store.cli_json("admin", "cluster", "info", "it")[0]
-
-    assert cluster()["featureLevel"] == int(store.env.pop("LAKEPORT_HOLD_FEATURE_LEVEL"))
+    del store.env["LAKEPORT_HOLD_FEATURE_LEVEL"]
     store.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: cluster()["featureLevel"] == cluster()["nodes"][0]["featureLevel"], "the store is at this binary's feature level")
+    wait_for(lambda: cluster(store)["featureLevel"] == cluster(store)["nodes"][0]["featureLevel"], "the store has this binary's level")
 
 
 def check_bucket_metrics(store):
@@ -90,11 +102,20 @@ def check_conversion(store):
         assert not any(plan.get(part) for part in ("changes", "widens", "narrows")), plan
 
 
-def test_everything_stored_reads_the_same(sites, recorded):
-    """While the store is held at the release's feature level, and after it has risen to this binary's."""
-    store, standby = sites
+def check_contents(store, standby, recorded):
     check_bucket_metrics(store)
-    assert list(release.contents(store, standby)) == expected(recorded)
+    assert list(release.contents(store)) == release.expected(recorded, "primary")
+    if standby:
+        assert list(release.standby_contents(store, standby)) == release.expected(recorded, "standby")
+
+
+def test_everything_stored_reads_the_same(sites, recorded):
+    """A store that can be held at its release's feature level is read at that level too. An older one rises whatever the hold."""
+    store, standby = sites
+    assert all(cluster(site)["featureLevel"] >= OLDEST_LEVEL for site in sites if site)
+    if level_of(recorded) >= OLDEST_LEVEL:
+        check_contents(store, standby, recorded)
+        assert cluster(store)["featureLevel"] == level_of(recorded)
     before = access(store)
     if standby:
         assert counted(store, "lakeport_replication_comparisons_total") == 0, "the standby's backlog comes from the change logs"
@@ -102,10 +123,9 @@ def test_everything_stored_reads_the_same(sites, recorded):
         standby.restart()
     raise_feature_level(store)
     store.restart()
-    check_bucket_metrics(store)
     if standby:
         distributed.connect(store, standby)
-    assert list(release.contents(store, standby)) == [line for line in expected(recorded) if "delete of a pinned file" not in line]
+    check_contents(store, standby, recorded)
     assert before and access(store) == before
     check_conversion(store)
 
@@ -114,7 +134,7 @@ def test_everything_stored_reads_the_same(sites, recorded):
 def test_pending_events_are_delivered_and_new_ones_follow(store, recorded):
     s3, key = store.s3(), {"Bucket": "split", "Key": "z/deleted.csv"}
     with distributed.receiving(store) as receiver:
-        pending = expected(recorded, events=True)
+        pending = release.expected(recorded, "events")
         # Discovery updates this share once after the upgrade, to record its removed table.
         assert [line for line in distributed.events(store, receiver) if line in pending or " share=discovered " not in line] == pending
         s3.delete_object(**key, VersionId=s3.put_object(**key)["VersionId"])
@@ -162,20 +182,49 @@ def test_the_audit_log_goes_on(store):
             assert all(records[row["id"]].get(field) == row[field] for field in ("event", "action", "outcome", "principal", "path"))
 
 
-def test_the_interface_is_still_there(store, recorded):
+def test_the_documented_interface_of_the_last_release_is_still_there(store, recorded):
+    if recorded.name != last_release.COMMIT:
+        pytest.skip("only the last release's interface is kept")
     present, binary = set(release.interface(store)), Path(BINARY).read_bytes()
+    missing = [fact for fact in release.INTERFACE.read_text().splitlines() if fact not in present]
+    # Many metrics appear only after a fault.
+    assert [fact for fact in missing if not (fact.startswith("metric ") and fact.split()[1].encode() in binary)] == []
 
-    def holds(fact):
-        kind, _, rest = fact.partition(" ")
-        if kind == "metric":
-            return rest.encode() in binary
-        # The old name of a renamed command or flag is accepted, though the help does not list it.
-        if kind in ("command", "flag"):
-            error = release.run_help(*rest.split()).stderr
-            return "unrecognized subcommand" not in error and "unexpected argument" not in error
-        return False
 
-    assert [fact for fact in (recorded / "interface.txt").read_text().splitlines() if fact not in present and not holds(fact)] == []
+def test_the_mirror_continues(store, tokens):
+    with resumed.origin_of(store) as origin:
+        resumed.mirror(store, origin)
+    reader = Reader(store.endpoint, "mirrored", tokens["mirrored"], store.home)
+    assert [reader.rows(table) for table in TABLES] == [staff().to_pylist() + staff(10).to_pylist()] * 2
+
+
+@pytest.mark.parametrize("table", resumed.DOUBLE_TABLES)
+def test_optimize_repairs_a_file_with_doubles_for_old_readers(store, tokens, table):
+    """They know only the first kind of column order."""
+    reader = Reader(store.endpoint, "doubles", tokens["doubles"], store.home)
+
+    def orders():
+        return [column_orders(requests.get(file["url"], timeout=60).content) for file in reader.lines(table)]
+
+    rows = reader.rows(table)
+    assert orders() == [{1, 2}]
+    store.cli("table", "optimize", f"it/doubles/{resumed.DOUBLE_TABLES[table]}")
+    assert orders() == [{1}]
+    assert reader.rows(table) == resumed.read_doubles(store)[table] == rows
+
+
+def test_a_withheld_table_stays_so_under_another_name(store, tokens):
+    tables = catalog(store, "withheld")
+    tables.rename_table("n.renamed", "n.renamed_again")
+    tables.create_table("n.later", staff().schema).append(staff())
+    store.cli("share", "sync", "it/withheld")
+    assert retained.shared_tables(Reader(store.endpoint, "withheld", tokens["withheld"], store.home)) == ["later", "open", "private"]
+
+
+@pytest.mark.usefixtures("tokens")
+def test_a_restore_lacks_the_erased_object(store):
+    store.cli("admin", "restore", "run", "it/erased/letters/", "--at", release.part(store, "resumed")["before_erasure"])
+    assert [one["Key"] for one in store.s3().list_objects_v2(Bucket="erased", Prefix="letters/")["Contents"]] == ["letters/kept"]
 
 
 def test_the_recovery_window_undoes_earlier_mistakes(store, known):

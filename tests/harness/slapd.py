@@ -120,6 +120,8 @@ class Slapd:
 
     def change(self, dn: str, kind: str, lines: str = "") -> None:
         command = [f"{INSTALLED}/usr/bin/ldapmodify", "-x", "-M", "-H", f"ldap://127.0.0.1:{self.port}", "-D", MANAGER, "-w", "manager"]
+        # Otherwise only the server may choose an entry's id.
+        command += ["-e", "relax"] if "entryUUID::" in lines else []
         done = subprocess.run(command, input=f"{ldif('dn', dn)}changetype: {kind}\n{lines}", env=self.env, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
 
@@ -142,9 +144,9 @@ class Slapd:
         self.add(dn, objectClass=classes, uid=name, cn=name, sn=name, userPassword=password_of(name), **attributes)
         return dn
 
-    def add_group(self, name: str, *member_dns: str) -> str:
+    def add_group(self, name: str, *member_dns: str, **attributes: str) -> str:
         # The schema requires a member.
-        self.add(group_dn(name), objectClass="groupOfNames", member=[MANAGER, *member_dns])
+        self.add(group_dn(name), objectClass="groupOfNames", member=[MANAGER, *member_dns], **attributes)
         return group_dn(name)
 
     def set_members(self, name: str, *member_dns: str) -> None:

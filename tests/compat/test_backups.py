@@ -1,0 +1,47 @@
+"""The binary restores the metadata backup and rebuilds the off-site backup of each recorded store."""
+
+import subprocess
+from contextlib import closing
+
+import pytest
+from compat import backed_up, release
+from harness.sites import replication
+from harness.store import BINARY, Store
+
+each_release = pytest.mark.parametrize("recorded", sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
+# After a restore or a rebuild, streams get another table id.
+CHANGED = ("stream of ",)
+# A rebuilt store is another site, with a node, key ranges and unfinished uploads of its own.
+OF_THE_SITE = ("role ", "zone ", "ranges of ", "upload ")
+
+
+def check_contents(store, recorded, ignored):
+    found, expected = release.contents(store), release.expected(recorded, "primary")
+    assert [line for line in found if not line.startswith(ignored)] == [line for line in expected if not line.startswith(ignored)]
+
+
+@each_release
+def test_the_metadata_backup_is_restored(recorded, tmp_path):
+    release.extract(recorded, tmp_path)
+    backed_up.extract(recorded, tmp_path)
+    with closing(Store(tmp_path)) as store, release.surroundings(store):
+        source = str(tmp_path / "metadata-backup"), *map(str, store.drives), *backed_up.key_option(tmp_path)
+        subprocess.run([BINARY, "admin", "backup", "restore", *source, "--overwrite-metadata", "--yes"], env=store.env, check=True)
+        check_contents(store.start(), recorded, CHANGED)
+        store.cli("admin", "backup", "check", "it")
+
+
+@each_release
+def test_the_off_site_backup_is_rebuilt_and_continued(recorded, tmp_path):
+    backed_up.extract(recorded, tmp_path)
+    if not (tmp_path / "off-site").exists():
+        pytest.skip("this release had no off-site backups")
+    release.extract(recorded, tmp_path, "token", "*.json")
+    with closing(Store(tmp_path, n_drives=1)) as store, release.surroundings(store):
+        with backed_up.off_site_service(store.start()) as (service, address):
+            replication(store, "rebuild", *address)
+            check_contents(store, recorded, CHANGED + OF_THE_SITE)
+            replication(store, "add", *address)
+            store.s3().put_object(Bucket="files", Key="later", Body=release.pattern(100_000, 30))
+            backed_up.wait_off_site(store)
+            replication(store, "verify", "s3", "--data")
