@@ -5,7 +5,7 @@ from typing import Any
 
 from .access import Share
 from .server import Credentials, checked, describe, succeeded
-from .world import PLANS, World
+from .world import World
 
 OWNERS = [Credentials("alice", "secret-of-alice"), Credentials("bob", "secret-of-bob")]
 
@@ -36,9 +36,7 @@ def load(world: World, share: Share) -> View:
 
 
 def dry_run(world: World, method: str, path: str, body: Any = None) -> Any:
-    """The response with the plan, or None from a server that makes none."""
-    if world.feature_level < PLANS:
-        return None
+    """Returns the response with the plan."""
     before, response = exported(world), world.server.admin(method, f"/plan{path}", body)
     world.counts["dry runs"] += 1
     if exported(world) != before:
@@ -47,17 +45,14 @@ def dry_run(world: World, method: str, path: str, body: Any = None) -> Any:
 
 
 def expect_widening(world: World, plan: Any, gained: str) -> None:
-    if plan is not None:
-        world.counts["dry runs that must widen"] += 1
-        if not plan.json().get("widens"):
-            world.report("widening-unreported", f"the dry run gave {describe(plan)} for {gained}")
+    world.counts["dry runs that must widen"] += 1
+    if not plan.json().get("widens"):
+        world.report("widening-unreported", f"the dry run gave {describe(plan)} for {gained}")
 
 
 def update(world: World, share: Share, request: Any) -> Any:
     """One of the owners saves an edit. After a conflict, it loads the share again, and saves once more."""
     path = f"/shares/{share.name}"
-    if world.feature_level < PLANS:
-        return world.server.admin("PATCH", path, request)
     owner, present = world.pick(OWNERS), load(world, share)
     share.views = dict.fromkeys(OWNERS, present) | share.views
 
@@ -86,10 +81,9 @@ def update(world: World, share: Share, request: Any) -> Any:
 
 def apply(world: World, share: Share, request: Any) -> Any:
     """It outdates the views of both owners."""
-    before = load(world, share) if world.feature_level >= PLANS else None
+    before = load(world, share)
     response = world.server.admin("POST", "/sharing/apply", request)
-    if before:
-        note_edit(world, share, before, response)
+    note_edit(world, share, before, response)
     return response
 
 

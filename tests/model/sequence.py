@@ -16,7 +16,7 @@ from .invariants.storage import listing
 from .owners import create_owners
 from .server import Server, checked
 from .violations import Violated, Violation
-from .world import PLANS, REPLICATION, NotApplicable, World
+from .world import NotApplicable, World
 
 # Of a panic in a log, its message and the start of its backtrace.
 PANIC_LINES = 40
@@ -114,11 +114,9 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     for name in KMS_KEYS:
         if name in world.encryptions:
             checked(world.server.admin("PUT", f"/kms/keys/{name}"))
-    if world.feature_level >= PLANS:
-        create_owners(world)
-    actions = [action for action in ACTIONS if not action.is_recent or world.feature_level >= action.level]
-    is_replicated = world.seed % REPLICATED_EVERY == 0 and world.feature_level >= REPLICATION
-    actions = [action for action in actions if is_replicated or not action.name.startswith(("replication.", "directory."))]
+    create_owners(world)
+    is_replicated = world.seed % REPLICATED_EVERY == 0
+    actions = [action for action in ACTIONS if is_replicated or not action.name.startswith(("replication.", "directory."))]
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
     actions = [action for action in actions if world.seed % RECOVERY_EVERY == 0 or not action.name.startswith("recovery.")]
@@ -164,7 +162,6 @@ def change_view(world: World, actions: list[Action], counts: Counter[str]) -> No
 def perform(world: World, action: Action, counts: Counter[str]) -> None:
     before = world.now
     try:
-        world.require(world.feature_level >= action.level)
         action.perform(world)
     except NotApplicable:
         pass

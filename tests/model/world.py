@@ -17,21 +17,6 @@ from .markers import new_marker
 from .server import Credentials, Server, checked, describe, succeeded
 from .violations import KINDS, Violated, Violation
 
-# The feature level that brought sharing by name, KMS keys of tables and the guarded clock.
-PROTECTION = 11
-# The one that brought replication, events and policies of access keys.
-REPLICATION = 12
-# The one that brought recipient properties, masks, publishing, and restricted tables at the Iceberg endpoint.
-SHARING_RULES = 13
-# The one that gave shared tables a history of their own, and excluded columns.
-SHARE_HISTORY = 14
-# The one that brought plans, rules of whole shares, and corrections of tables.
-PLANS = 15
-# The one that brought recovery windows, and restores as of a time.
-RECOVERY_WINDOW = 16
-KAFKA_TARGETS = 18
-BOUNDED_RETENTION = 20
-
 
 @dataclass(frozen=True)
 class StoredObject:
@@ -93,7 +78,6 @@ class World:
         self.create_warehouse()
         self.engines = Engines(server)
         checked(server.admin("PUT", "/config/lifecycle.interval", {"value": "1s"}))
-        self.feature_level: int = checked(server.admin("GET", "/cluster")).json()["featureLevel"]
 
     def connect(self, primary: Server) -> None:
         self.server, self.s3, self.engines = primary, primary.s3(), Engines(primary)

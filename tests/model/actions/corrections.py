@@ -2,7 +2,7 @@
 
 from ..data import DATA, DELTA, Table
 from ..invariants.storage import listing
-from ..world import PLANS, World
+from ..world import World
 from .registry import action
 from .writer import import_into, importable, writing
 
@@ -18,7 +18,7 @@ def correct(world: World, table: Table, *options: str) -> None:
     world.counts["corrections"] += 1
 
 
-@action(2.5, level=PLANS, is_recent=True)
+@action(2.5)
 def change_type(world: World) -> None:
     table = world.pick(importable(world))
     type = "string" if table.has_numeric_ids else "long"
@@ -27,7 +27,7 @@ def change_type(world: World) -> None:
         table.has_numeric_ids ^= True
 
 
-@action(2.5, level=PLANS, is_recent=True)
+@action(2.5)
 def undo_import(world: World) -> None:
     table = world.pick(importable(world))
     before = table.live_rows()
@@ -40,7 +40,7 @@ def undo_import(world: World) -> None:
             row.removed_at = None
 
 
-@action(1.5, level=PLANS, is_recent=True)
+@action(1.5)
 def drop_delta_table(world: World) -> None:
     """A table in a subfolder stays, and may be a reason to refuse."""
     table = world.pick(table for table in world.live(DELTA) if not table.bucket.has_object_lock)

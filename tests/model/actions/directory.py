@@ -14,7 +14,6 @@ from ..server import Credentials, Server, checked, describe, eventually, succeed
 from ..world import World
 from .registry import action
 
-LDAP_SIGN_IN = 18
 GROUP = "staff"
 
 
@@ -99,7 +98,7 @@ def directory_of(world: World) -> Directory:
     return directory
 
 
-@action(1.5, is_basic=True, level=LDAP_SIGN_IN, is_recent=True)
+@action(1.5, is_basic=True)
 def sign_in(world: World) -> None:
     directory = directory_of(world)
     person = world.pick(directory.people)
@@ -107,7 +106,7 @@ def sign_in(world: World) -> None:
         directory.sign_in(person, directory.admits(person))
 
 
-@action(2, is_basic=True, level=LDAP_SIGN_IN, is_recent=True)
+@action(2, is_basic=True)
 def change_account(world: World) -> None:
     directory = directory_of(world)
     person, slapd = world.pick(directory.people), directory.slapd
@@ -126,7 +125,7 @@ def change_account(world: World) -> None:
         directory.wait_for_sync()
 
 
-@action(1, is_basic=True, level=LDAP_SIGN_IN, is_recent=True)
+@action(1, is_basic=True)
 def change_group(world: World) -> None:
     directory = directory_of(world)
     if not directory.is_mapped or world.chance(0.3):
@@ -141,7 +140,7 @@ def change_group(world: World) -> None:
         directory.wait_for_sync()
 
 
-@action(0.5, is_basic=True, level=LDAP_SIGN_IN, is_recent=True)
+@action(0.5, is_basic=True)
 def outage(world: World) -> None:
     directory = directory_of(world)
     with world.step("the directory is down during a sign-in and a check"):

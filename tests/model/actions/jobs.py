@@ -12,7 +12,7 @@ from ..data import DATA, DELTA, ICEBERG, PREFIX, VAULT, WAREHOUSE, Bucket, Table
 from ..engines import arrow
 from ..invariants.storage import listing
 from ..server import DAY_S, LIFECYCLE_DAY_S, checked, describe, eventually, succeeded
-from ..world import PROTECTION, World
+from ..world import World
 from .operator import start, try_deleting_locked
 from .rebuilds import delete_folder, table_route
 from .registry import action
@@ -61,7 +61,7 @@ def lifecycle(world: World) -> None:
         expire(world, bucket, is_by_tag)
 
 
-@action(0.7, level=PROTECTION)
+@action(0.7)
 def expire_delta_tables(world: World) -> None:
     """A rule can opt out of the protection of Delta tables, but not of those that are shared."""
     bucket = world.pick(world.live(DELTA)).bucket
@@ -170,7 +170,7 @@ def compact_deletes(world: World, table: Table) -> None:
         world.report("command-refused", describe(response))
 
 
-@action(1.5, level=PROTECTION, is_recent=True)
+@action(1.5)
 def convert_deletes(world: World) -> None:
     """It ends with a rewrite of all files, because the invariants don't apply deletes to the latest version."""
     table = world.pick(table for table in writable(world, ICEBERG) if "customer" not in table.columns)

@@ -4,7 +4,7 @@ from typing import Any
 
 from ..invariants.storage import element
 from ..server import Credentials, Server, checked
-from ..world import REPLICATION, LimitedKey, World
+from ..world import LimitedKey, World
 from .registry import action
 
 
@@ -18,7 +18,7 @@ def draw_policy(world: World, key: LimitedKey) -> tuple[str, dict[str, Any]]:
     return f"{'only' if is_only else 'all but'} the folder of {table}", {"Statement": statements}
 
 
-@action(2, level=REPLICATION, is_recent=True)
+@action(2)
 def limit_key(world: World) -> None:
     """Creates a key with a session, or changes one. Its session must follow."""
     server = world.server

@@ -7,7 +7,7 @@ from typing import Any
 from ..data import DATA, ICEBERG, KMS_KEYS, SSE_S3, VAULT, WAREHOUSE, Bucket, Document, Table
 from ..invariants.storage import fetch
 from ..server import checked, describe, eventually, succeeded
-from ..world import PROTECTION, World
+from ..world import World
 from .rebuilds import purge, table_route
 from .registry import action
 from .writer import put_document
@@ -46,7 +46,7 @@ def set_default_encryption(world: World) -> None:
         bucket.default_encryption = encryption
 
 
-@action(1.5, level=PROTECTION)
+@action(1.5)
 def set_table_key(world: World) -> None:
     """Sets or clears the KMS key of a table or the warehouse. Writers then need no header."""
     table, is_for_warehouse = world.pick(world.live(ICEBERG)), world.chance(0.3)
@@ -173,7 +173,7 @@ def start_with_wrong_clock(world: World) -> None:
     delete_locked(world)
 
 
-@action(0.5, level=PROTECTION)
+@action(0.5)
 def confirm_wrong_clock(world: World) -> None:
     """Confirming a wrong time by mistake ends no compliance retention, and the store can be repaired."""
     server = world.server
@@ -241,7 +241,7 @@ def delete_against_policy(world: World) -> None:
         set_policy(world, document.bucket)
 
 
-@action(2, level=PROTECTION, is_recent=True)
+@action(2)
 def move_key_range(world: World) -> None:
     """Splits a bucket at or inside a table, or moves a whole range. Nothing that clients see may change."""
     table = world.pick(world.live())

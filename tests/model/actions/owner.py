@@ -9,7 +9,7 @@ from .. import owners
 from ..access import Filter, Grant, Share, Terms, options_of
 from ..data import DATA, DELTA, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Table
 from ..server import checked, describe, succeeded
-from ..world import PROTECTION, World
+from ..world import World
 from .registry import action
 
 COLUMN_LISTS = [("id", "note"), ("note", "tenant"), ("id", "tenant", "region", "note"), ("ssn", "note")]
@@ -35,8 +35,8 @@ def draw_terms(world: World, format: str, table: Table | None) -> Terms:
         history=history,
         start=world.now + 1 if table and history and world.chance(0.2) else 0,
         rewrite=bool(table and "customer" in table.columns) or world.chance(0.15),
-        by_name=world.chance(0.3) and bool(table) and world.feature_level >= PROTECTION,
-        self_contained=world.feature_level >= PROTECTION and world.chance(0.15),
+        by_name=world.chance(0.3) and bool(table),
+        self_contained=world.chance(0.15),
     )
 
 
@@ -54,10 +54,9 @@ def draw_change(world: World, terms: Terms, table: Table | None) -> dict[str, An
         changes.append({name: getattr(terms, name) for name in terms.restrictions()})
     if table and terms.history:
         changes.append({"start": 0 if terms.start else world.now + 1})
-    if table and world.feature_level >= PROTECTION:
+    if table:
         changes.append({"by_name": not terms.by_name})
-    if world.feature_level >= PROTECTION:
-        changes.append({"self_contained": not terms.self_contained})
+    changes.append({"self_contained": not terms.self_contained})
     if table and table.format == DELTA:
         changes.append({"directory_access": not terms.directory_access})
     return dict(world.pick(changes))
@@ -80,24 +79,24 @@ def editing(world: World, share: Share, description: str, request: Any, *terms: 
         may_refuse, before = is_in_doubt(world, share, *terms), share.allowed(world.tables, world.documents, world.now)
         method, path = ("POST", "/sharing/apply") if "config" in request else ("PATCH", f"/shares/{share.name}")
         plan = owners.dry_run(world, method, path, request)
-        if plan is not None and world.chance(0.1):
+        if world.chance(0.1):
             world.note("only a dry run")
             world.epoch += 1
             yield False
             return
         response = (owners.apply if "config" in request else owners.update)(world, share, request)
-        if plan is not None and succeeded(plan) != succeeded(response):
+        if succeeded(plan) != succeeded(response):
             world.report("dry-run-differs", f"the dry run gave {describe(plan)}, and the command {describe(response)}")
         yield world.accepted(response, may_refuse)
         gained = share.allowed(world.tables, world.documents, world.now) - before
         if gained and not may_refuse:
             owners.expect_widening(world, plan, world.explain(gained))
-        elif gained and plan is not None:
+        elif gained:
             # The server may have left a table closed that the model allows.
             certain = {marker for offer in share.offers(world.tables) if offer.is_certain for marker in offer.markers(world.now)}
             if gained & certain:
                 owners.expect_widening(world, plan, world.explain(gained & certain))
-        if gained and not may_refuse and world.feature_level >= PROTECTION and not response.json().get("widens"):
+        if gained and not may_refuse and not response.json().get("widens"):
             world.report("widening-unreported", world.explain(gained))
 
 
@@ -271,7 +270,7 @@ def toggle_exclusion(world: World) -> None:
             source.excluded ^= {name}
 
 
-@action(0.7, level=PROTECTION)
+@action(0.7)
 def erase_copies(world: World) -> None:
     """They are written again when they are needed."""
     share = world.pick(world.shares)
@@ -281,7 +280,7 @@ def erase_copies(world: World) -> None:
         offer.table.revision += 1
 
 
-@action(0.7, level=PROTECTION)
+@action(0.7)
 def prepare_copies(world: World) -> None:
     """It changes nothing that anybody may read."""
     shares = world.pick(["*", "*", "off"])

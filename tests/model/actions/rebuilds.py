@@ -4,7 +4,7 @@ from ..data import DATA, DELTA, ICEBERG, NAMESPACE, WAREHOUSE, Bucket, Table
 from ..engines import identifier
 from ..invariants.storage import listing
 from ..server import checked, describe, eventually, succeeded
-from ..world import PROTECTION, World
+from ..world import World
 from .registry import action
 from .writer import append_to, create, describe_new, free_paths, new_table, writable, write_table
 
@@ -135,7 +135,7 @@ def drop_and_register(world: World) -> None:
         append_to(world, table)
 
 
-@action(2, level=PROTECTION, is_recent=True)
+@action(2)
 def drop_and_undrop(world: World) -> None:
     """The table keeps its files and its KMS key meanwhile, also if the drop asked for a purge."""
     table, purges = world.pick(writable(world, ICEBERG)), world.chance(0.5)

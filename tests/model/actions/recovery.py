@@ -7,7 +7,7 @@ from ..data import DATA, DELTA, WAREHOUSE, Bucket
 from ..invariants.storage import listing
 from ..server import DAY_S, checked, eventually
 from ..violations import Violated
-from ..world import RECOVERY_WINDOW, World
+from ..world import World
 from .registry import action
 from .replication import NAME, catch_up
 from .writer import put_document
@@ -58,14 +58,14 @@ def takes_writes(bucket: Bucket) -> bool:
     return not bucket.is_over_quota and not bucket.denies_plaintext
 
 
-@action(2, is_basic=True, level=RECOVERY_WINDOW, is_recent=True)
+@action(2, is_basic=True)
 def change_window(world: World) -> None:
     bucket, seconds = world.buckets[world.pick([DATA, WAREHOUSE])], world.pick([0, DAY_S, DAY_S])
     with world.step(f"set the recovery window of {bucket.name} to {seconds} s"):
         set_window(world, bucket, seconds)
 
 
-@action(1.5, is_basic=True, level=RECOVERY_WINDOW, is_recent=True)
+@action(1.5, is_basic=True)
 def restore_object(world: World) -> None:
     bucket, encryption, method = world.buckets[DATA], world.pick(world.encryptions), world.pick(["PUT", "DELETE"])
     world.require(takes_writes(bucket))
@@ -80,7 +80,7 @@ def restore_object(world: World) -> None:
         document.exists = True
 
 
-@action(1.5, is_basic=True, level=RECOVERY_WINDOW, is_recent=True)
+@action(1.5, is_basic=True)
 def restore_data_files(world: World) -> None:
     """The catalog refuses such deletes in Iceberg tables."""
     table = world.pick(table for table in world.live(DELTA) if takes_writes(table.bucket) and not table.bucket.has_object_lock)

@@ -11,7 +11,7 @@ from ..invariants.standby import check_listings, check_reads
 from ..invariants.storage import listing
 from ..server import Server, checked, eventually
 from ..violations import Violated
-from ..world import KAFKA_TARGETS, REPLICATION, Standby, World
+from ..world import Standby, World
 from .keys import new_session
 from .operator import keys_in_use
 from .registry import action
@@ -45,7 +45,7 @@ def attach(world: World, server: Server, discards_changes: bool = False) -> None
     world.standby = Standby(server)
 
 
-@action(30, is_basic=True, level=REPLICATION, is_recent=True)
+@action(30, is_basic=True)
 def add_standby(world: World) -> None:
     world.require(not world.standby)
     with world.step("add a standby"):
@@ -88,7 +88,7 @@ def compare(world: World) -> None:
     check_listings(world, standby_of(world).server)
 
 
-@action(2, is_basic=True, level=REPLICATION, is_recent=True)
+@action(2, is_basic=True)
 def verify(world: World) -> None:
     standby = standby_of(world)
     with world.step("let the standby catch up, verify it, and read its shares"):
@@ -96,21 +96,21 @@ def verify(world: World) -> None:
         check_reads(world, standby.server)
 
 
-@action(2, is_basic=True, level=REPLICATION, is_recent=True)
+@action(2, is_basic=True)
 def toggle_pause(world: World) -> None:
     standby = standby_of(world)
     with world.step(f"{'resume' if standby.is_paused else 'pause'} replication"):
         set_paused(world, not standby.is_paused)
 
 
-@action(1, is_basic=True, level=REPLICATION, is_recent=True)
+@action(1, is_basic=True)
 def resync(world: World) -> None:
     world.require(world.standby)
     with world.step("resync the standby"):
         checked(world.server.admin("PATCH", REPLICA, {"resync": True}))
 
 
-@action(1.5, is_basic=True, level=REPLICATION, is_recent=True)
+@action(1.5, is_basic=True)
 def overflow(world: World) -> None:
     """Replication stays paused, so a comparison of listings has to find the changes of the next steps too."""
     world.require(world.standby)
@@ -125,7 +125,7 @@ def overflow(world: World) -> None:
         checked(server.admin("PUT", "/config/change_log.limit", {"value": "10000000"}))
 
 
-@action(2, is_basic=True, level=REPLICATION, is_recent=True)
+@action(2, is_basic=True)
 def restart_standby(world: World) -> None:
     """It may stay down for some steps."""
     server, how, stays_down = standby_of(world).server, world.pick(["kill", "kill", "terminate"]), world.chance(0.5)
@@ -159,7 +159,7 @@ def follow(world: World, primary: Server) -> None:
             checked(response)
 
 
-@action(2, is_basic=True, level=REPLICATION, is_recent=True)
+@action(2, is_basic=True)
 def switchover(world: World) -> None:
     standby, former = standby_of(world), world.server
     with world.step("switch over to the standby"):
@@ -171,7 +171,7 @@ def switchover(world: World) -> None:
         follow(world, standby.server)
 
 
-@action(1.5, is_basic=True, level=REPLICATION, is_recent=True)
+@action(1.5, is_basic=True)
 def promote(world: World) -> None:
     standby, former = standby_of(world), world.server
     with world.step("let the standby catch up, kill the primary, and promote the standby"):
@@ -188,7 +188,7 @@ def promote(world: World) -> None:
             attach(world, former, discards_changes=True)
 
 
-@action(6, is_basic=True, level=REPLICATION, is_recent=True)
+@action(6, is_basic=True)
 def add_webhook(world: World) -> None:
     """Subscribes it and a Kafka target to all buckets; later, to those that were created again."""
     world.require(buckets := [bucket for bucket in world.buckets.values() if not bucket.sends_events])
@@ -196,7 +196,7 @@ def add_webhook(world: World) -> None:
         if not world.webhook:
             world.webhook = Receiver()
             world.cleanup.callback(world.webhook.close)
-        if not world.kafka and world.feature_level >= KAFKA_TARGETS:
+        if not world.kafka:
             world.kafka = FakeKafka()
             world.cleanup.callback(world.kafka.close)
             put_kafka_target(world, world.kafka, "minio")
@@ -213,7 +213,7 @@ def put_kafka_target(world: World, broker: FakeKafka, record_format: str) -> Non
     checked(world.server.admin("PUT", "/webhooks/stream", spec))
 
 
-@action(1.5, is_basic=True, level=KAFKA_TARGETS, is_recent=True)
+@action(1.5, is_basic=True)
 def disturb_kafka(world: World) -> None:
     world.require(world.kafka)
     assert world.kafka

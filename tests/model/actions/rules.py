@@ -11,7 +11,7 @@ from ..invariants.routes import Recipient
 from ..markers import search
 from ..owners import dry_run, expect_widening
 from ..server import checked, describe, eventually, succeeded
-from ..world import PLANS, SHARE_HISTORY, SHARING_RULES, NotApplicable, World
+from ..world import NotApplicable, World
 from . import jobs, operator, replication, writer
 from .registry import action
 
@@ -75,7 +75,7 @@ class Rule:
                 loaded, table.before_append = world.engines.iceberg(table), None
                 loaded.manage_snapshots().create_tag(loaded.current_snapshot().snapshot_id, mode[4:]).commit()
             # A delay takes no version back, and a freeze pins what recipients see.
-            is_freeze = mode == "manual" != self.mode and world.feature_level >= PLANS
+            is_freeze = mode == "manual" != self.mode
             stays = (mode.startswith("delay") or is_freeze) and self.mode != "immediate"
             is_behind = self.mode != "immediate" and bool(set(table.live_rows()) - set(self.published[1]))
             gained = "the pending rows" if is_behind and not stays else None
@@ -85,7 +85,7 @@ class Rule:
                 self.admin("PATCH", f"/shares/{self.name}", {"publish": mode}, gained)
             if not stays:
                 self.published, self.is_hidden, self.is_of_ref = (table.live_rows(), list(table.rows)), False, mode.startswith("ref:")
-            self.is_hidden |= mode.startswith("delay") and (world.feature_level < SHARE_HISTORY or self.is_of_ref)
+            self.is_hidden |= mode.startswith("delay") and self.is_of_ref
             self.mode = mode
 
     def move_mask(self) -> None:
@@ -149,7 +149,7 @@ class Rule:
                 world.report("withheld-row", f"the portal's sample for {name} gave {world.explain(withheld)}")
 
 
-@action(1, is_basic=True, level=SHARING_RULES, is_recent=True)
+@action(1, is_basic=True)
 def share_by_rule(world: World) -> None:
     rule = Rule(world, world.pick(world.live()), f"rule{world.now}")
     rule.create()

@@ -1,6 +1,7 @@
 """One tenant gets a share of several tables, and never a value of another tenant."""
 
 import io
+import json
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,12 +16,14 @@ from deltalake.transaction import AddAction
 from ..access import Filter, Grant, Terms
 from ..data import DATA, DELTA, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Table, markers_of
 from ..engines import arrow, encryption_headers, identifier, requested_encryption
-from ..invariants.routes import Recipient, Result
+from ..invariants.routes import Recipient, Result, files_in
 from ..owners import dry_run, expect_widening
-from ..server import checked
-from ..world import PLANS, SHARING_RULES, NotApplicable, World
+from ..server import checked, describe
+from ..world import NotApplicable, World
 from . import corrections, operator, rebuilds, writer
 from .apply import apply_export, share_config
+from .directory import Directory
+from .keys import new_session
 from .registry import action
 from .rules import MASKS
 
@@ -139,7 +142,7 @@ def put_partition(world: World, table: Table, data: pa.Table, tenant: str, codec
     return AddAction(path, file.tell(), {"tenant": tenant}, 0, True, f'{{"numRecords": {len(own)}}}')
 
 
-@action(0.3, is_basic=True, level=SHARING_RULES, is_recent=True)
+@action(0.3, is_basic=True)
 def share_partitions(world: World) -> None:
     """The filter passes whole files, which the server would rather not copy."""
     with private_table(world, is_partitioned=True) as table, tenant_share(world) as share:
@@ -148,6 +151,38 @@ def share_partitions(world: World) -> None:
         append_partitions(world, table)
         if world.chance(0.2):
             operator.restart(world)
+
+
+@action(0.3, is_basic=True)
+def rotate_sealing_key(world: World) -> None:
+    """The URLs of a restricted table that were issued before the rotation give the same bytes after it."""
+    server = world.server
+    with private_table(world, is_partitioned=world.chance(0.5)) as table, tenant_share(world) as share:
+        options, withheld = world.pick([({}, set()), ({"masks": {"ssn": "null"}}, {"ssn"}), ({"excludeColumns": ["ssn"]}, {"ssn"})])
+        share.columns -= withheld
+        share.add(table, rowFilter=OWN_ROWS, **options)
+        with world.step("rotate the sealing key, and download files that were listed before"):
+            [name] = share.named
+            listing = checked(Recipient(server, share.name, share.token).sharing("POST", f"schemas/s/tables/{name}/query", {}))
+            urls = [url for line in listing.data.splitlines() for url, _ in files_in(json.loads(line))]
+            files = {url: checked(server.send("GET", url)).data for url in urls}
+            checked(server.admin("POST", "/sealing-key", {}))
+            replace_sessions(world)
+            for url, content in files.items():
+                world.counts["URLs tried after a rotation"] += 1
+                if (response := server.any_node().send("GET", url)).data != content:
+                    world.report("file-changed", f"a URL of {table} from before the rotation: {describe(response)}")
+
+
+def replace_sessions(world: World) -> None:
+    """A new sealing key ends temporary credentials and the catalog's bearer tokens."""
+    world.connect(world.server)
+    for key in world.keys:
+        key.credentials[1:] = [new_session(world.server, key.credentials[0])] if key.is_enabled else []
+    for invariant in world.invariants:
+        if isinstance(invariant, Directory):
+            for person in invariant.people:
+                person.sessions.pop(world.server, None)
 
 
 def add_table(share: Tenant) -> None:
@@ -186,7 +221,7 @@ def exempt_for_a_while(share: Tenant) -> None:
             share.exempt ^= {name}
 
 
-@action(0.3, is_basic=True, level=PLANS, is_recent=True)
+@action(0.3, is_basic=True)
 def inherit_rule(world: World) -> None:
     """The share has its rule before it has any table."""
     world.require(not any(table.has_renamed_columns for table in world.live()))
@@ -200,7 +235,7 @@ def inherit_rule(world: World) -> None:
                 world.pick(meanwhile)(world)
 
 
-@action(0.3, is_basic=True, level=PLANS, is_recent=True)
+@action(0.3, is_basic=True)
 def move_by_apply(world: World) -> None:
     """Two shares swap their filters, and the recipient moves to the other one. It reads both meanwhile."""
     table = world.pick(table for table in world.live() if not table.has_renamed_columns)

@@ -13,8 +13,6 @@ from ..server import checked, succeeded
 from ..world import World
 from .registry import action
 
-# The feature level that brought shared views.
-SHARED_VIEWS = 18
 NAME = "reports"
 VIEWS = f"/{NAME}/namespaces/n/views"
 TABLES, COLUMNS, IDS = ("t", "u"), ("a", "b", "c"), range(4)
@@ -86,7 +84,7 @@ def some(world: World, choices: Any) -> frozenset[Any]:
     return frozenset(world.rng.sample(choices, world.rng.randint(1, len(choices))))
 
 
-@action(6, level=SHARED_VIEWS, is_recent=True)
+@action(6)
 def redefine(world: World) -> None:
     view = view_of(world)
     table = world.pick(TABLES) if world.chance(0.3) else view.served.table
@@ -96,7 +94,7 @@ def redefine(world: World) -> None:
         view.follow(new)
 
 
-@action(1, level=SHARED_VIEWS, is_recent=True)
+@action(1)
 def recreate(world: World) -> None:
     view = view_of(world)
     with world.step("drop the view, and create it again"):
@@ -105,7 +103,7 @@ def recreate(world: World) -> None:
         view.is_open, view.is_recreated = False, True
 
 
-@action(3, level=SHARED_VIEWS, is_recent=True)
+@action(3)
 def approve(world: World) -> None:
     view = view_of(world)
     with world.step("approve the view"):

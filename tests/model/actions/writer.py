@@ -9,7 +9,7 @@ from pyiceberg.types import StringType
 
 from ..data import DATA, DELTA, ICEBERG, MARKED_COLUMNS, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Bucket, Document, Row, Table
 from ..engines import UNCOMPRESSED, arrow, encryption_headers
-from ..world import PROTECTION, World
+from ..world import World
 from .registry import action
 
 PATHS = {
@@ -132,7 +132,7 @@ def importable(world: World) -> list[Table]:
     return [table for table in writable(world) if "customer" not in table.columns and not table.bucket.denies_plaintext]
 
 
-@action(2, level=PROTECTION, is_recent=True)
+@action(2)
 def import_file(world: World) -> None:
     import_into(world, world.pick(importable(world)))
 

@@ -8,7 +8,7 @@ from ..access import Grant, Offer, Share
 from ..data import DATA, DELTA, MARKED_COLUMNS, Table, markers_of
 from ..markers import decode
 from ..server import checked, describe, eventually, succeeded
-from ..world import SHARE_HISTORY, SHARING_RULES, World
+from ..world import World
 from .routes import Recipient, Result
 from .stream import Followers
 
@@ -45,7 +45,7 @@ class Recipients:
         world, markers = self.world, set[str]()
         self.offered |= {(offer.grant, offer.table): offer for offer in share.offers(world.tables)}
         for (grant, table), offer in self.offered.items():
-            is_retained = table.state == ("erased" if table.format == DELTA else "dropped") and world.feature_level >= SHARE_HISTORY
+            is_retained = table.state == ("erased" if table.format == DELTA else "dropped")
             if is_retained and grant in share.grants and grant.terms.history and grant.terms.restrictions().keys() <= offer.bound.keys():
                 markers |= offer.allowed(world.now, is_held=True)
         return markers
@@ -103,9 +103,7 @@ class Recipients:
         if not terms.is_rewritten and not terms.restrictions():
             # Its files include those of earlier snapshots.
             iceberg.rows = list(expected.intersection(iceberg.rows))
-            self.expect(iceberg, expected)
-        elif self.world.feature_level >= SHARING_RULES:
-            self.expect(iceberg, expected)
+        self.expect(iceberg, expected)
         if terms.directory_access and not any(table.path.startswith(f"{offer.table.path}/") for table in self.world.live(DELTA)):
             self.expect_folder(recipient, folder, offer.table.path)
         if terms.history and not snapshot.error:

@@ -16,7 +16,7 @@ from pyiceberg.avro.file import AvroFile
 
 from ..invariants.routes import DELTA_FORMAT, PARQUET_FORMAT
 from ..server import Credentials, describe, succeeded
-from ..world import BOUNDED_RETENTION, World
+from ..world import World
 
 SHARE, SCHEMA = "pipeline", "s"
 Record = dict[str, Any]
@@ -129,7 +129,7 @@ class SharingStream(SharingClient):
     listed: tuple[dict[str, int], set[str]] | None = None
 
     def agent(self) -> str:
-        return str(STREAM_AGENTS[self.world.seed % len(STREAM_AGENTS) if self.world.feature_level >= BOUNDED_RETENTION else 0])
+        return str(STREAM_AGENTS[self.world.seed % len(STREAM_AGENTS)])
 
     def is_inside_version(self) -> bool:
         return bool(self.batch and self.batch[self.is_committed].position)

@@ -21,7 +21,7 @@ from ..actions.rules import MASKS
 from ..data import DATA, DELTA, ICEBERG, NAMESPACE, TENANTS
 from ..engines import identifier
 from ..server import Credentials, Server, checked, eventually
-from ..world import BOUNDED_RETENTION, SHARE_HISTORY, Standby
+from ..world import Standby
 from .consumers import SCHEMA, SHARE, SharingStream, Stopped
 from .pipeline import DELAY, Cause, Pipeline
 from .terms import COLUMNS, CONDITIONS, today
@@ -192,17 +192,17 @@ def midnight(line: Pipeline) -> None:
 
 def draw_options(line: Pipeline) -> list[dict[str, Any]]:
     """A change of each option that leaves history shared."""
-    world, options, is_recent = line.world, line.options, line.world.feature_level >= SHARE_HISTORY
+    world, options = line.world, line.options
     changes: list[dict[str, Any]] = [
         {"rowFilter": " AND ".join(world.rng.sample(list(CONDITIONS), world.pick([0, 1, 1, 2])))},
         {"partitionFilter": world.pick(["", *(one for one in CONDITIONS if one.startswith(line.partitioned_by))])},
-        {"masks": {world.pick(["ssn", "note", *["extra"] * is_recent]): world.pick(MASKS)}},
+        {"masks": {world.pick(["ssn", "note", "extra"]): world.pick(MASKS)}},
         *({"masks": {column: "off"}} for column, mask in options.get("masks", {}).items() if mask != "off"),
         *({name: not options.get(name)} for name in ("rewrite", "selfContained", "byName")),
     ]
     if not options.get("excludeColumns"):
         changes.append({"columns": [] if options.get("columns") else [one for one in COLUMNS if one != "region"]})
-    if is_recent and not options.get("columns"):
+    if not options.get("columns"):
         changes.append({"excludeColumns": world.pick([[], ["ssn"], ["extra"], ["region", "extra"]])})
     return [change for change in changes if is_consistent(options, change)]
 
@@ -406,7 +406,7 @@ def rebuild(line: Pipeline) -> None:
         release(line)
         line.admin("POST", f"/shares/{SHARE}/sync")
         line.tables = successors
-    if world.feature_level < BOUNDED_RETENTION or world.seed % 2:
+    if world.seed % 2:
         line.alter(startVersion=0)
 
 
@@ -418,7 +418,7 @@ def withdraw_access(line: Pipeline) -> None:
                 line.run(line.new_job(job))
 
     # A held-back share would serve files from before the grant until its next publication, and its consumers would fail only then.
-    cleans_up = line.world.seed % 3 == 0 and line.mode == "immediate" and line.world.feature_level >= BOUNDED_RETENTION
+    cleans_up = line.world.seed % 3 == 0 and line.mode == "immediate"
     with line.breaking(Cause.ACCESS):
         for verb in "revoke", "grant":
             with line.world.step(f"{verb} the share"):
@@ -483,7 +483,7 @@ def erase_deleted(line: Pipeline) -> None:
     Others get their rows or an error.
     """
     world = line.world
-    world.require(world.feature_level >= BOUNDED_RETENTION and line.mode == "immediate")
+    world.require(line.mode == "immediate")
     delete_row(line)
     if has_caught_up := world.chance(0.6):
         line.drain()
@@ -501,7 +501,7 @@ def erase_deleted(line: Pipeline) -> None:
 def run_short_of_space(line: Pipeline) -> None:
     """The files that are retained for streams give way. Consumers that begin afterwards must not need them."""
     world, setting = line.world, "recovery_window.min_free_percent"
-    world.require(world.feature_level >= BOUNDED_RETENTION and line.mode == "immediate")
+    world.require(line.mode == "immediate")
     engine_cleanup(line)
 
     def is_released() -> bool:

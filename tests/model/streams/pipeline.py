@@ -11,7 +11,7 @@ from typing import Any
 from ..data import DATA, DELTA, MARKED_COLUMNS, NAMESPACE, PREFIX, TENANTS, WAREHOUSE, Row, Table
 from ..engines import arrow
 from ..server import checked
-from ..world import SHARE_HISTORY, World
+from ..world import World
 from .consumers import SCHEMA, SHARE, Consumer, Record, Stopped
 from .terms import COLUMNS, OWN_ROWS, Terms, today
 
@@ -142,7 +142,7 @@ class Pipeline(Terms):
 
     def as_request(self, options: dict[str, Any]) -> dict[str, Any]:
         is_named = options.get("masks", {}).get("extra", "off") != "off" or "extra" in options.get("excludeColumns", [])
-        return options | ({"absentColumns": ["extra"]} if is_named and self.world.feature_level >= SHARE_HISTORY else {})
+        return options | ({"absentColumns": ["extra"]} if is_named else {})
 
     def selection(self) -> tuple[object, bool, object]:
         """The filters, the columns, and whether the table is restricted at all."""

@@ -15,8 +15,6 @@ from ..server import checked, eventually, succeeded
 from ..world import NotApplicable, World
 from .ledger import COLUMNS, FAMILIES, REGIONS, SHARE, VIEW, Fact, Ledger, facts_of
 
-ACCESS_SNAPSHOTS = 19
-
 
 def draw_option(book: Ledger) -> tuple[list[str], str, Callable[[Fact], bool]]:
     """Its words, its name, and which facts it withholds. It often repeats the last one, so that two levels have the same."""
@@ -59,10 +57,9 @@ def set_history(book: Ledger) -> None:
 
 
 def restrict_source(book: Ledger) -> None:
-    """It also sets the option of the tables that were added by name, as it did for all tables with options before level 19."""
+    """It also sets the option of the tables that were added by name."""
     words, option, _ = draw_option(book)
-    affected = book.added_by_name if book.world.feature_level >= ACCESS_SNAPSHOTS else FAMILIES
-    run(book, "--table", "s/*", *words, then=lambda: [book.own[family].pop(option, None) for family in affected])
+    run(book, "--table", "s/*", *words, then=lambda: [book.own[family].pop(option, None) for family in book.added_by_name])
 
 
 def set_rule(book: Ledger) -> None:
@@ -124,7 +121,7 @@ def rebuild(book: Ledger) -> None:
         if old == family:
             book.create(family, family)
             book.observe()
-        if before and world.feature_level >= ACCESS_SNAPSHOTS and world.server.is_reusable and book.tables.get(f"s.{family}") != before:
+        if before and world.server.is_reusable and book.tables.get(f"s.{family}") != before:
             world.report("share-unreadable", f"s.{family} had {sorted(before)}, and has {book.tables.get(f's.{family}')}")
 
 
@@ -165,7 +162,7 @@ def restore(book: Ledger) -> None:
     """Without the journal it is as onto new drives, and without snapshots as from the backups of an earlier release."""
     world, server = book.world, book.world.server
     world.require((folder := server.home / "backups").exists() and server.is_reusable)
-    lost = world.pick(["nothing", "the audit journal", "the access snapshots"]) if world.feature_level >= ACCESS_SNAPSHOTS else "nothing"
+    lost = world.pick(["nothing", "the audit journal", "the access snapshots"])
     with world.step(f"restore the backup, having lost {lost}"):
         revision = checked(server.admin("GET", f"/shares/{SHARE}")).json()["revision"]
         assert lost != "the audit journal" or eventually(lambda: metric(server, "lakeport_backup_access_revision") >= revision)
