@@ -74,11 +74,6 @@ def switch_node(node: Node) -> None:
         raise AssertionError(f"{error}; it responds with {node.get(probe)}") from None
     node.stop()
     assert node.process.returncode == 0, node.log()[-3000:]
-    # Release 566f0a91 panics after its shutdown if it was reading a table. That can't be fixed there, and does no harm.
-    log = node.log_file.read_bytes()
-    while_running, stopped, _ = log[node.looked_through:].rpartition(b"service: stopped")
-    if stopped and b"panicked at" not in while_running:
-        node.looked_through = len(log)
     node.binary = BINARY
     node.revive()
     node.wait_ready()

@@ -37,8 +37,6 @@ REGIONS = 2
 # One row in so many makes its file large enough to be erasure coded.
 LARGE_EVERY, PAYLOAD_BYTES = 15, 20_000
 WRITERS_PAUSE_S, SCANS_PAUSE_S, GUESTS_PAUSE_S, MAINTENANCE_PAUSE_S = 3, 2, 5, 15
-# A commit can conflict with the store's compaction.
-COMMIT_ATTEMPTS = 3
 RELEASE_LOGGED_WITHIN_S = 10
 READS_DURING_DELAY = "reads during the delay of a commit"
 ROUTES = ["parquet", "delta", "iceberg"]
@@ -100,7 +98,7 @@ class Pipelines:
         self.readers = [*(Reader(tenant, TENANT_SHARE, tenant) for tenant in TENANTS), self.delayed]
         self.streams: list[Stream] = []
         self.revoked: list[str] = []
-        # Release 566f0a91 has no Iceberg streams, and keeps no files for streams. So those and the cleanup wait for the upgrade.
+        # Until then, the upgrade may end the URLs and credentials of generated files.
         self.is_upgraded = False
 
     def record(self, op: str, key: str, request: Callable[[], Any], node: str = BALANCER, **more: Any) -> bool:
@@ -173,9 +171,8 @@ class Pipelines:
             self.world.counts["files vacuumed"] += len(table.vacuum(0, enforce_retention_duration=False, dry_run=False))
 
         self.record("maintain", ICEBERG, partial(run, "icebergCompaction", rewriteAll="true"))
-        if self.is_upgraded:
-            self.record("maintain", ICEBERG, partial(run, "icebergSnapshotManagement"))
-            self.record("vacuum", DELTA, vacuum)
+        self.record("maintain", ICEBERG, partial(run, "icebergSnapshotManagement"))
+        self.record("vacuum", DELTA, vacuum)
 
     def terms(self, reader: Reader) -> dict[str, Any]:
         return {"reader": reader.name, "options": OPTIONS.get(reader.share, {}), "tenant": reader.tenant, "delay_s": reader.delay_s,
@@ -264,15 +261,6 @@ class Pipelines:
             for use in uses:
                 self.record("use", TENANT_SHARE, use, token=made["tokenId"], before_upgrade_ended=not self.is_upgraded)
 
-    def pass_upgrade(self) -> None:
-        """The changelog's step for streams, without which `end_delay` would stop them. The caller runs them once more."""
-        time.sleep(DELAY_S + CLOCKS_AGREE_S)
-        self.catch_up()
-        for table in self.tables.values():
-            assert any(self.ingest(table) for _ in range(COMMIT_ATTEMPTS)), self.history.operations()[-1]
-        time.sleep(DELAY_S + CLOCKS_AGREE_S)
-        self.catch_up()
-
     def catch_up(self) -> None:
         for stream in self.streams:
             self.stream(stream, None, 1000, False, proof=True)
@@ -297,12 +285,11 @@ class Pipelines:
     def read_all(self, is_upgraded: bool) -> None:
         """Every stream must reach the end from its checkpoint, and the writers' engines must find every row."""
         if is_upgraded and not self.is_upgraded:
-            if self.history.done["stream"]:
-                self.pass_upgrade()
             self.is_upgraded = True
+            # Earlier, their requests could reach nodes of two versions, which generate different manifests.
             self.subscribe("iceberg", self.readers[0], self.delayed)
         self.catch_up()
-        if self.is_upgraded and self.delayed.delay_s:
+        if self.delayed.delay_s:
             self.read_during_delay()
             self.resume_inside_version()
         for table in self.tables:

@@ -5,9 +5,8 @@ import json
 
 import pytest
 from botocore.exceptions import ClientError
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.movable_clock import MovableClock
-from harness.store import BINARY, wait_for
+from harness.store import wait_for
 
 DAY = dt.timedelta(days=1)
 
@@ -158,10 +157,9 @@ def test_a_store_that_was_off_serves_and_a_confirmation_ends_no_compliance_reten
         wait_for(lambda: is_deleted(store, brief), "a retention from after the downtime ends on time")
 
 
-@needs_4fed1f5
-def test_a_store_in_which_an_earlier_release_took_a_wrong_time_is_repaired(make_store):
+def test_a_store_in_which_a_wrong_time_was_confirmed_is_repaired(make_store):
     store = make_store()
-    clock, store.binary = MovableClock(store), RELEASE_4FED1F5
+    clock = MovableClock(store)
     store.start().s3().create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
     default = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 30}}}
     store.s3().put_object_lock_configuration(Bucket="records", ObjectLockConfiguration=default)
@@ -169,14 +167,14 @@ def test_a_store_in_which_an_earlier_release_took_a_wrong_time_is_repaired(make_
     before = put_locked(store, "before", None)
     restart(store, clock, 3_650)
     with clock.signing():
+        clock.confirm()
         during = put_locked(store, "during", None)
         expiring_bucket(store, "logs")
         wait_for(lambda: last_run(store, "logs"), "a run in the future")
 
-    store.binary = BINARY
     restart(store, clock, 0)
     assert not is_deleted(store, before) and "behind the cluster time" in " ".join(store.health()["reasons"])
-    wait_for(lambda: store.cli("admin", "clock", "confirm", "it", "--yes", check=False).returncode == 0, "the feature level")
+    clock.confirm()
     assert is_dated(store, put_locked(store, "after", None), clock.now())
     planned = store.cli_json("admin", "clock", "repair", "it", "--dry-run")[0]
     assert planned == store.cli_json("admin", "clock", "repair", "it", "--yes")[0]

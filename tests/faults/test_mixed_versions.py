@@ -1,16 +1,18 @@
 """During an upgrade, a load balancer sends the requests of one operation to nodes of both versions."""
 
 import hashlib
+import io
 import itertools
 import json
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import requests
 from harness.cluster import Cluster
-from harness.last_release import OLD, RELEASE_566F0A91, needs_566f0a91, needs_old
+from harness.last_release import OLD, needs_old
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, wait_current
 from harness.store import wait_for
@@ -66,17 +68,6 @@ def test_a_replica_is_verified(versions, make_store):
         return ["verified"] * page["versions"] + page["differences"], page.get("next")
 
     assert paged(versions, read_page) == ["verified"] * 3
-
-
-@needs_566f0a91
-def test_a_check_without_its_tables_warns(make_store, versions):
-    old, new = make_store(n_drives=1), versions[1]
-    old.binary = RELEASE_566F0A91
-    old.start()
-    new.cli("alias", "set", "old", old.endpoint, old.user, old.password)
-    assert "before all tables were checked" in new.cli("admin", "backup", "check", "old").stderr
-    assert "before all tables were checked" not in new.cli("admin", "backup", "check", "it").stderr
-    assert [new.cli_json("admin", "backup", "check", alias)[-1]["tablesComplete"] for alias in ("old", "it")] == [False, True]
 
 
 def test_objects_are_uploaded_in_parts_and_listed(versions):
@@ -156,11 +147,18 @@ def query(request, versions):
     return send
 
 
+# The digest of the bytes that each file id has had, on either version.
+DIGESTS = {}
+
+
 def identity(file):
-    """Spark looks a refreshed URL up by the file's ID, and goes on reading in the middle of the file."""
+    """Returns a file's place in the order of streams, and its rows. Another version may write other bytes for them, under another id:
+    Spark looks a refreshed URL up by the file's id, and goes on reading in the middle of the file."""
     response = requests.get(file.get("deltaSingleAction", {}).get("add", {}).get("path") or file["url"], timeout=90)
     assert response.ok, response.text
-    return file["id"], hashlib.sha256(response.content).hexdigest()
+    digest = hashlib.sha256(response.content).hexdigest()
+    assert DIGESTS.setdefault(file["id"], digest) == digest
+    return file["id"][:32], json.dumps(pq.read_table(io.BytesIO(response.content)).to_pylist())
 
 
 @pytest.mark.parametrize("response_format", ["parquet", "delta"])

@@ -1,7 +1,7 @@
-"""Verify is shared out over all nodes, and counts every object once when a node dies or is of an older release."""
+"""Verify is shared out over all nodes, and counts every object once when a node dies or runs the last release."""
 
 import pytest
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
+from harness.last_release import OLD, needs_old
 from harness.store import BINARY, wait_for
 
 pytestmark = pytest.mark.release_only("test_drives.py covers the feature")
@@ -46,15 +46,15 @@ def test_verify_is_complete_although_a_node_dies(make_cluster):
     assert_complete(first.cli_json("admin", "job", "watch", "it", job["id"], check=False))
 
 
-@needs_4fed1f5
+@needs_old
 @pytest.mark.long(20)
-def test_verify_is_complete_among_nodes_of_an_earlier_release(make_cluster):
+def test_verify_is_complete_among_nodes_of_the_last_release(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1)
     for node in cluster.nodes:
-        node.binary = RELEASE_4FED1F5
+        node.binary = OLD
     first = cluster.start().nodes[0]
     fill(first)
     cluster.switch(first, BINARY)
     wait_for(lambda: first.health()["cluster_ok"], "the cluster is healthy")
     assert_complete(first.cli_json("admin", "verify", "it", "--wait", check=False))
-    assert batches(first, "refused") + batches(first, "ok") > 0
+    assert batches(first, "ok") > 0

@@ -1,13 +1,12 @@
-"""Shared views on four nodes, across a failover, and beside an earlier release."""
+"""Shared views on four nodes, and across a failover."""
 
 from contextlib import closing
 
 import pytest
 from harness.cluster import Cluster
-from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_readers import Reader
 from harness.sites import add_standby, catalog, replication, wait_current
-from harness.store import BINARY, wait_for
+from harness.store import wait_for
 from harness.view_owner import ViewOwner, is_closed
 
 pytestmark = pytest.mark.release_only("starts several nodes")
@@ -65,23 +64,3 @@ def test_a_failover_approves_nothing_and_keeps_a_narrower_definition(make_store,
     assert remote.rows("v") == owner.result(above(5))
     owner.catalog.drop_view("n.v")
     assert is_closed(remote)
-
-
-@needs_566f0a91
-def test_an_upgrade_shares_no_view_and_must_be_complete_first(make_store):
-    store = make_store(n_drives=1)
-    store.binary = RELEASE_566F0A91
-    level = store.start().cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
-    store.cli("admin", "config", "set", "it", "feature_level.hold", str(level))
-    owner = ViewOwner(store, above(2))
-    store.cli("share", "create", owner.path, "s", f"*:iceberg:{owner.name}:n")
-    reader, add = owner.recipient(), ("--add", f"s:{owner.path}/n/v")
-    store.binary = BINARY
-    store.restart()
-    assert "feature level" in owner.refusal(*add)
-    store.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: not store.cli("share", "update", owner.path, *add, "--dry-run", check=False).returncode, "the level has risen")
-    store.cli("share", "sync", owner.path)
-    assert reader.ask("v").status_code == 404
-    owner.follow_remedy()
-    assert reader.rows("v") == owner.result(above(2))

@@ -2,14 +2,13 @@
 
 import contextlib
 import datetime
-import secrets
 import shutil
 import subprocess
 from types import SimpleNamespace
 
 import pyarrow as pa
 import pytest
-from harness.last_release import built
+from harness.last_release import OLD, needs_old
 from harness.lossy_link import LossyLink
 from harness.rule_owner import Owner
 from harness.sites import add_standby, add_user, contents, replication, status, wait_current
@@ -18,10 +17,6 @@ from harness.writers import Load
 
 pytestmark = pytest.mark.release_only("clients/replication/test_diverged_replicas.py covers the feature")
 
-WITHOUT_TIMELINES = built("566f0a91")
-needs_566f0a91 = pytest.mark.skipif(
-    not WITHOUT_TIMELINES, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`"
-)
 FEW_GROUPS = ["--index-groups", "2"]
 ROWS = pa.table({"id": [1, 2]})
 
@@ -51,11 +46,11 @@ def start(cluster, args):
     return cluster
 
 
-@needs_566f0a91
+@needs_old
 def test_an_upgraded_pair_continues_and_is_protected(make_store):
     primary, standby = (make_store(n_drives=1, args=FEW_GROUPS) for _ in range(2))
     for store in primary, standby:
-        store.binary = WITHOUT_TIMELINES
+        store.binary = OLD
         store.start()
     primary.s3().create_bucket(Bucket="data")
     primary.s3().put_object(Bucket="data", Key="old", Body=bytes(3_000_000), ServerSideEncryption="AES256")
@@ -72,8 +67,6 @@ def test_an_upgraded_pair_continues_and_is_protected(make_store):
             add_user(primary, f"user{store.port}")
             owner.append(ROWS)
             replication(primary, "verify", "other")
-        recover_keys = ("admin", "kms", "recover", "it", "--from", "other")
-        wait_for(lambda: primary.cli(*recover_keys, check=False).returncode == 0, "both have the level")
         load.goes_on()
     assert_equal(primary, standby)
     wait_for(lambda: "data" in standby.cli("admin", "recovery-window", "info", "it").stdout, "the standby has a window")
@@ -103,23 +96,6 @@ def test_an_upgraded_pair_continues_and_is_protected(make_store):
     replication(primary, "resync", "it", "--discard-changes")
     assert_equal(primary, standby, "it")
     assert keys(standby, "lost") == ["lost"]
-
-
-@needs_566f0a91
-def test_a_copy_is_protected_as_soon_as_the_level_rises(make_store, tmp_path):
-    primary, holder = (make_store(n_drives=1, args=FEW_GROUPS) for _ in range(2))
-    primary.binary = WITHOUT_TIMELINES
-    primary.start().cli("admin", "config", "set", "it", "feature_level.hold", "13")
-    primary.binary = BINARY
-    primary.restart()
-    holder.start().s3().create_bucket(Bucket="data")
-    (tmp_path / "key").write_text(secrets.token_hex(32))
-    primary.cli("alias", "set", "s3", holder.endpoint, holder.user, holder.password)
-    replication(primary, "add", "s3/data", "--key-file", str(tmp_path / "key"))
-    wait_current(primary)
-    primary.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: len(keys(holder, "timeline-")) == 2, "the copy has both timelines")
-    wait_current(primary)
 
 
 def test_restarts_and_new_leaders_at_both_sites_need_no_comparison(make_cluster):

@@ -4,20 +4,20 @@ Without that release's binary, the tests that always run start from the present 
 
 import io
 import json
-import random
 import re
 import subprocess
 
-import delta_sharing
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
+from compat.resumed import stream_lists
 from harness.content import BUCKET, Content, body_of
 from deltalake import write_deltalake
 from harness.gauges import metric
-from harness.last_release import OLD, OLD_OR_PRESENT, RELEASE_4FED1F5, needs_4fed1f5, needs_old
+from harness.last_release import OLD, OLD_OR_PRESENT, needs_old
 from pyiceberg.catalog import load_catalog
+from harness.share_load import ShareLoad
 from harness.store import BINARY, wait_for
 from harness.writers import Load
 
@@ -32,7 +32,7 @@ def supported_level(node):
 
 
 @pytest.mark.ci
-def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
+def test_a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_for_good(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1)
     first, second, last = cluster.nodes
     for node in cluster.nodes:
@@ -40,7 +40,11 @@ def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
     cluster.start()
     content, level = Content(first, n_small=10).fill(), info(first)["featureLevel"]
     first.cli("admin", "config", "set", "it", "rebalance", "off")
-    first.env["LAKEPORT_HOLD_FEATURE_LEVEL"] = str(level)
+    first.cli("admin", "config", "set", "it", "feature_level.hold", str(level))
+    shares = ShareLoad(cluster)
+    stream_lists(first, shares.tokens)
+    shares.append()
+    listed = stream_lists(first, shares.tokens)
 
     def serve_under(leader, bucket):
         """Every group commits under this leader."""
@@ -48,24 +52,46 @@ def test_mixed_versions_serve_a_load_and_roll_back(make_cluster):
         second.s3().create_bucket(Bucket=bucket)
         load.goes_on()
 
+    def check_shares(node):
+        """A new commit is read, and the versions that streams may stand in keep the order and the rows of their files."""
+        shares.append()
+        shares.goes_on()
+        for name, now in stream_lists(node, shares.tokens).items():
+            is_same = [now["lists"].get(version) == files for version, files in listed[name]["lists"].items()]
+            assert (now["table"], is_same) == (listed[name]["table"], [True, True]), name
+
     first.s3().create_bucket(Bucket="load")
-    with Load(cluster, "load", pause=0.2) as load:
+    with Load(cluster, "load", pause=0.2) as load, shares:
         # A majority of old nodes, then one of new nodes, each under a new and an old leader.
         cluster.switch(first, BINARY)
         serve_under(first, "one-new-led-by-new")
         serve_under(last, "one-new-led-by-old")
+        check_shares(first)
         cluster.switch(second, BINARY)
         serve_under(last, "two-new-led-by-old")
         serve_under(second, "two-new-led-by-new")
+        check_shares(last)
         cluster.switch(last, BINARY)
         content.put("by/the/new/version", 300_000)
+        check_shares(second)
         assert (info(last)["featureLevel"], info(last)["featureLevelHold"]) == (level, level)
+
         for node in cluster.nodes:
             cluster.switch(node, OLD_OR_PRESENT)
             load.goes_on()
+        content.check()
+        check_shares(first)
+
+        for node in cluster.nodes:
+            cluster.switch(node, BINARY)
+        first.cli("admin", "config", "reset", "it", "feature_level.hold")
+        wait_for(lambda: info(first)["featureLevel"] == supported_level(first), "the highest level is used")
+        load.goes_on()
+        check_shares(last)
+    assert not shares.failed
     load.check(last)
     content.check()
-    assert len(last.s3().list_buckets()["Buckets"]) == 7
+    assert len(last.s3().list_buckets()["Buckets"]) == 8
 
 
 @needs_old
@@ -93,24 +119,6 @@ def test_admin_info_shows_which_nodes_are_upgraded(make_cluster):
     expect(new, old, new)
     last.kill()
     expect(new, old, "unknown")
-
-
-@needs_4fed1f5
-def test_a_new_node_rewrites_the_files_that_old_nodes_would_own(make_cluster):
-    cluster, noise = make_cluster(n_nodes=3, n_drives=1), random.Random(1)
-    new, *old = cluster.nodes
-    for node in cluster.nodes:
-        node.binary = RELEASE_4FED1F5
-    cluster.start()
-    cluster.switch(new, BINARY)
-    new.s3().create_bucket(Bucket="delta")
-    rows = pa.table({"id": range(24), "part": [n // 2 for n in range(24)], "blob": [noise.randbytes(600_000) for _ in range(24)]})
-    write_deltalake("s3://delta/t", rows, partition_by="part", storage_options=new.storage_options())
-    new.cli("share", "create", "it/s", "s", "s3://delta/t", "--row-filter", "id <> 5", "--columns", "id,part")
-    for node in new, old[0]:
-        node.cli("share", "token", "create", "it/s", "--output", profile := str(node.home / "s.share"))
-        assert sorted(delta_sharing.load_as_pandas(f"{profile}#s.s.t").id) == [n for n in range(24) if n != 5]
-    assert 'rpc="share-rewrite.rewrite",result="refused"' in new.get("/_lakeport/metrics")[1]
 
 
 def share_filtered_tables(store, rows):
@@ -246,7 +254,7 @@ def test_a_held_upgrade_is_rolled_back(make_store, make_cluster, n_nodes):
     content = Content(first, n_small=10).fill()
     level = info(first)["featureLevel"]
 
-    # Only one node is told, and the old version sees the variable too.
+    # Only one node is told.
     nodes[-1].env["LAKEPORT_HOLD_FEATURE_LEVEL"] = str(level)
     run(BINARY)
     for size in (100, 20_000, 100_000, 3 << 20):

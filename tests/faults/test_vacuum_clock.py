@@ -3,9 +3,8 @@
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.movable_clock import MovableClock
-from harness.store import BINARY, wait_for
+from harness.store import wait_for
 
 
 def write_two_versions(store):
@@ -25,17 +24,9 @@ def vacuum(store, alias, retain):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(
-    ("binary", "alias"),
-    [
-        pytest.param(BINARY, "it", id="cluster time"),
-        pytest.param(BINARY, "writer", id="no permission for it"),
-        pytest.param(RELEASE_4FED1F5, "it", id="a release without it", marks=needs_4fed1f5),
-    ],
-)
-def test_a_workstation_that_is_ahead_deletes_nothing_early(make_store, binary, alias):
+@pytest.mark.parametrize("alias", ["it", "writer"], ids=["cluster time", "no permission for it"])
+def test_a_workstation_that_is_ahead_deletes_nothing_early(make_store, alias):
     store = make_store()
-    store.binary = binary
     write_two_versions(store.start())
     store.cli("admin", "user", "create", "it", "writer", "--policy", "readwrite")
     key = store.cli_json("admin", "key", "create", "it", "writer")[0]

@@ -1,4 +1,4 @@
-"""The binaries of earlier releases, which `make last-release` builds. LAKEPORT_OLD_BIN takes the place of the last one."""
+"""The binary of the last release, which `make last-release` builds. LAKEPORT_OLD_BIN takes its place."""
 
 import os
 from pathlib import Path
@@ -20,10 +20,5 @@ def built(commit: str) -> str | None:
 OLD = built(COMMIT)
 # For the tests that always run.
 OLD_OR_PRESENT = OLD or BINARY
-# For the tests of what those releases lacked or did wrong.
-RELEASE_4FED1F5 = built("4fed1f5")
-RELEASE_566F0A91 = built("566f0a91")
 
 needs_old = pytest.mark.skipif(not OLD, reason=f"needs the binary of {COMMIT}: run `make last-release`, or set LAKEPORT_OLD_BIN")
-needs_4fed1f5 = pytest.mark.skipif(not RELEASE_4FED1F5, reason="needs the binary of 4fed1f5: run `make last-release RELEASE=4fed1f5`")
-needs_566f0a91 = pytest.mark.skipif(not RELEASE_566F0A91, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")

@@ -6,14 +6,12 @@ import subprocess
 
 import pyarrow as pa
 import pytest
-from harness.last_release import built
 from harness.rule_owner import Owner
-from harness.store import BINARY, Store
+from harness.store import BINARY
 from identity.test_web_identity import Provider
 
 ROWS = pa.table({"id": [1, 2], "tenant": ["acme", "o'neil"], "card": ["1234", "5678"], "salary": [95, 96]})
 LISTS = "share", "recipient", "admin user", "admin group", "admin key", "admin policy", "admin config", "admin idp openid"
-WITHOUT_PLANS = built("566f0a91")
 
 
 def run(store, line, check=True):
@@ -111,22 +109,6 @@ def test_every_dry_run_changes_nothing_and_every_precondition_holds(own_store, t
                 assert stale.returncode == 6, stale
             assert state(info) == before, line
             run(store, f"{line} --if-revision {one(store, info)['revision']}" if info else line)
-
-
-@pytest.mark.skipif(not WITHOUT_PLANS, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
-def test_an_older_server_gets_no_change_that_it_would_misread(tmp_path, request):
-    store = Store(tmp_path, n_drives=1)
-    store.binary = WITHOUT_PLANS
-    request.addfinalizer(store.close)
-    owner = Owner(store.start(), ROWS).share("--columns", "id")
-    before = store.cli_json("share", "list", "it")
-    for line in f"share update {owner.path} --all-columns", f"share remove {owner.path}", f"share token create {owner.path}":
-        for flag in "--dry-run", "--if-revision 1":
-            assert run(store, f"{line} {flag}", check=False).returncode == 7
-    for line in f"share create it/new s {owner.location}", f"share update {owner.path}":
-        assert run(store, f"{line} --rule --row-filter 'id = 1'", check=False).returncode
-    assert run(store, f"share token create {owner.path} --expires 2099-06-30", check=False).returncode
-    assert store.cli_json("share", "list", "it") == before and not store.cli_json("share", "token", "list", owner.path)
 
 
 def test_every_expiry_takes_a_date(own_store):

@@ -136,18 +136,12 @@ def test_a_node_starts_without_its_console(own_store, address):
     assert requests.get(store.endpoint, headers=BROWSER, allow_redirects=False).status_code == 403
 
 
-def test_a_console_gives_its_port_to_a_later_node(own_store, tmp_path):
-    later = Store(tmp_path, n_drives=1)
-    first = own_store(n_drives=1, args=["--console-address", f"0.0.0.0:{later.port}"])
-    assert "listens only on loopback" in first.log()
-    assert requests.get(first.endpoint, headers=BROWSER).url == f"{later.endpoint}/"
-    assert requests.get(first.endpoint, allow_redirects=False).status_code == 403
-    try:
-        assert later.start().s3().list_buckets()["Buckets"] == []
-    finally:
-        later.close()
-    assert "closing the console" in first.log()
-    assert requests.get(first.endpoint, headers=BROWSER, allow_redirects=False).status_code == 403
+def test_only_a_browser_is_sent_to_the_console(own_store):
+    port = free_port()
+    store = own_store(n_drives=1, args=["--console-address", f"0.0.0.0:{port}"])
+    assert "listens only on loopback" in store.log()
+    assert requests.get(store.endpoint, headers=BROWSER).url == f"http://127.0.0.1:{port}/"
+    assert requests.get(store.endpoint, allow_redirects=False).status_code == 403
 
 
 def test_an_alias_remembers_its_ca(tmp_path, monkeypatch):

@@ -12,8 +12,7 @@ def test_quotas_and_settings_take_the_same_units(own_store):
     store.s3().create_bucket(Bucket="sales")
     store.cli("admin", "quota", "set", "it/sales", "1TiB")
     store.cli("admin", "config", "set", "it", CACHE, "1TiB")
-    # Nodes of earlier releases know no unit above GiB, and would use the default.
-    assert "1024GiB" in store.cli("admin", "config", "get", "it", CACHE).stdout
+    assert "1TiB" in store.cli("admin", "config", "get", "it", CACHE).stdout
 
     for command in ("quota", "set", "it/sales"), ("config", "set", "it", CACHE):
         for size in "1Tbit", "16384PiB":

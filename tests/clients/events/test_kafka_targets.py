@@ -6,9 +6,8 @@ import pytest
 from botocore.exceptions import ClientError
 from harness.fake_kafka import TOPIC, FakeKafka
 from harness.kafka_target import ARN, add_target, sizes_by_key, state, subscribe, wait_delivered, wait_error, write
-from harness.last_release import built
 from harness.receiver import Receiver
-from harness.store import BINARY, Store, wait_for
+from harness.store import wait_for
 
 KEYS = [f"k{n}" for n in range(30)]
 
@@ -110,13 +109,3 @@ def test_wrong_options_and_the_other_kind_of_target_are_refused(store, broker, t
         with pytest.raises(ClientError, match=message):
             subscribe(store.s3(), f"arn:minio:sqs::{arn}")
     assert "mc event remove" in refusal(store, "remove", "it/stream")
-
-
-@pytest.mark.skipif(not built("566f0a91"), reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
-def test_a_target_waits_for_the_feature_level(broker, tmp_path):
-    with closing(Store(tmp_path, n_drives=1)) as store:
-        store.binary = built("566f0a91")
-        store.start().cli("admin", "config", "set", "it", "feature_level.hold", "13")
-        store.binary = BINARY
-        store.restart()
-        assert "feature level 18" in refusal(store, "add-kafka", "it/stream", "--brokers", broker.address, "--topic", TOPIC)

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 from harness.cluster import Cluster
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
-from harness.store import Store, wait_all_ready, wait_for
+from harness.store import Store, wait_for
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/deployment.md"
 EXPIRE_ALL = {"Rules": [{"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
@@ -115,19 +114,3 @@ def test_each_node_shows_the_jobs_of_all_and_followers_are_not_stale(cluster):
     last.kill()
     wait_for(lambda: not job_problems(first), "the report of a node that is down is dropped")
     assert list(jobs(first).values()).count(None) == 1
-
-
-@needs_4fed1f5
-def test_health_in_a_cluster_with_an_older_node(cluster):
-    new, _, old = cluster.nodes
-    for node in cluster.nodes:
-        node.binary, current = RELEASE_4FED1F5, node.binary
-    cluster.start()
-    new.terminate()
-    new.binary = current
-    new.spawn()
-    wait_all_ready(cluster.nodes)
-    wait_for(lambda: all(node.health()["cluster_ok"] and not node.health()["reasons"] for node in cluster.nodes), "all is well")
-    wait_for(lambda: len(jobs(new)) == 3, "all nodes are listed")
-    assert any(jobs(new).values())
-    assert "all data can be read" in old.cli("admin", "cluster", "health", "it").stdout

@@ -11,17 +11,15 @@ import requests
 from deltalake import write_deltalake
 from governance import refusal
 from harness.gauges import metric
-from harness.last_release import built
+from harness.last_release import OLD, needs_old
 from harness.rule_owner import Owner
 from harness.store import BINARY, wait_for
 from harness.view_owner import ViewOwner, staff
 
 PUBLIC = {"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::lake/open"}]}
 SOURCES = pytest.mark.parametrize("source", ["journal", "snapshot"])
-RELEASE = built("1a1af416")
-NEEDS_RELEASE = pytest.mark.skipif(not RELEASE, reason="needs the binary of 1a1af416: run `make last-release RELEASE=1a1af416`")
 WRITERS = pytest.mark.parametrize(("source", "binary"), [("journal", BINARY), ("snapshot", BINARY),
-                                                        pytest.param("journal", RELEASE, marks=NEEDS_RELEASE)],
+                                                        pytest.param("journal", OLD, marks=needs_old)],
                                   ids=["journal", "snapshot", "release"])
 
 

@@ -8,7 +8,7 @@ import pytest
 from deltalake import write_deltalake
 from harness.content import used_bytes
 from harness.gauges import metric
-from harness.last_release import RELEASE_566F0A91, needs_566f0a91
+from harness.last_release import OLD, needs_old
 from harness.movable_clock import MovableClock
 from harness.rule_readers import Reader, rows_of
 from harness.selection import FAST_TIMERS
@@ -247,14 +247,14 @@ def test_garbage_collection_frees_them_only_after_their_release(clock):
     assert n_freed(days=4) == 2
 
 
-@needs_566f0a91
-def test_a_standby_of_566f0a91_gets_them_only_after_its_upgrade(tmp_path, request):
+@needs_old
+def test_a_standby_of_the_last_release_gets_them_only_after_its_upgrade(tmp_path, request):
     stores = []
     for name in "primary", "standby":
         (tmp_path / name).mkdir()
         store = Store(tmp_path / name, n_drives=1, args=["--index-groups", "2"])
         request.addfinalizer(store.close)
-        store.binary = RELEASE_566F0A91
+        store.binary = OLD
         stores.append(store.start())
     primary, standby = stores
     add_standby(primary, standby)

@@ -12,9 +12,8 @@ import pytest
 from deltalake import write_deltalake
 from harness.cluster import Cluster
 from harness.faulty_s3 import FaultyS3
-from harness.last_release import built
 from harness.sites import CUSTOMER_KEY, add_user, catalog, contents, replication, status, wait_current
-from harness.store import BINARY, Store, wait_for
+from harness.store import Store, wait_for
 
 from replication.test_diverged_replicas import snapshot
 
@@ -23,7 +22,6 @@ SECRET = b"confidential"
 # Too large to be inline.
 BODY = SECRET * 2000
 ROWS = pa.table({"text": [random.Random(n).randbytes(100).hex() for n in range(500)]})
-PROTOCOL_1 = built("566f0a91")
 
 
 class Site:
@@ -34,16 +32,15 @@ class Site:
         self.key = folder / "copy.key"
         self.key.write_text(secrets.token_hex(32))
 
-    def store(self, binary=BINARY):
+    def store(self):
         store = Store(self.folder / f"store{len(self.stores)}", n_drives=1, args=["--index-groups", "2"])
         store.home.mkdir()
-        store.binary = binary
         self.stores.append(store)
         store.start().cli("alias", "set", "s3", store.endpoint, store.user, store.password)
         return store
 
-    def begin(self, *options, binary=BINARY):
-        self.primary = self.store(binary)
+    def begin(self, *options):
+        self.primary = self.store()
         self.s3 = self.primary.s3()
         self.s3.create_bucket(Bucket="data")
         self.run(self.primary, "add", *options)
@@ -514,36 +511,3 @@ def test_a_cluster_converts_its_copy_under_writes(site):
     assert not site.has_plaintext()
     site.restore("data", at, "--to", "earlier")
     assert objects(primary, "earlier") == {"0": BODY}
-
-
-@pytest.mark.skipif(not PROTOCOL_1, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
-def test_a_copy_of_protocol_1_is_rebuilt_and_continued(site):
-    primary, _, service = site.begin(binary=PROTOCOL_1)
-    site.put("large", SECRET * MIB, ServerSideEncryption="AES256")
-    chunks = site.put("plain") + site.put("encrypted", ServerSideEncryption="AES256")
-    expected, new = contents(primary), site.store()
-    for chunk in chunks:
-        service.flip(chunk)
-    assert site.losses(new)[0] == ["data/encrypted", "data/plain"]
-    for chunk in chunks:
-        service.flip(chunk)
-    site.run(new, "rebuild")
-    assert contents(new) == expected
-
-    primary.terminate()
-    primary.binary = BINARY
-    service.requests.clear()
-    primary.start()
-    wait_for(lambda: "keptSince" in site.state(), "the copy has a window")
-    added, at = site.put("later"), now()
-    site.delete("plain")
-    assert service.asked("PUT", "bodies/") == added
-    site.encrypt()
-    site.restore("data", at)
-    replication(primary, "resync", "s3")
-    replication(primary, "verify", "s3", "--data")
-    assert len(service.names("spare/records/")) == 4
-    assert "later version" in site.run(site.store(PROTOCOL_1), "rebuild", "--force", check=False).stderr
-    last = site.store()
-    site.run(last, "rebuild")
-    assert contents(last) == contents(primary) and objects(last)["plain"] == BODY

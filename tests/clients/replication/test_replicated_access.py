@@ -8,11 +8,10 @@ import pyarrow as pa
 import pytest
 import requests
 from botocore.exceptions import ClientError
-from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader
 from harness.sites import add_standby, add_user, catalog, replication, status, wait_current
-from harness.store import BINARY, Store, wait_for
+from harness.store import wait_for
 from protection.test_restore_as_of import moment
 
 ROWS = pa.table({"id": [1, 2], "tenant": ["a", "b"]})
@@ -218,33 +217,6 @@ def test_a_setting_waits_and_a_switchover_leaves_nothing_withheld(site):
     assert public(standby) == "xyz" and not status(standby).get("withheld")
 
 
-@needs_566f0a91
-def test_grants_wait_once_both_sites_are_upgraded(tmp_path_factory, request):
-    primary, standby = (Store(tmp_path_factory.mktemp("old"), n_drives=1) for _ in range(2))
-    for store in primary, standby:
-        request.addfinalizer(store.close)
-        store.binary = RELEASE_566F0A91
-        store.start()
-    primary.cli("admin", "config", "set", "it", "feature_level.hold", "13")
-    primary.binary = BINARY
-    primary.restart()
-    with_files(with_sealed(primary))
-    add_standby(primary, standby)
-    Owner(primary, ROWS).share().append(ROWS)
-    replication(primary, "verify", "other")
-    assert public(standby) == "xy" and can_read(standby)
-    assert "feature level 16" in kms(primary, "recover", "--from", "other", check=False).stderr
-    standby.binary = BINARY
-    standby.restart()
-    primary.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: kms(primary, "recover", "--from", "other", check=False).returncode == 0, "both have the level")
-    replication(primary, "verify", "other")
-    pause(primary)
-    make_public(primary, "yz")
-    barrier(primary, standby)
-    assert public(standby) == "y"
-
-
 def kms(store, verb, *words, check=True):
     return store.cli("admin", "kms", verb, "it", *words, check=check)
 
@@ -332,25 +304,6 @@ def test_the_primary_fetches_its_keys_back(site, add, forgets):
     assert can_read(primary) and can_read(primary, "last")
     replication(primary, "verify", "other", "--data")
     primary.cli("admin", "backup", "check", "it")
-
-
-@needs_566f0a91
-@pytest.mark.parametrize("binary", [RELEASE_566F0A91, BINARY], ids=["old", "held"])
-def test_a_standby_refuses_a_key_that_it_cannot_wrap_until_its_primary_is_upgraded(site, binary, tmp_path, request):
-    primary, standby = Store(tmp_path, n_drives=1), site()
-    request.addfinalizer(primary.close)
-    primary.binary = RELEASE_566F0A91
-    primary.start().cli("admin", "config", "set", "it", "feature_level.hold", "13")
-    primary.binary = binary
-    primary.restart()
-    add_standby(with_sealed(primary), standby)
-    wait_current(primary)
-    lost = lose_keys(standby)
-    primary.s3().create_bucket(Bucket="later")
-    put_sealed(primary, "old", "later")
-    wait_for(lambda: "finance" in status(primary)["replicas"][0].get("error", ""), "the status names the master key")
-    lost.rename(lost.with_suffix(".keys"))
-    wait_for(lambda: can_read(standby, bucket="later"), "the key has arrived")
 
 
 def test_a_key_that_was_missing_at_either_site_follows_later(site):
