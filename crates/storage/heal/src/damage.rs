@@ -6,7 +6,7 @@ use crate::job::Job;
 use crate::retry::with_retries;
 use futures::StreamExt;
 use lakeport_jobs::Job as Task;
-use lakeport_metadata::control::{ClusterMap, PROTECTION, PlacementGroup};
+use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_object::maintenance::{AtRisk, Placed, WriteRef};
 use lakeport_object::{Error, Finding, HealNote};
 use lakeport_types::{DriveId, IndexGroupId};
@@ -43,9 +43,10 @@ impl Shared {
             news.retain(|note| note.finding != Finding::Degraded);
             let damage: Vec<_> = news.iter().map(|n| (n.write, 1u32 << n.shard)).collect();
             task.round(async {
-                let recorded = match damage.is_empty() {
-                    true => Ok(true),
-                    false => self.engine.record_damage(&damage).await,
+                let recorded = if damage.is_empty() {
+                    Ok(())
+                } else {
+                    self.engine.record_damage(&damage).await
                 };
                 for note in &batch {
                     self.recorded_notes.push(*note);
@@ -56,7 +57,7 @@ impl Shared {
                     }
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
-                Ok(recorded.map(drop)?)
+                Ok(recorded?)
             })
             .await;
         }
@@ -76,24 +77,17 @@ impl Shared {
         for at in 0..groups.len() {
             scans.extend(map.index_groups.keys().map(|home| (at, *home)));
         }
-        // Below this level a scan also rebuilds shards, which takes far more memory.
-        let at_once = if map.cluster.feature_level < PROTECTION { 1 } else { SCANS_PER_DRIVE };
         let mut scans = futures::stream::iter(scans)
             .map(|(at, home)| self.check_positions(home, &groups[at].0, groups[at].1))
-            .buffer_unordered(at_once);
-        let (mut n_missing, mut failure) = (0, None);
+            .buffer_unordered(SCANS_PER_DRIVE);
+        let mut n_missing = 0;
         while let Some(scanned) = scans.next().await {
-            match scanned {
-                Ok(n) => n_missing += n,
-                // An unrecoverable write must not prevent the repair of the others.
-                Err(error @ Error::Corrupt { .. }) => failure = Some(error),
-                Err(error) => return Err(error),
-            }
+            n_missing += scanned?;
         }
         if n_missing > 0 {
             self.backlog_due.notify_one();
         }
-        failure.map_or(Ok(n_missing), Err)
+        Ok(n_missing)
     }
 
     /// Records the shards of some positions that their drives lack, and returns their number.
@@ -105,7 +99,8 @@ impl Shared {
     ) -> Result<u64, Error> {
         let _permit = self.drive_scans.acquire().await;
         let engine = &self.engine;
-        let (mut after, mut n_missing, mut failure) = (None, 0, None);
+        let mut after = None;
+        let mut n_missing = 0;
         loop {
             let page = with_retries(|| engine.references(home, placed.id(), after, PAGE, false));
             let page = page.await?;
@@ -114,28 +109,13 @@ impl Shared {
             lacking.retain(|(_, bits)| *bits != 0);
             let damage: Vec<_> = lacking.iter().map(|(w, bits)| (w.id(), *bits)).collect();
             n_missing += damage.iter().map(|(_, bits)| u64::from(bits.count_ones())).sum::<u64>();
-            if !damage.is_empty() && !with_retries(|| engine.record_damage(&damage)).await? {
-                // Below feature level 11 the mark on the drive is the only record, so the repair
-                // can't wait.
-                for (write, bits) in &lacking {
-                    failure = self.heal_whole(write, *bits).await.err().or(failure);
-                }
+            if !damage.is_empty() {
+                with_retries(|| engine.record_damage(&damage)).await?;
             }
             after = page.next_after;
             if after.is_none() {
-                return failure.map_or(Ok(n_missing), Err);
+                return Ok(n_missing);
             }
-        }
-    }
-
-    async fn heal_whole(&self, write: &WriteRef, shards: u32) -> Result<(), Error> {
-        let rebuilt = self.engine.rebuild_write(write, shards).await?;
-        self.keep_pace(rebuilt.bytes).await;
-        match rebuilt.left {
-            0 => Ok(()),
-            _ => Err(Error::Unavailable {
-                what: format!("a drive did not take a shard of write {}", write.id()),
-            }),
         }
     }
 
@@ -168,9 +148,6 @@ impl Shared {
         homes: &[IndexGroupId],
     ) -> Vec<(usize, WriteRef)> {
         let mut classes = Vec::new();
-        if map.cluster.feature_level < PROTECTION {
-            return classes;
-        }
         for home in homes {
             let found = self.classes_of(*home).await.into_iter();
             classes.extend(found.filter_map(|class| Some((urgency(&class, map)?, class))));

@@ -2,9 +2,9 @@
 //! reports.
 //!
 //! A placement group is in one batch at a time, and a node gets its next batch when it has room, so
-//! fast nodes do more. When a node fails, hangs, or runs a release that does not know the call, the
-//! coordinator runs that batch itself and excludes the node for a while. A pass therefore ends with
-//! every group done, or with the coordinator's own error.
+//! fast nodes do more. When a node fails or hangs, the coordinator runs that batch itself and
+//! excludes the node for a while. A pass therefore ends with every group done, or with the
+//! coordinator's own error.
 //!
 //! A witness gets no batches. If an operator starts a pass on one, it runs batches only while every
 //! other node is down or excluded.

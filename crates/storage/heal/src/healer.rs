@@ -132,9 +132,6 @@ impl Healer {
     /// Starts the background jobs. They can be interrupted at any point.
     pub fn start(&self, jobs: &mut JobSet) {
         let shared = &self.shared;
-        jobs.spawn_finite("small-object-packing", shared, |shared, job| async move {
-            job.idle(shared.engine.enable_packing()).await;
-        });
         jobs.spawn("damage-record", shared, Shared::record_notes);
         jobs.spawn("heal-queue", shared, Shared::heal_notes);
         jobs.spawn("heal-backlog", shared, Shared::heal_backlog);

@@ -15,21 +15,17 @@ use crate::healer::Shared;
 use crate::job::{Job, JobKind, JobState};
 use futures::StreamExt;
 use lakeport_jobs::{Failure, Job as Task};
-use lakeport_metadata::control::{ClusterMap, OBJECTS_RESTRIPED, RETIRED_LAYOUTS};
-use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ClusterMap;
 use lakeport_object::maintenance::MovedCopies;
 use lakeport_object::{BucketHandle, Error};
 use lakeport_types::{BucketName, ErrorClass, HasClass, IndexGroupId, PlacementGroupId};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How often the job checks for outdated placement groups.
 const POLL_EVERY: Duration = Duration::from_secs(60);
-/// Below feature level 17, an empty group is checked again after this time, because a long upload
-/// may have completed in it.
-const RECHECK_AFTER: Duration = Duration::from_secs(6 * 3_600);
 const PAGE: u32 = 200;
 /// The number of concurrent rewrites on a node. It is low because clients share the drives.
 const AT_ONCE: usize = 4;
@@ -38,8 +34,6 @@ const BUCKETS: usize = 1_000;
 /// What earlier rounds have found to be empty.
 #[derive(Default)]
 struct Emptied {
-    /// Below feature level 17: when a placement group was last found to hold no writes of a home.
-    at: HashMap<(IndexGroupId, PlacementGroupId), Instant>,
     /// The index groups that have nothing in retired placement groups. Only `lakeport recover` can
     /// bring such rows back, and it restarts every node.
     of_retired: HashSet<IndexGroupId>,
@@ -81,13 +75,11 @@ impl Shared {
         }
     }
 
-    /// Returns the map if restriping may run: all nodes support it, rebalancing is enabled, and
-    /// space is ample.
+    /// Returns the map if restriping may run: rebalancing is enabled, and space is ample.
     async fn map_to_restripe(&self) -> Result<Option<Arc<ClusterMap>>, Failure> {
         let (view, map) = self.control(Freshness::Confirmed).await?;
         let space = Space::of(self.engine.least_free_percent(&map));
-        let is_understood = map.cluster.feature_level >= OBJECTS_RESTRIPED;
-        Ok((view.is_rebalanced() && is_understood && space == Space::Ample).then_some(map))
+        Ok((view.is_rebalanced() && space == Space::Ample).then_some(map))
     }
 
     /// Returns the former placement groups in which rows of `host` may name writes.
@@ -114,37 +106,13 @@ impl Shared {
         Ok(found.groups.into_iter().collect())
     }
 
-    /// The same below feature level 17, where it takes a query for each placement group.
-    async fn outdated_groups_to_vacate(
-        &self,
-        host: IndexGroupId,
-        map: &ClusterMap,
-        emptied: &mut Emptied,
-    ) -> Result<Vec<PlacementGroupId>, Error> {
-        let mut groups = Vec::new();
-        for group in outdated(map) {
-            if emptied.at.get(&(host, group)).is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
-                continue;
-            }
-            if self.may_have_writes(host, group).await? {
-                groups.push(group);
-            } else {
-                emptied.at.insert((host, group), Instant::now());
-            }
-        }
-        Ok(groups)
-    }
-
     async fn vacate(
         &self,
         home: IndexGroupId,
         map: &ClusterMap,
         emptied: &mut Emptied,
     ) -> Result<(), Error> {
-        let groups = match map.cluster.feature_level >= RETIRED_LAYOUTS {
-            true => self.groups_to_vacate(home, map, emptied).await?,
-            false => self.outdated_groups_to_vacate(home, map, emptied).await?,
-        };
+        let groups = self.groups_to_vacate(home, map, emptied).await?;
         if groups.is_empty() {
             return Ok(());
         }
@@ -166,28 +134,6 @@ impl Shared {
         };
         job.end(state, self.clock.wall());
         done.map(drop)
-    }
-
-    /// Whether rows of an index group may name writes in a placement group. With key ranges, those
-    /// can be of any home.
-    async fn may_have_writes(
-        &self,
-        host: IndexGroupId,
-        group: PlacementGroupId,
-    ) -> Result<bool, Error> {
-        let view = self.metadata.control(Freshness::Confirmed).await?;
-        let ranged = view.ranged_buckets().map_err(MetadataError::from)?;
-        let mut homes = BTreeSet::from([host]);
-        if ranged.iter().any(|map| map.hosts().contains(&host)) {
-            homes.extend(ranged.iter().flat_map(|map| map.hosts().to_vec()));
-        }
-        for home in homes {
-            let page = self.engine.references(home, group, None, 1, false).await?;
-            if !page.writes.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Returns the number of writes that could not be rewritten. They stay where they are, and the
@@ -267,21 +213,4 @@ impl Shared {
 
 fn is_gone(error: &Error) -> bool {
     error.class() == ErrorClass::NotFound || *error == Error::SourceGone
-}
-
-/// Returns the closed groups whose geometry differs from that of every open group of their storage
-/// class.
-fn outdated(map: &ClusterMap) -> Vec<PlacementGroupId> {
-    let groups = map.placement_groups.values();
-    let current: HashSet<_> = groups
-        .filter(|group| group.open)
-        .map(|group| (&group.storage_class, group.geometry))
-        .collect();
-    let groups = map.placement_groups.values();
-    let outdated = groups.filter(|group| {
-        let is_current = current.contains(&(&group.storage_class, group.geometry));
-        let has_successor = current.iter().any(|(class, _)| **class == group.storage_class);
-        !group.open && !is_current && has_successor
-    });
-    outdated.map(|group| group.id).collect()
 }

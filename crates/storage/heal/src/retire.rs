@@ -18,7 +18,7 @@ use crate::grace::Space;
 use crate::healer::Shared;
 use lakeport_jobs::{Failure, Job as Task};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ClusterMap, RETIRED_LAYOUTS};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_object::Error;
 use lakeport_object::maintenance::BegunWrites;
 use lakeport_proto::control::{RetirePlacementGroups, command, outcome};
@@ -72,8 +72,7 @@ impl Shared {
         let (_, map) = self.control(Freshness::Confirmed).await?;
         let open = map.placement_groups.values().filter(|group| group.open);
         let open: Vec<_> = open.map(|group| group.id).collect();
-        let has_fences = map.cluster.feature_level >= RETIRED_LAYOUTS;
-        let Some(first) = open.first().copied().filter(|_| has_fences) else {
+        let Some(first) = open.first().copied() else {
             return Ok(());
         };
         if open != unfenced.open {
@@ -105,7 +104,7 @@ impl Shared {
         }
         drop(view);
         let groups: Vec<_> = map.superseded_groups().iter().map(|group| group.id).collect();
-        if groups.is_empty() || map.cluster.feature_level < RETIRED_LAYOUTS {
+        if groups.is_empty() {
             *fencing = None;
             return Ok(());
         }
@@ -168,9 +167,7 @@ impl Shared {
 
 /// Says for each closed layout what is left of it, and what it waits for.
 fn notices(map: &ClusterMap, is_rebalanced: bool, space: Space) -> Vec<String> {
-    let remedy = if map.cluster.feature_level < RETIRED_LAYOUTS {
-        "retiring them needs feature level 17: upgrade all nodes, and reset the setting `feature_level.hold`"
-    } else if !is_rebalanced {
+    let remedy = if !is_rebalanced {
         "their objects are not rewritten until you run `lakeport admin config set ALIAS rebalance on`"
     } else if space != Space::Ample {
         "their objects are not rewritten while a drive has less than 10% free: delete data or add drives"

@@ -97,7 +97,7 @@ pub struct Status {
     pub running: Option<Report>,
     /// Why that can't continue.
     pub error: Option<String>,
-    /// Everything before it is done. A release without partitions drops them, and continues from here.
+    /// The position before which everything is done. A run that was stored without partitions continues from here.
     cursor: Cursor,
     /// What is left of the run, in the order of their next turns.
     partitions: Vec<Partition>,

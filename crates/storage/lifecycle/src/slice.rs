@@ -90,7 +90,7 @@ impl Worker {
 }
 
 impl Lifecycle {
-    /// Runs a slice on `node`. This node takes over if that one fails, is paused, or runs a release without slices.
+    /// Runs a slice on `node`. This node takes over if that one fails or is paused.
     pub(crate) async fn run_slice_on(&self, node: NodeId, mut slice: Slice) -> SliceResult {
         let mut done = Report::default();
         if let Some((_, peers)) = self.worker.cluster.get().filter(|(own, _)| *own != node) {
@@ -187,10 +187,7 @@ impl Lifecycle {
         let n = findings.len().min(rate.map_or(BATCH, |rate| BATCH.min(rate as usize)));
         let (batch, began) = (&mut findings[..n], Instant::now());
         scan.spare(batch, now).await?;
-        // Nodes below the level would ignore the facts, and delete what the others keep.
-        let is_checked = self.engine.has_protection_level().await?;
-        let revision = is_checked.then_some(settings.revision);
-        let n_deleted = self.delete(bucket, revision, batch, report).await?;
+        let n_deleted = self.delete(bucket, settings.revision, batch, report).await?;
         if let Some(rate) = rate {
             self.worker.pace(began, Duration::from_secs(n_deleted) / rate).await;
         }
@@ -202,7 +199,7 @@ impl Lifecycle {
     async fn delete(
         &self,
         bucket: &BucketHandle,
-        revision: Option<u64>,
+        revision: u64,
         findings: &[Finding],
         report: &mut Report,
     ) -> Result<u64, Error> {
@@ -245,7 +242,7 @@ impl Lifecycle {
     }
 }
 
-fn item(finding: &Finding, revision: Option<u64>) -> Option<DeleteItem> {
+fn item(finding: &Finding, bucket_revision: u64) -> Option<DeleteItem> {
     let version = &finding.version;
     Some(DeleteItem {
         key: ObjectKey::new(&version.key).ok()?,
@@ -253,8 +250,7 @@ fn item(finding: &Finding, revision: Option<u64>) -> Option<DeleteItem> {
         precondition: Precondition {
             if_commit_order: version.commit_order,
             if_noncurrent: finding.action == Action::DeleteNoncurrent,
-            if_expired: revision
-                .map(|bucket_revision| Expiration { bucket_revision, ..finding.facts.clone() }),
+            if_expired: Some(Expiration { bucket_revision, ..finding.facts.clone() }),
             ..Precondition::default()
         },
         bypass_governance: false,

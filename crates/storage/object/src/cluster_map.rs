@@ -2,12 +2,10 @@
 
 use crate::engine::Engine;
 use crate::error::Error;
-use futures::future::BoxFuture;
-use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position, SMALL_CELLS};
+use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_types::{DriveId, Geometry, PlacementGroupId};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A placement group as committed, with what is known of its drives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,18 +78,6 @@ fn is_given_up(map: &ClusterMap, drive: DriveId) -> bool {
 }
 
 impl Engine {
-    /// Lets the drives of this node pack small shards, as soon as the cluster's feature level allows
-    /// it. Returns then.
-    pub fn enable_packing(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let allows = |map: Arc<ClusterMap>| map.cluster.feature_level >= SMALL_CELLS;
-            while !self.map(Freshness::Confirmed).await.is_ok_and(allows) {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-            self.shards().allow_packing();
-        })
-    }
-
     /// The cluster map. A confirmed one is at most 800 ms old.
     pub(crate) async fn map(&self, freshness: Freshness) -> Result<Arc<ClusterMap>, Error> {
         let view = self.metadata().control(freshness).await?;

@@ -138,7 +138,7 @@ impl Engine {
             after,
             max_keys,
             internal,
-            view: self.view_of(bucket).await?,
+            view: Self::view_of(bucket),
         });
         match self.query_listing(bucket, &ask).await? {
             answer::Kind::Objects(page) => Ok(ObjectsPage {

@@ -28,7 +28,6 @@ impl Engine {
         bypass_governance: bool,
     ) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
-            self.require_governance().await?;
             let make = |range_epoch| {
                 command::Kind::SetObjectLock(index::SetObjectLock {
                     bucket_id: bucket.id.0,

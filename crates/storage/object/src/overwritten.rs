@@ -5,9 +5,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::retained::{RetainedName, RetainedPage};
 use futures::future::BoxFuture;
-use lakeport_metadata::control::CONTENT_HISTORY;
 use lakeport_proto::index::{Precondition, command, query};
-use lakeport_types::BucketName;
 
 /// The precondition of a command that commits an object.
 pub(crate) fn precondition_of_write(
@@ -22,12 +20,6 @@ pub(crate) fn precondition_of_write(
 }
 
 impl Engine {
-    /// Whether the objects that are written to a bucket record the contents of their keys.
-    pub(crate) async fn records_contents(&self, bucket: &BucketHandle) -> Result<bool, Error> {
-        Ok(!BucketName::is_internal(bucket.name.as_str())
-            && self.has_level(CONTENT_HISTORY).await?)
-    }
-
     /// A page of the current and retained objects under a prefix whose keys have held other bytes. Only their keys and
     /// contents are set. Linearizable.
     pub fn list_overwritten<'a>(
@@ -36,6 +28,6 @@ impl Engine {
         prefix: &'a str,
         after: Option<&'a RetainedName>,
     ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
-        self.list_by_version((CONTENT_HISTORY, query::Kind::ListOverwritten), bucket, prefix, after)
+        self.list_by_version(query::Kind::ListOverwritten, bucket, prefix, after)
     }
 }

@@ -9,7 +9,6 @@ use crate::put::{BodySpec, Received, StoredBytes};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::REPLICATION;
 use lakeport_proto::index::{ListParts, Part, answer, command, part, query};
 use lakeport_types::BucketName;
 
@@ -55,11 +54,6 @@ impl ArrivedBody {
 }
 
 impl Engine {
-    /// Whether the cluster has the feature level [`REPLICATION`].
-    pub async fn has_change_log(&self) -> Result<bool, Error> {
-        self.has_level(REPLICATION).await
-    }
-
     /// Refuses a write to a standby before its body is read. The index has the last word.
     pub(crate) async fn require_writable(&self, bucket: &BucketName) -> Result<(), Error> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {

@@ -10,7 +10,6 @@ use crate::limits::DELETES_AT_ONCE;
 use crate::object_info::ObjectInfo;
 use futures::future::{BoxFuture, try_join_all};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::SHARE_HISTORY;
 use lakeport_proto::index::{self, Precondition, Retained, answer, command, outcome, query};
 use lakeport_types::{BucketName, IndexGroupId, TimestampMs};
 use std::sync::Weak;
@@ -26,7 +25,7 @@ pub trait RetainPolicy: Send + Sync {
     ) -> BoxFuture<'a, Result<bool, Error>>;
 }
 
-/// Which object of a key is read and listed, unless a version ID is given. Below feature level 14 each view is `Live`.
+/// Which object of a key is read and listed, unless a version ID is given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReadView {
     /// The current one.
@@ -35,7 +34,7 @@ pub enum ReadView {
     /// The one that was current at `at`. If none was, the newest one by then that was removed, or hidden by a delete marker,
     /// after `removed_after`. Versions that were not retained, or are released, count as never written.
     AsOf { at: TimestampMs, removed_after: TimestampMs },
-    /// The newest one at or below a commit order, unless it was removed by `removed_after`. Needs feature level 19.
+    /// The newest one at or below a commit order, unless it was removed by `removed_after`.
     UpTo { order: u64, removed_after: TimestampMs },
     /// This version, if it is current or retained.
     CommitOrder(u64),
@@ -112,51 +111,36 @@ impl Engine {
         self.retain_policy().get_or_init(|| policy);
     }
 
-    /// Whether the cluster has the feature level for retained objects.
-    pub async fn can_retain(&self) -> Result<bool, Error> {
-        self.has_level(SHARE_HISTORY).await
-    }
-
     pub(crate) async fn retains(&self, bucket: &BucketHandle, key: &str) -> Result<bool, Error> {
         match self.retain_policy().get().and_then(Weak::upgrade) {
             Some(policy) if !BucketName::is_internal(bucket.name.as_str()) => {
-                Ok(policy.retains(bucket, key).await? && self.can_retain().await?)
+                policy.retains(bucket, key).await
             }
             _ => Ok(false),
         }
     }
 
     /// The view of a handle as the index takes it; `None` for the current versions.
-    pub(crate) async fn view_of(
-        &self,
-        bucket: &BucketHandle,
-    ) -> Result<Option<index::ReadView>, Error> {
+    pub(crate) fn view_of(bucket: &BucketHandle) -> Option<index::ReadView> {
         let (at_ms, removed_after_ms, commit_order) = match bucket.view {
-            ReadView::Live => return Ok(None),
+            ReadView::Live => return None,
             ReadView::AsOf { at, removed_after } => (at.0, removed_after.0, None),
             ReadView::UpTo { order, removed_after } => {
                 let (max_order, removed_after_ms) = (Some(order), removed_after.0);
-                return Ok(Some(index::ReadView {
-                    max_order,
-                    removed_after_ms,
-                    ..Default::default()
-                }));
+                return Some(index::ReadView { max_order, removed_after_ms, ..Default::default() });
             }
             ReadView::Recovery { at } => (at.0, at.0, None),
             ReadView::CommitOrder(order) | ReadView::Recoverable(order) => (0, 0, Some(order)),
         };
         let is_recovery =
             matches!(bucket.view, ReadView::Recovery { .. } | ReadView::Recoverable(_));
-        if is_recovery {
-            self.require_recovery_window().await?;
-        }
-        Ok(self.can_retain().await?.then_some(index::ReadView {
+        Some(index::ReadView {
             at_ms,
             removed_after_ms,
             commit_order,
             is_recovery,
             max_order: None,
-        }))
+        })
     }
 
     /// A page of the retained objects under a prefix. Linearizable.
@@ -166,21 +150,18 @@ impl Engine {
         prefix: &'a str,
         after: Option<&'a RetainedName>,
     ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
-        self.list_by_version((SHARE_HISTORY, query::Kind::ListRetained), bucket, prefix, after)
+        self.list_by_version(query::Kind::ListRetained, bucket, prefix, after)
     }
 
-    /// One page of a query that lists versions by name. It is empty below the query's feature level.
+    /// One page of a query that lists versions by name.
     pub(crate) fn list_by_version<'a>(
         &'a self,
-        (level, kind): (u32, fn(index::ListRetained) -> query::Kind),
+        kind: fn(index::ListRetained) -> query::Kind,
         bucket: &'a BucketHandle,
         prefix: &'a str,
         after: Option<&'a RetainedName>,
     ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
         Box::pin(async move {
-            if !self.has_level(level).await? {
-                return Ok(RetainedPage::default());
-            }
             let ask = kind(index::ListRetained {
                 bucket_id: bucket.id.0,
                 prefix: prefix.to_owned(),
@@ -215,9 +196,6 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Retained, Error>> {
         Box::pin(async move {
             let mut sum = Retained::default();
-            if !self.can_retain().await? {
-                return Ok(sum);
-            }
             for batch in names.chunks(DELETES_AT_ONCE) {
                 let releases: Vec<_> =
                     batch.iter().map(|name| self.release(bucket, name)).collect();
@@ -282,9 +260,6 @@ impl Engine {
         bucket_id: u64,
     ) -> Result<Retained, Error> {
         let mut sum = Retained::default();
-        if !self.can_retain().await? {
-            return Ok(sum);
-        }
         for group in groups {
             match self.metadata().query_index(*group, query::Kind::RetainedUsage(bucket_id)).await?
             {

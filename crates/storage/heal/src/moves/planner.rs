@@ -4,9 +4,7 @@
 use crate::healer::Shared;
 use lakeport_jobs::{Failure, Job as Task};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{
-    ClusterMap, Drive, PlacementGroup, Position, basis_revision, level_of,
-};
+use lakeport_metadata::control::{ClusterMap, Drive, PlacementGroup, Position, basis_revision};
 use lakeport_placement::{
     DriveLocation, Move, PlacedGroup, PlacedPosition, PoolDrive, Stuck, plan_moves,
 };
@@ -26,8 +24,6 @@ const MOVING_TO_A_DRIVE: usize = 64;
 /// The most positions that move at a time in the cluster. Each move changes the map twice, and
 /// every node reads the map.
 const MOVING_MAX: usize = 256;
-/// The feature level from which every node fills its drives.
-const LEVEL: u32 = 2;
 
 /// Positions of closed groups that were concentrated on a node never spread out again. While a
 /// drive is down, the planner therefore waits this long before it concentrates them, which is
@@ -70,7 +66,7 @@ impl Shared {
                     balance: view.is_rebalanced(),
                     gather: missing_since.is_none_or(|since| since.elapsed() > GATHER_AFTER),
                 };
-                if idle == Some(basis) || map.cluster.feature_level < LEVEL {
+                if idle == Some(basis) {
                     return Ok(());
                 }
                 let plan = plan(&map, basis);
@@ -107,7 +103,6 @@ impl Shared {
             }))
         });
         for command in moves.chain(removals) {
-            debug_assert!(level_of(&command) <= LEVEL, "no node may stop at it");
             if let outcome::Kind::Refused(refused) = self.metadata.propose_control(command).await? {
                 tracing::info!(why = %refused.detail, "a planned move was refused; will replan");
             }

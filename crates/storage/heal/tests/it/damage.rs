@@ -131,7 +131,7 @@ async fn the_backlog_lists_each_class_once_and_the_least_redundant_first() {
     let home = world.bucket.group;
     let ids = writes.iter().map(WriteRef::id);
     let damage: Vec<_> = ids.zip([0b0001, 0b0001, 0b1000, 0b0110, 0b0001]).collect();
-    assert!(world.engine.record_damage(&damage).await.unwrap());
+    world.engine.record_damage(&damage).await.unwrap();
     let list = async |part: AtRisk<'_>| {
         let page = world.engine.writes_at_risk(home, part).await;
         page.unwrap().writes

@@ -26,7 +26,7 @@ const OTHERS: [u64; 3] = [2, 3, 4];
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     None,
-    /// As a release that does not know the call.
+    /// Refuses the call.
     Refuses,
     Hangs,
     /// Reports its first batch, and dies within the others.

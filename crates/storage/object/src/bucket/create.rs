@@ -42,11 +42,10 @@ impl Engine {
             let mut settings = index::BucketSettings {
                 versioning: request.versioning.to_row().into(),
                 tags: to_tags(&request.tags),
-                is_counted: self.has_change_log().await?,
+                is_counted: true,
                 ..Default::default()
             };
             if request.object_lock {
-                self.require_governance().await?;
                 settings.set_versioning(index::Versioning::Enabled);
                 settings.object_lock = Some(index::LockConfiguration::default());
             }

@@ -19,7 +19,7 @@ pub struct Usage {
     pub versions: u64,
     /// Current and noncurrent ones.
     pub delete_markers: u64,
-    /// False while a bucket of an earlier release is counted, or the upgrade is not finished. The numbers are too low then.
+    /// False while a bucket that had no counters is being counted. The numbers are too low then.
     pub is_complete: bool,
 }
 
@@ -32,7 +32,7 @@ impl Engine {
         Box::pin(async move {
             let map = self.range_map(bucket).await?;
             let mut usage = ranges::usage(self.metadata(), &map).await?.unwrap_or_default();
-            if usage.counts.is_none() && self.has_change_log().await? {
+            if usage.counts.is_none() {
                 self.set_bucket_settings(bucket, 0, SettingsChange::StartCounting).await?;
                 usage = ranges::usage(self.metadata(), &map).await?.unwrap_or_default();
             }

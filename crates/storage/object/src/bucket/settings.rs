@@ -85,9 +85,9 @@ pub enum SettingsChange {
     DefaultEncryption(Option<index::Encryption>),
     /// Adds or rewraps a key.
     Key(index::BucketKey),
-    /// Keeps the usage from now on, with or without a quota. Needs [`Engine::has_change_log`].
+    /// Keeps the usage from now on, with or without a quota.
     StartCounting,
-    /// Replaces the notification rules. Needs [`Engine::has_change_log`].
+    /// Replaces the notification rules.
     Notifications(index::NotificationRules),
     /// The recovery window in milliseconds; 0 ends it.
     RecoveryWindow(u64),
@@ -163,10 +163,7 @@ impl Engine {
                 SettingsChange::DefaultEncryption(default) => {
                     Change::DefaultEncryption(default.unwrap_or_default())
                 }
-                SettingsChange::RecoveryWindow(ms) => {
-                    self.require_recovery_window().await?;
-                    Change::RecoveryWindowMs(ms)
-                }
+                SettingsChange::RecoveryWindow(ms) => Change::RecoveryWindowMs(ms),
                 SettingsChange::Key(key) => Change::Key(key),
                 SettingsChange::StartCounting => Change::StartCounting(index::Done {}),
                 SettingsChange::Notifications(rules) => Change::Notifications(rules),
@@ -180,9 +177,6 @@ impl Engine {
                     name,
                 }),
             };
-            if !matches!(change, Change::Versioning(_) | Change::Tags(_) | Change::Document(_)) {
-                self.require_governance().await?;
-            }
             let command = command::Kind::SetBucketSettings(index::SetBucketSettings {
                 bucket_id: bucket.id.0,
                 based_on_revision: based_on,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_env::Mutant;
 use lakeport_kms::{DEFAULT_KEY, Error as KmsError, Key, Kms, key_name};
-use lakeport_metadata::control::{BUCKET_GOVERNANCE, ControlView};
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{BucketKey, Encryption, EncryptionMode};
 use lakeport_settings_core::{DefaultEncryption, ENCRYPTION_DEFAULT};
@@ -101,10 +101,6 @@ impl DefaultCache {
     }
 }
 
-fn has_level(view: &ControlView) -> Result<bool, MetadataError> {
-    Ok(view.map()?.is_some_and(|map| map.cluster.feature_level >= BUCKET_GOVERNANCE))
-}
-
 impl Engine {
     /// The master keys of this node. Fails if the engine was built without them.
     pub fn kms(&self) -> Result<&Kms, Error> {
@@ -114,20 +110,9 @@ impl Engine {
             .ok_or(Error::InvalidRequest { what: "this server has no KMS" })
     }
 
-    /// Checks that all nodes know encryption, Object Lock, expiration rules, quotas and bucket policies.
-    pub async fn require_governance(&self) -> Result<(), Error> {
-        match has_level(&self.metadata().control(Freshness::Confirmed).await?)? {
-            true => Ok(()),
-            false => Err(Error::InvalidRequest {
-                what: "this needs feature level 10: upgrade all nodes, and reset the setting feature_level.hold",
-            }),
-        }
-    }
-
     /// Checks that objects can be written with this encryption now.
     pub fn probe_encryption<'a>(&'a self, sse: &'a Sse) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.require_governance().await?;
             let (kms, name) = (self.kms()?, master_key(sse)?);
             let wrapped = kms.wrap(self, name, &self.new_key()).await?;
             kms.unwrap(name, &wrapped).await?;
@@ -156,9 +141,7 @@ impl Engine {
             DefaultEncryption::S3 if Mutant::SkippedEncryption.is_on() => None,
             DefaultEncryption::S3 => Some(Sse::S3),
             DefaultEncryption::Kms(key) => Some(Sse::Kms(key)),
-            DefaultEncryption::Off
-                if is_derived && self.kms().is_ok_and(Kms::is_in_use) && has_level(&view)? =>
-            {
+            DefaultEncryption::Off if is_derived && self.kms().is_ok_and(Kms::is_in_use) => {
                 Some(Sse::S3)
             }
             DefaultEncryption::Off => None,
@@ -178,7 +161,6 @@ impl Engine {
     }
 
     async fn key_of(&self, bucket: &BucketHandle, sse: Sse) -> Result<WriteKey, Error> {
-        self.require_governance().await?;
         let mut record = Encryption::default();
         match &sse {
             Sse::Customer(customer) => {

@@ -6,7 +6,7 @@ use crate::error::Error;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use lakeport_kms::{Error as KmsError, Ledger, Presence, Uses, Version};
-use lakeport_metadata::control::{Bucket, ControlView, PROTECTION};
+use lakeport_metadata::control::{Bucket, ControlView};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{self, MasterKeyRow};
 use lakeport_proto::index::{BucketKey, GetBucket, answer, query};
@@ -54,11 +54,6 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Option<u64>, Error>> {
         Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;
-            if !has_level(&view)? {
-                return Err(Error::InvalidRequest {
-                    what: "this needs feature level 11: upgrade all nodes, and reset the setting feature_level.hold",
-                });
-            }
             let (mut has_changed, mut n_buckets, mut after) = (false, 0, None);
             loop {
                 let page = self.page_of_keys(&view, &mut after).await?;
@@ -155,11 +150,7 @@ impl Engine {
         Ok(page)
     }
 
-    /// Below the feature level, the keys of buckets are the only record.
     async fn put_master_key(&self, row: MasterKeyRow) -> Result<(), Error> {
-        if !has_level(&self.metadata().control(Freshness::Linearizable).await?)? {
-            return Ok(());
-        }
         let put = control::command::Kind::PutMasterKey(row);
         match self.metadata().propose_control(put).await? {
             control::outcome::Kind::Refused(refused) => {
@@ -168,9 +159,4 @@ impl Engine {
             _ => Ok(()),
         }
     }
-}
-
-fn has_level(view: &ControlView) -> Result<bool, MetadataError> {
-    let map = view.map()?;
-    Ok(map.is_some_and(|map| map.cluster.feature_level >= PROTECTION))
 }

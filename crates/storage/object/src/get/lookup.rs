@@ -20,7 +20,7 @@ impl Engine {
         version: Option<&str>,
     ) -> Result<index::ObjectVersion, Error> {
         let (bucket_id, name) = (bucket.id.0, key.as_str().to_owned());
-        let ask = match self.view_of(bucket).await?.filter(|_| version.is_none()) {
+        let ask = match Self::view_of(bucket).filter(|_| version.is_none()) {
             None => query::Kind::Lookup(index::Lookup {
                 bucket_id,
                 key: name,

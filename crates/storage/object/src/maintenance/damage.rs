@@ -5,8 +5,6 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::heal_notes::{Finding, HealNote};
 use futures::future::BoxFuture;
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::PROTECTION;
 use lakeport_proto::index::{self, answer, command, outcome, query};
 use lakeport_shard::{Answer, DriveState};
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId, WriteId};
@@ -26,16 +24,12 @@ pub enum AtRisk<'a> {
 }
 
 impl Engine {
-    /// Puts shards, given as bits for each write, into the heal backlog. Returns `false`, with
-    /// nothing recorded, below feature level 11. It is safe to repeat.
+    /// Puts shards, given as bits for each write, into the heal backlog. It is safe to repeat.
     pub fn record_damage<'a>(
         &'a self,
         writes: &'a [(WriteId, u32)],
-    ) -> BoxFuture<'a, Result<bool, Error>> {
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if self.map(Freshness::Confirmed).await?.cluster.feature_level < PROTECTION {
-                return Ok(false);
-            }
             let mut by_home: BTreeMap<IndexGroupId, Vec<index::DamagedWrite>> = BTreeMap::new();
             for (write, shards) in writes {
                 let damaged = index::DamagedWrite {
@@ -48,8 +42,7 @@ impl Engine {
             let homes = by_home.into_iter();
             let marking = homes.map(|(home, writes)| self.mark_damaged(home, writes));
             let marked = futures::future::join_all(marking).await;
-            marked.into_iter().collect::<Result<(), Error>>()?;
-            Ok(true)
+            marked.into_iter().collect()
         })
     }
 
@@ -78,7 +71,7 @@ impl Engine {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let writes: Vec<_> = found.iter().map(|(_, id, bits)| (*id, *bits)).collect();
-            if matches!(self.record_damage(&writes).await, Ok(true)) {
+            if self.record_damage(&writes).await.is_ok() {
                 return;
             }
             for (group, write, shards) in found.iter().copied() {
@@ -96,8 +89,8 @@ impl Engine {
         matches!(answer, Answer::Failed { .. }) && status().is_some_and(|s| is_in_service(s.state))
     }
 
-    /// A page of the heal backlog of a home group, the least redundant writes first. Needs feature level 11, and omits
-    /// writes that have not changed since before that.
+    /// A page of the heal backlog of a home group, the least redundant writes first. It omits writes that have not
+    /// changed since before the index began to rank them.
     pub fn writes_at_risk<'a>(
         &'a self,
         home: IndexGroupId,

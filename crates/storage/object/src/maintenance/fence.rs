@@ -72,8 +72,8 @@ impl Engine {
     }
 
     /// Makes an index group refuse new writes in a placement group that were last checked against
-    /// an older epoch of it. Every such write that was committed is seen by later queries. Needs
-    /// feature level 9. It is safe to repeat.
+    /// an older epoch of it. Every such write that was committed is seen by later queries. It is
+    /// safe to repeat.
     pub fn fence_placement<'a>(
         &'a self,
         home: IndexGroupId,
@@ -91,8 +91,7 @@ impl Engine {
         })
     }
 
-    /// Makes an index group refuse all new writes in these placement groups. Needs
-    /// feature level 17. It is safe to repeat.
+    /// Makes an index group refuse all new writes in these placement groups. It is safe to repeat.
     pub fn fence_groups<'a>(
         &'a self,
         home: IndexGroupId,
@@ -111,7 +110,7 @@ impl Engine {
     }
 
     /// Undoes [`Self::fence_groups`] for the placement groups from `from` on that are open on the map.
-    /// Returns how many it found; repeat it until there are none. Needs feature level 17.
+    /// Returns how many it found; repeat it until there are none.
     pub fn reopen_groups(
         &self,
         home: IndexGroupId,
@@ -152,8 +151,7 @@ impl Engine {
         })
     }
 
-    /// Finds out which of `groups` hold writes of an index group. It is linearizable, and needs
-    /// feature level 17.
+    /// Finds out which of `groups` hold writes of an index group. It is linearizable.
     pub fn occupied<'a>(
         &'a self,
         home: IndexGroupId,

@@ -10,8 +10,7 @@ use crate::ranges::Via;
 use crate::stripes::Stripes;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::RETIRED_LAYOUTS;
-use lakeport_metadata::{Freshness, ranges};
+use lakeport_metadata::ranges;
 use lakeport_proto::index::{self, answer, command, outcome};
 use lakeport_types::{IndexGroupId, PlacementGroupId};
 use parking_lot::Mutex;
@@ -94,9 +93,8 @@ impl Engine {
         max: u32,
     ) -> BoxFuture<'a, Result<HeldWrites, Error>> {
         Box::pin(async move {
-            let level = self.map(Freshness::Confirmed).await?.cluster.feature_level;
             let ask = index::ListBodies {
-                with_pending: level >= RETIRED_LAYOUTS,
+                with_pending: true,
                 bucket_id: bucket.id.0,
                 placement_groups: groups.iter().map(|group| group.0).collect(),
                 after: after.unwrap_or_default(),

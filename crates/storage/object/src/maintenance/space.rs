@@ -8,7 +8,7 @@ use lakeport_shard::{DriveState, DriveStatus};
 use lakeport_types::IndexGroupId;
 
 impl Engine {
-    /// What each index group keeps on the drives, reading at most `rows_max` rows of a table. Needs feature level 20.
+    /// What each index group keeps on the drives, reading at most `rows_max` rows of a table.
     pub async fn space_of_groups(&self, rows_max: u32) -> Result<Vec<GroupSpace>, Error> {
         let mut all = Vec::new();
         for group in self.map(Freshness::Confirmed).await?.index_groups.keys() {
@@ -28,7 +28,7 @@ impl Engine {
         }
     }
 
-    /// Removes the part rows of the multipart objects that were released by a time. Needs feature level 20.
+    /// Removes the part rows of the multipart objects that were released by a time.
     pub async fn drop_released_parts(&self, through_ms: u64) -> Result<(), Error> {
         for group in self.map(Freshness::Confirmed).await?.index_groups.keys() {
             while self.space_of(*group, 0).await?.released_set_ms.is_some_and(|ms| ms <= through_ms)

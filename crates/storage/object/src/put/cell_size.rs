@@ -7,17 +7,16 @@
 
 use lakeport_checksum::BLOCK;
 use lakeport_erasure::Layout;
-use lakeport_metadata::control::SMALL_CELLS;
 use lakeport_shard::small_shard_footprint;
 use lakeport_types::Geometry;
 
 /// What an object may take beyond `size × (k+m)/k` in order to use fewer shards.
 const SLACK_BYTES: u64 = 32 * 1024;
 
-/// The cell size for a body of `size` bytes, if that is known, in a cluster of this feature level.
-pub(super) fn cell_bytes(geometry: Geometry, size: Option<u64>, feature_level: u32) -> u32 {
+/// The cell size for a body of `size` bytes, if that is known.
+pub(super) fn cell_bytes(geometry: Geometry, size: Option<u64>) -> u32 {
     let standard = Layout::cell_bytes_for(size, geometry.data);
-    let is_small = standard as usize == BLOCK && feature_level >= SMALL_CELLS;
+    let is_small = standard as usize == BLOCK;
     let Some(size) = size.filter(|_| is_small) else {
         return standard;
     };
@@ -46,16 +45,16 @@ fn footprint(layout: &Layout) -> u64 {
 mod tests {
     use super::*;
 
-    fn layout(k: u8, m: u8, size: u64, level: u32) -> Layout {
+    fn layout(k: u8, m: u8, size: u64) -> Layout {
         let geometry = Geometry::new(k, m).unwrap();
-        Layout::new(geometry, cell_bytes(geometry, Some(size), level), size).unwrap()
+        Layout::new(geometry, cell_bytes(geometry, Some(size)), size).unwrap()
     }
 
     #[test]
     fn small_objects_stay_close_to_their_nominal_size() {
         for (sizes, most) in [(20_000..100_000, 3), (100_000..8 * 65_536, 2)] {
             for size in sizes.step_by(32) {
-                let taken = footprint(&layout(8, 4, size, SMALL_CELLS));
+                let taken = footprint(&layout(8, 4, size));
                 assert!(taken <= most * size, "{size} takes {taken}");
             }
         }
@@ -63,18 +62,10 @@ mod tests {
 
     #[test]
     fn no_more_shards_are_used_than_that_needs() {
-        let n_cells =
-            |k, m, size: u64| size.div_ceil(layout(k, m, size, SMALL_CELLS).cell_bytes.into());
+        let n_cells = |k, m, size: u64| size.div_ceil(layout(k, m, size).cell_bytes.into());
         assert_eq!(n_cells(8, 4, 20_000), 3);
         assert_eq!(n_cells(8, 4, 100_000), 7);
         assert_eq!(n_cells(2, 2, 20_000), 1);
         assert_eq!(n_cells(1, 2, 60_000), 1);
-    }
-
-    #[test]
-    fn an_older_cluster_gets_whole_blocks() {
-        for size in [20_000, 100_000, 500_000] {
-            assert!(!layout(8, 4, size, SMALL_CELLS - 1).has_small_cells());
-        }
     }
 }

@@ -36,13 +36,12 @@ pub(super) struct Chosen {
     /// Bit i: the drive of shard i was much slower than others lately. It is written to and not waited for, as long as
     /// there are enough others.
     pub(super) slow: u32,
-    pub(super) feature_level: u32,
 }
 
 impl Chosen {
     /// The cell size for a body of `size` bytes, if that is known.
     pub(super) fn cell_bytes(&self, size: Option<u64>) -> u32 {
-        super::cell_size::cell_bytes(self.group.geometry, size, self.feature_level)
+        super::cell_size::cell_bytes(self.group.geometry, size)
     }
 }
 
@@ -178,12 +177,7 @@ fn take(known: Known<'_>, chosen: &Candidate<'_>, slow: &HashMap<DriveId, bool>)
     let positions = group.positions.iter().enumerate();
     let slow = positions.filter(|(_, position)| is_slow(position.drive));
     let slow = slow.fold(0, |bits, (shard, _)| bits | 1 << shard);
-    Chosen {
-        group: Arc::new(group),
-        unfit: chosen.unfit,
-        slow,
-        feature_level: known.map.cluster.feature_level,
-    }
+    Chosen { group: Arc::new(group), unfit: chosen.unfit, slow }
 }
 
 fn evaluate_group<'a>(

@@ -35,7 +35,7 @@ impl Engine {
             let mut command = make(bucket.range_epoch);
             (removing_key(&mut command), precondition_of_write(&mut command).is_some())
         };
-        let records = is_write && self.records_contents(bucket).await?;
+        let records = is_write && !lakeport_types::BucketName::is_internal(bucket.name.as_str());
         let retains = match key {
             Some(key) => self.retains(bucket, &key).await?,
             None => false,

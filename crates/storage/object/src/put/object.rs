@@ -10,8 +10,6 @@ use crate::object_meta::ObjectMeta;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_env::Randomness;
-use lakeport_metadata::control::PROTECTION;
-use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{self, Exemption, body, command, outcome};
 use lakeport_types::{ObjectKey, TimestampMs};
 
@@ -86,8 +84,7 @@ impl Engine {
 
     /// As [`Self::put`], for what the server must write to free space or to serve a read. What is
     /// stored already must bound the number and size of such writes, or they would be a way around
-    /// the quota. Their bytes count as usage. Until the cluster has the feature level
-    /// [`PROTECTION`], nothing is exempt.
+    /// the quota. Their bytes count as usage.
     pub fn put_exempt<'a>(
         &'a self,
         request: PutRequest<'a>,
@@ -97,22 +94,18 @@ impl Engine {
         self.put_from(request, body, exemption, None)
     }
 
-    /// As [`Self::put_exempt`]. With an `origin`, which needs feature level 12, the version keeps the time, ID and ETag
-    /// that it has in another store.
+    /// As [`Self::put_exempt`]. With an `origin`, the version keeps the time, ID and ETag that it has in another store.
     pub fn put_from<'a>(
         &'a self,
         request: PutRequest<'a>,
         body: BodyStream,
-        mut exemption: Exemption,
+        exemption: Exemption,
         origin: Option<index::Origin>,
     ) -> BoxFuture<'a, Result<Committed, Error>> {
         Box::pin(async move {
             let _counted = self.count_upload();
             request.meta.check()?;
             self.require_writable(&request.bucket.name).await?;
-            if exemption != Exemption::None && !self.has_protection_level().await? {
-                exemption = Exemption::None;
-            }
             self.check_lock(request.bucket, request.meta.lock).await?;
             if exemption == Exemption::None {
                 self.check_quota(request.bucket, &request.key, request.size).await?;
@@ -174,16 +167,6 @@ impl Engine {
             let commit = Box::pin(self.commit(request.bucket, hold, make));
             committed(Box::pin(self.between_barriers(request.bucket, commit)).await?)
         })
-    }
-
-    pub async fn has_protection_level(&self) -> Result<bool, Error> {
-        self.has_level(PROTECTION).await
-    }
-
-    pub async fn has_level(&self, level: u32) -> Result<bool, Error> {
-        let view = self.metadata().control(Freshness::Confirmed).await?;
-        let map = view.map().map_err(MetadataError::from)?;
-        Ok(map.is_some_and(|map| map.cluster.feature_level >= level))
     }
 }
 

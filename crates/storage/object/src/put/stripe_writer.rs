@@ -34,8 +34,8 @@ pub(super) struct StripeWriter {
     engine: Engine,
     codec: Codec,
     cell_bytes: u32,
-    /// Of the cluster, if the size of the body was not announced.
-    level_if_unsized: Option<u32>,
+    /// Whether the size of the body was announced.
+    is_sized: bool,
     write: WriteId,
     group: Arc<Group>,
     store: Arc<dyn ShardStore>,
@@ -98,7 +98,7 @@ impl StripeWriter {
             engine: engine.clone(),
             codec: engine.codec(geometry),
             cell_bytes,
-            level_if_unsized: announced.is_none().then_some(chosen.feature_level),
+            is_sized: announced.is_some(),
             write,
             store: engine.shards(),
             stall: engine.settings().append_stall,
@@ -185,10 +185,10 @@ impl StripeWriter {
     /// the cells of its size: parity cells are as long as the first data cell, so it would be stored up to m+1 times.
     async fn fit_cells(&mut self) -> Result<(), Error> {
         let (len, size) = (self.stripe.len(), Some(self.size));
-        let Some(level) = self.level_if_unsized.filter(|_| len as u64 == self.size) else {
+        if self.is_sized || len as u64 != self.size {
             return Ok(());
-        };
-        let cell_bytes = super::cell_size::cell_bytes(self.group.geometry, size, level);
+        }
+        let cell_bytes = super::cell_size::cell_bytes(self.group.geometry, size);
         if cell_bytes == self.cell_bytes {
             return Ok(());
         }

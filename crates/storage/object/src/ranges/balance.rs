@@ -4,7 +4,7 @@ use super::RangeSelector;
 use super::load::{Sample, middle_folder};
 use crate::engine::Engine;
 use crate::error::Error;
-use lakeport_metadata::control::{ControlView, PROTECTION};
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::ranges::{self, RANGES_MAX, Range, RangeMap};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::NodeState;
@@ -35,10 +35,13 @@ struct Plan {
     target: IndexGroupId,
 }
 
-fn is_automatic(view: &ControlView) -> Result<bool, MetadataError> {
-    Ok(RANGES_AUTO.get(view) != RangeMode::Off
+fn is_automatic(view: &ControlView) -> bool {
+    // The groups of a single node share its drives and CPUs, so it splits only if the operator asks for that.
+    let is_cluster = view.map().is_ok_and(|map| map.is_some_and(|map| map.nodes.len() > 1));
+    let is_chosen = matches!(view.setting_value(RANGES_AUTO.name()), Ok(Some(_)));
+    (is_cluster || is_chosen)
+        && RANGES_AUTO.get(view) != RangeMode::Off
         && !view.is_restore_pending()
-        && view.map()?.is_some_and(|map| map.cluster.feature_level >= PROTECTION))
 }
 
 fn map_of(view: &ControlView, bucket: &str) -> Result<Option<RangeMap>, MetadataError> {
@@ -108,7 +111,7 @@ impl Engine {
         let view = self.metadata().control(Freshness::Confirmed).await?;
         let is_wanted = RANGES_AUTO.get(&view) == RangeMode::On
             || map_of(&view, bucket)?.is_some_and(|map| !map.is_single());
-        if !is_wanted || !is_automatic(&view)? {
+        if !is_wanted || !is_automatic(&view) {
             return Ok(());
         }
         let map = map_of(&self.metadata().control(Freshness::Linearizable).await?, bucket)?;
@@ -140,7 +143,7 @@ impl Engine {
             return Ok(false);
         }
         let view = self.metadata().control(Freshness::Confirmed).await?;
-        if !is_automatic(&view)? {
+        if !is_automatic(&view) {
             return Ok(false);
         }
         let planned = Box::pin(self.plan_balance(&view, &sample, elapsed)).await;

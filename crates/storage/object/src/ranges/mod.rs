@@ -28,8 +28,6 @@ pub(crate) struct RangeState {
     throttles: throttle::Throttles,
     /// Until then, on the monotonic clock, the balancer does not look for a range to split by size.
     measure_after: parking_lot::Mutex<Duration>,
-    /// Shared by the steps of the background jobs; exclusive while a backup takes its snapshots.
-    pause: tokio::sync::RwLock<()>,
 }
 
 impl Default for RangeState {
@@ -39,7 +37,6 @@ impl Default for RangeState {
             load: load::WriteSamples::default(),
             throttles: throttle::Throttles::default(),
             measure_after: parking_lot::Mutex::default(),
-            pause: tokio::sync::RwLock::default(),
         }
     }
 }

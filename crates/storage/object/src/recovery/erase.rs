@@ -30,7 +30,6 @@ pub(super) fn erase_command(row: &ErasureRow, bucket: &Bucket, offset: u64) -> O
 impl Engine {
     /// Dates a new erasure so that it covers every removal that has been acknowledged, whichever node's clock stamped it.
     pub async fn date_erasure(&self, row: &mut ErasureRow) -> Result<(), Error> {
-        self.require_recovery_window().await?;
         let view = self.metadata().control(Freshness::Linearizable).await?;
         let offset = view.site().map_err(MetadataError::from)?.bucket_offset;
         row.at_ms = self.clock().wall().0;
@@ -48,7 +47,6 @@ impl Engine {
 
     /// Records an erasure or its progress, and removes the records `forget`. Returns its id.
     pub async fn record_erasure(&self, row: ErasureRow, forget: Vec<u64>) -> Result<u64, Error> {
-        self.require_recovery_window().await?;
         let put = control::command::Kind::PutErasure(PutErasure { row: Some(row), forget });
         match self.metadata().propose_control(put).await? {
             control::outcome::Kind::Done(done) => Ok(done.revision),

@@ -13,7 +13,7 @@ use crate::bucket::{BucketHandle, SettingsChange};
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::retained::ReadView;
-use lakeport_metadata::control::{Bucket, ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::{Bucket, ControlView};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::window_command::Kind;
 use lakeport_proto::index::{self, Retained, answer, command, outcome, query};
@@ -103,16 +103,6 @@ fn buckets_named(view: &ControlView, name: &str) -> Result<Vec<Bucket>, Metadata
 }
 
 impl Engine {
-    /// Whether the cluster has the feature level for recovery windows.
-    pub async fn has_recovery_window(&self) -> Result<bool, Error> {
-        self.has_level(RECOVERY_WINDOW).await
-    }
-
-    pub(crate) async fn require_recovery_window(&self) -> Result<(), Error> {
-        let what = "recovery windows need feature level 16: upgrade all nodes, and reset the setting feature_level.hold";
-        self.has_recovery_window().await?.then_some(()).ok_or(Error::InvalidRequest { what })
-    }
-
     /// Sets a bucket's own window, in place of one that it got on a standby. Zero ends it, and releases what it holds.
     pub async fn set_recovery_window(
         &self,
@@ -139,7 +129,6 @@ impl Engine {
                 view.bucket(name).map_err(MetadataError::from)?.filter(Bucket::is_visible)
             && let Some(row) = self.home_row(found.id, found.index_group).await?
             && row.window.is_none()
-            && self.has_recovery_window().await?
         {
             let bucket = BucketHandle::of(name_of(&found)?, found.index_group, &row);
             // The revision keeps it from replacing a window that the owner sets at the same time.
@@ -173,9 +162,7 @@ impl Engine {
             return Ok(());
         };
         let Some(row) = self.home_row(found.id, found.index_group).await? else { return Ok(()) };
-        if row.window.as_ref().map_or(0, |window| window.standby_ms) == wanted_ms
-            || !self.has_recovery_window().await?
-        {
+        if row.window.as_ref().map_or(0, |window| window.standby_ms) == wanted_ms {
             return Ok(());
         }
         let bucket = BucketHandle::of(name_of(&found)?, found.index_group, &row);
@@ -204,10 +191,8 @@ impl Engine {
         from: TimestampMs,
         to: TimestampMs,
     ) -> Result<(), Error> {
-        if self.has_recovery_window().await? {
-            let gap = index::WindowGap { from_ms: from.0, to_ms: to.0 };
-            self.change_window(bucket.id, bucket.group, Kind::Gap(gap)).await?;
-        }
+        let gap = index::WindowGap { from_ms: from.0, to_ms: to.0 };
+        self.change_window(bucket.id, bucket.group, Kind::Gap(gap)).await?;
         Ok(())
     }
 

@@ -35,21 +35,19 @@ impl Engine {
     /// The holdings by bucket id, and the oldest versions of all.
     async fn holdings(&self, n_oldest: u16) -> Result<(BTreeMap<u64, Holdings>, Holdings), Error> {
         let (mut by_bucket, mut oldest) = (BTreeMap::<u64, Holdings>::new(), Holdings::new());
-        if self.has_recovery_window().await? {
-            let map = self.map(Freshness::Confirmed).await?;
-            let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
-            for groups in groups.chunks(QUERIES_AT_ONCE) {
-                let asking: Vec<_> =
-                    groups.iter().map(|id| self.measure_windows(*id, 0, n_oldest.into())).collect();
-                let usages = try_join_all(asking).await?;
-                for (group, usage) in groups.iter().zip(usages) {
-                    for holding in usage.buckets {
-                        by_bucket.entry(holding.bucket_id).or_default().push((*group, holding));
-                    }
-                    oldest.extend(usage.oldest.into_iter().map(|one| (*group, one)));
-                    oldest.sort_by_key(|(_, one)| one.oldest_ms);
-                    oldest.truncate(n_oldest.into());
+        let map = self.map(Freshness::Confirmed).await?;
+        let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
+        for groups in groups.chunks(QUERIES_AT_ONCE) {
+            let asking: Vec<_> =
+                groups.iter().map(|id| self.measure_windows(*id, 0, n_oldest.into())).collect();
+            let usages = try_join_all(asking).await?;
+            for (group, usage) in groups.iter().zip(usages) {
+                for holding in usage.buckets {
+                    by_bucket.entry(holding.bucket_id).or_default().push((*group, holding));
                 }
+                oldest.extend(usage.oldest.into_iter().map(|one| (*group, one)));
+                oldest.sort_by_key(|(_, one)| one.oldest_ms);
+                oldest.truncate(n_oldest.into());
             }
         }
         Ok((by_bucket, oldest))

@@ -6,7 +6,6 @@ use crate::healer::Shared;
 use crate::job::Job;
 use crate::pass::{PAGE, report};
 use futures::StreamExt;
-use lakeport_metadata::control::PLACEMENT_FENCES;
 use lakeport_object::maintenance::{Placed, WriteRef};
 use lakeport_types::IndexGroupId;
 use std::sync::Arc;
@@ -53,7 +52,7 @@ impl Refill {
         let map = self.shared.newest_map().await?;
         let mut missed = Missed::default();
         for home in map.index_groups.keys() {
-            if is_last_pass && map.cluster.feature_level >= PLACEMENT_FENCES {
+            if is_last_pass {
                 let engine = &self.shared.engine;
                 engine.fence_placement(*home, &self.placed).await?;
             }

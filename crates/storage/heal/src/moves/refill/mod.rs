@@ -16,8 +16,7 @@
 //! A position is released after a pass over all writes of its group that found or rebuilt
 //! everything. That last pass begins when no writer can still use a map without the new drive, and
 //! first sets a placement fence in each index group. A delayed commit that relies on the lost drive
-//! is therefore either seen by the pass or refused. Below feature level 9 there is no fence, and a
-//! read or the next scrub finds such a write.
+//! is therefore either seen by the pass or refused.
 
 mod group;
 mod plan;

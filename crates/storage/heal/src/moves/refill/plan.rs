@@ -1,6 +1,6 @@
 use super::super::steps::positions_of;
 use crate::duties::Duties;
-use lakeport_metadata::control::{ClusterMap, PlacementGroup, REBUILD_BY_LOCALITY};
+use lakeport_metadata::control::{ClusterMap, PlacementGroup};
 use lakeport_types::{DriveId, NodeId, PlacementGroupId};
 use std::collections::BTreeSet;
 
@@ -44,7 +44,6 @@ impl Plan {
         let node_of = |drive: DriveId| map.drives.get(&drive).map(|drive| drive.node);
         let (mut workers, mut receivers) = (BTreeSet::<NodeId>::new(), BTreeSet::new());
         let mut gaps = BTreeSet::new();
-        let by_most = map.cluster.feature_level >= REBUILD_BY_LOCALITY;
         for group in map.placement_groups.values() {
             let home = |position: u8| group.positions[usize::from(position)].drive;
             let is_up = |position: &u8| !map.is_known_down(home(*position));
@@ -60,8 +59,7 @@ impl Plan {
             // The node with the most sources fetches the least. The first position wins ties.
             let n_with = |drive: &&DriveId| {
                 let node = node_of(**drive);
-                let with = sources.iter().filter(|d| node_of(**d) == node);
-                with.filter(|_| by_most).count()
+                sources.iter().filter(|d| node_of(**d) == node).count()
             };
             let Some(worker) = sources.iter().rev().max_by_key(n_with) else {
                 continue;
@@ -119,7 +117,7 @@ mod tests {
             incarnation: 1,
             started: TimestampMs(0),
             joined: TimestampMs(0),
-            feature_level: 1,
+            feature_level: lakeport_metadata::control::FEATURE_LEVEL,
             leaving_since: None,
             lost: false,
             metadata_copies: None,
@@ -147,7 +145,7 @@ mod tests {
             cluster: ClusterInfo {
                 id: ClusterId(Uuid::from_u128(1)),
                 bootstrapped: TimestampMs(0),
-                feature_level: 1,
+                feature_level: lakeport_metadata::control::FEATURE_LEVEL,
             },
             revision: 1,
             nodes: (1..=6).map(|n| (NodeId(n.into()), node_row(n))).collect(),
@@ -223,11 +221,6 @@ mod tests {
         group.positions.push(Position { drive: drive(4), previous: None });
         map.drives.get_mut(&drive(4)).unwrap().node = NodeId(3);
         replace(&mut map, 1, 11);
-        // While nodes of an older release take part, their rule applies: the node of the first
-        // healthy drive does the work.
-        assert_eq!(plan(&map, Tends(&[2])), [(0, 0b1)]);
-        assert_eq!(plan(&map, Tends(&[11, 3, 4])), []);
-        map.cluster.feature_level = REBUILD_BY_LOCALITY;
         assert_eq!(plan(&map, Tends(&[3])), [(0, 0b1)]);
         assert_eq!(plan(&map, Tends(&[11, 2, 4])), []);
     }
