@@ -68,9 +68,7 @@ fn access_denied(message: String, diagnostics: &[Diagnostic]) -> S3Error {
 
 /// An object that delete protection keeps.
 pub(crate) fn from_protected(protected: Protected) -> S3Error {
-    let (Protected::Needed(table) | Protected::Published(table) | Protected::Unreadable(table, _)) =
-        &protected
-    else {
+    let (Protected::Needed(table) | Protected::Unreadable(table, _)) = &protected else {
         return slow_down("delete protection can't be checked now, try again");
     };
     metrics::counter!("lakeport_s3_protected_objects_total").increment(1);

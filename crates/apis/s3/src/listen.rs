@@ -3,7 +3,6 @@
 use crate::auth::Signer;
 use crate::convert::names;
 use crate::error::{from_denied, from_engine};
-use crate::ops::require_change_log;
 use crate::query::{parameter, parameters};
 use axum::body::Body;
 use axum::response::IntoResponse;
@@ -89,7 +88,6 @@ impl Listeners {
             ..NotificationRule::default()
         };
         let found = self.engine.bucket(&names::bucket(bucket)?).await.map_err(from_engine)?;
-        require_change_log(&self.engine).await?;
         let slot = Arc::clone(&self.slots).try_acquire_owned();
         let slot = slot.map_err(|_| {
             s3_error!(SlowDown, "This node has {LISTENERS_MAX} listeners already: use a webhook.")

@@ -1,22 +1,20 @@
 //! Delete protection: the files that the latest version of a shared Delta table needs can't be deleted or overwritten.
-//! Below feature level 14, where the store retains nothing, the same holds for its published version.
 //!
 //! A key outside protected tables costs a lookup in memory. For a key inside, the table's log decides, and if that can't be
 //! read the object stays.
 
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{ControlView, Publishing, ReadError, SHARE_HISTORY, TableSource};
+use lakeport_metadata::control::{ControlView, ReadError, TableSource};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_object::{BucketHandle, Engine, GetRequest};
 use lakeport_table_read::low_level::NeededFiles;
-use lakeport_table_read::{Error as TableError, KEPT_FOR_PUBLISHING, TableReader, TableRef};
+use lakeport_table_read::{Error as TableError, TableReader, TableRef};
 use lakeport_types::{ErrorClass, HasClass, ObjectKey};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Tables whose needed files are cached, with eight bytes for each file.
 const CACHED_TABLES: usize = 32;
@@ -30,12 +28,6 @@ pub enum Protected {
         remedy = .0.code().advice()
     )]
     Needed(SharedAs),
-    /// A version that is or will be published needs it.
-    #[error(
-        "{KEPT_FOR_PUBLISHING} '{0}'. It can be deleted once a later version is published, or after: {remedy}",
-        remedy = .0.code().advice()
-    )]
-    Published(SharedAs),
     /// A protected table may need it.
     #[error(
         "Table '{0}' may need this object: its share has delete protection, and its log can't be read ({1}). To repair or \
@@ -53,26 +45,12 @@ pub struct SharedAs {
     share: String,
     schema: String,
     table: String,
-    kept: Kept,
-}
-
-/// Which versions of a table must stay readable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kept {
-    Latest,
-    /// This one, and whether all later ones too.
-    Published(u64, bool),
-    /// All from the last one of this age on.
-    Delayed(Duration),
 }
 
 impl SharedAs {
     pub(crate) fn code(&self) -> Code<'_> {
-        let Self { share, schema, table, kept } = self;
-        match kept {
-            Kept::Latest => Code::DeleteProtected { share, schema, table },
-            _ => Code::KeptForPublishing { share, schema, table },
-        }
+        let Self { share, schema, table } = self;
+        Code::DeleteProtected { share, schema, table }
     }
 }
 
@@ -80,46 +58,32 @@ impl SharedAs {
 #[derive(Default)]
 struct Tables {
     revision: u64,
-    /// Whether the store retains the deleted files of published versions.
-    retains: bool,
-    buckets: HashMap<String, HashMap<String, Vec<SharedAs>>>,
+    /// The first shared table with delete protection in each folder.
+    buckets: HashMap<String, HashMap<String, SharedAs>>,
     /// The bucket and folder of every shared Delta table, protected or not.
     shared: HashSet<(String, String)>,
 }
 
 impl Tables {
     fn read(view: &ControlView) -> Result<Self, ReadError> {
-        let mut buckets: HashMap<String, HashMap<String, Vec<SharedAs>>> = HashMap::new();
-        let (retains, mut shared) = (view.has_level(SHARE_HISTORY)?, HashSet::new());
+        let mut buckets: HashMap<String, HashMap<String, SharedAs>> = HashMap::new();
+        let mut shared = HashSet::new();
         view.for_each_shared_table(|share, table| {
             let TableSource::Delta { bucket, location } = &table.source else {
                 return;
             };
             shared.insert((bucket.clone(), location.clone()));
-            let published = match (&table.publishing, &table.published) {
-                _ if retains => None,
-                (Publishing::Delayed(delay), _) => Some(Kept::Delayed(*delay)),
-                (_, Some(published)) => {
-                    Some(Kept::Published(published.version, table.needs_later_versions()))
-                }
-                _ => None,
-            };
-            let latest = table.options.delete_protection.then_some(Kept::Latest);
-            for kept in latest.into_iter().chain(published) {
+            if table.options.delete_protection {
                 let folders = buckets.entry(bucket.clone()).or_default();
-                let names = folders.entry(location.clone()).or_default();
-                if names.iter().all(|name| name.kept != kept) {
-                    names.push(SharedAs {
-                        share: share.name.clone(),
-                        schema: table.schema.clone(),
-                        table: table.name.clone(),
-                        kept,
-                    });
-                }
+                folders.entry(location.clone()).or_insert_with(|| SharedAs {
+                    share: share.name.clone(),
+                    schema: table.schema.clone(),
+                    table: table.name.clone(),
+                });
             }
         })?;
         let revision = view.shares_revision();
-        Ok(Self { revision, retains, buckets, shared })
+        Ok(Self { revision, buckets, shared })
     }
 
     /// The folders of the protected tables that may need an object. Tables can be nested.
@@ -132,7 +96,7 @@ impl Tables {
             [""].into_iter().chain(parents).filter_map(|folder| folders.get_key_value(folder));
         tables
             .filter(|(folder, _)| NeededFiles::may_include(&TableRef::new(bucket, folder), key))
-            .flat_map(|(folder, names)| names.iter().map(|name| (folder.as_str(), name)))
+            .map(|(folder, name)| (folder.as_str(), name))
             .collect()
     }
 }
@@ -145,7 +109,7 @@ pub struct DeleteProtection {
     engine: Engine,
     reader: Arc<TableReader>,
     tables: Mutex<Option<Arc<Tables>>>,
-    needed: Cache<(TableRef, Kept), Cached>,
+    needed: Cache<TableRef, Cached>,
 }
 
 impl DeleteProtection {
@@ -215,22 +179,19 @@ impl DeleteProtection {
             Ok(tables) => tables,
             Err(error) => return vec![Err(error); keys.len()],
         };
-        let mut by_table: HashMap<(&str, Kept), (&SharedAs, Vec<usize>)> = HashMap::new();
+        let mut by_table: HashMap<&str, (&SharedAs, Vec<usize>)> = HashMap::new();
         for (at, key) in keys.iter().enumerate() {
             for (folder, name) in tables.around(bucket, key) {
-                by_table.entry((folder, name.kept)).or_insert((name, Vec::new())).1.push(at);
+                by_table.entry(folder).or_insert((name, Vec::new())).1.push(at);
             }
         }
         let mut results = vec![Ok(()); keys.len()];
-        for ((folder, kept), (name, positions)) in by_table {
+        for (folder, (name, positions)) in by_table {
             let inside: Vec<&str> = positions.iter().map(|at| keys[*at]).collect();
-            let needed = self.needed((TableRef::new(bucket, folder), kept), &inside).await;
+            let needed = self.needed(TableRef::new(bucket, folder), &inside).await;
             for at in positions {
                 results[at] = Err(match &needed {
-                    Ok(needed) if needed.contains(keys[at]) => match kept {
-                        Kept::Latest => Protected::Needed(name.clone()),
-                        _ => Protected::Published(name.clone()),
-                    },
+                    Ok(needed) if needed.contains(keys[at]) => Protected::Needed(name.clone()),
                     Ok(_) | Err(TableError::NotATable { .. }) => continue,
                     Err(error) => match error.class() {
                         ErrorClass::Unavailable | ErrorClass::Throttled => Protected::Unavailable,
@@ -247,7 +208,6 @@ impl DeleteProtection {
         let view = view.map_err(|_| Protected::Unavailable)?;
         let mut known = self.tables.lock();
         if let Some(known) = known.as_ref().filter(|known| known.revision >= view.shares_revision())
-            && (known.retains || !view.has_level(SHARE_HISTORY).unwrap_or(false))
         {
             return Ok(Arc::clone(known));
         }
@@ -259,34 +219,14 @@ impl DeleteProtection {
     }
 
     /// Requests for one table wait for each other, so that a VACUUM with many threads reads the log once.
-    async fn needed(
-        &self,
-        table: (TableRef, Kept),
-        keys: &[&str],
-    ) -> Result<Arc<NeededFiles>, TableError> {
+    async fn needed(&self, table: TableRef, keys: &[&str]) -> Result<Arc<NeededFiles>, TableError> {
         let cached = self.needed.get(&table).unwrap_or_else(|| {
             let cached = Cached::default();
             self.needed.insert(table.clone(), Arc::clone(&cached));
             cached
         });
         let mut known = cached.lock().await;
-        let (reader, (table, kept)) = (&self.reader, &table);
-        let needed = match *kept {
-            Kept::Latest => reader.needed_files(table, known.clone(), keys),
-            Kept::Published(version, with_later) => {
-                reader.published_files(table, known.clone(), (version, with_later))
-            }
-            Kept::Delayed(delay) => {
-                let view = self.metadata.control(Freshness::Confirmed).await;
-                let time = view.map_err(|_| TableError::Busy)?.delayed_until(delay);
-                let first = match reader.committed_by(table, time).await? {
-                    Some(version) => version,
-                    None => reader.version_from(table, 0).await?,
-                };
-                reader.published_files(table, known.clone(), (first, true))
-            }
-        };
-        let needed = needed.await?;
+        let needed = self.reader.needed_files(&table, known.clone(), keys).await?;
         *known = Some(Arc::clone(&needed));
         Ok(needed)
     }

@@ -47,7 +47,7 @@ impl Heads {
     }
 }
 
-/// The change logs of a cluster at feature level 12. Every method fails if a group does not respond.
+/// The change logs of a cluster. Every method fails if a group does not respond.
 #[derive(Clone)]
 pub struct Logs(pub Arc<dyn MetadataClient>);
 

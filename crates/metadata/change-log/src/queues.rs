@@ -1,4 +1,4 @@
-//! The rows that a reader keeps beside its cursor, from feature level 16 on. They are in the first index group.
+//! The rows that a reader keeps beside its cursor. They are in the first index group.
 
 use crate::logs::{Heads, Logs};
 use lakeport_metadata::MetadataError;

@@ -4,7 +4,7 @@ use crate::world::World;
 use lakeport_gateway::{Context, Requester, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, REPLICATION, level_of};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{AccessKeyRow, PutAccessKey, command};
 
 const ALL: &str = r#"{"Effect":"Allow","Action":"*","Resource":"*"}"#;
@@ -25,7 +25,6 @@ async fn world_with_key(owner: &str, statements: &str) -> World {
         key: Some(AccessKeyRow { policy, ..key.into() }),
         based_on: None,
     });
-    assert_eq!(level_of(&put), REPLICATION);
     world.propose(put).await;
     world
 }

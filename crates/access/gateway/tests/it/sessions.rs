@@ -6,7 +6,6 @@ use lakeport_gateway::{
     TemporaryCredentials,
 };
 use lakeport_iam::Action;
-use lakeport_types::{ErrorClass, HasClass};
 use std::time::Duration;
 
 const ALL: &str = r#"{"Effect":"Allow","Action":"*","Resource":"*"}"#;
@@ -187,15 +186,6 @@ async fn refusals() {
         let error = refused(principal, 900, None).await;
         assert!(matches!(error, SessionError::NotAllowed), "{error:?}");
     }
-}
-
-/// Nodes of the version before would have refused the credentials that a newer one gave.
-#[tokio::test]
-async fn none_are_made_before_every_node_knows_them() {
-    let world = World::at_level(2).await;
-    let root = world.principal(ROOT).await;
-    let error = world.gateway.assume_role(&root, None, None).await.unwrap_err();
-    assert_eq!(error.class(), ErrorClass::Unavailable);
 }
 
 #[tokio::test]

@@ -35,10 +35,6 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn new() -> Self {
-        Self::at_level(FEATURE_LEVEL).await
-    }
-
-    pub(crate) async fn at_level(feature_level: u32) -> Self {
         let clock = Arc::new(ManualClock::at(T0));
         let metadata = Arc::new(Lagging {
             newest: MemoryMetadata::with_clock(2, clock.clone()),
@@ -62,8 +58,12 @@ impl World {
         world
             .propose(command::Kind::Initialize(Initialize {
                 cluster_id: Bytes::from_static(&[1; 16]),
-                feature_level,
-                nodes: vec![NodeRow { node_id: 1, feature_level, ..NodeRow::default() }],
+                feature_level: FEATURE_LEVEL,
+                nodes: vec![NodeRow {
+                    node_id: 1,
+                    feature_level: FEATURE_LEVEL,
+                    ..NodeRow::default()
+                }],
                 index_groups: vec![IndexGroupRow {
                     index_group: 1,
                     voters: vec![1],

@@ -45,7 +45,6 @@ async fn change(
         if access == there.clone().unwrap_or_default() {
             return Ok(());
         }
-        api.engine.require_governance().await.map_err(from_engine)?;
         let before = there.as_ref().map_or("", |row| row.policy.as_str());
         lakeport_gateway::audit::bucket_policy(
             (name, bucket.id.0),
@@ -104,9 +103,6 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
     let PutBucketPolicyInput { bucket, policy, .. } = req.input;
     handle(api, &bucket).await?;
-    if lakeport_iam::minio::has_minio_id(&policy) {
-        super::import::require_level(api, "The spelling ID for Id").await?;
-    }
     let edit = |view: &ControlView, access: &mut BucketAccessRow| {
         check_bucket_policy(view, &bucket, &policy).map_err(|refusal| match refusal {
             PolicyRefusal::Malformed(_) => s3_error!(MalformedPolicy, "{refusal}"),

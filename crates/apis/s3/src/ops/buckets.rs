@@ -7,7 +7,6 @@ use crate::error::from_engine;
 use crate::xml::Document;
 use lakeport_gateway::{Context, Principal, Resource, required_revision, revision_tag};
 use lakeport_iam::Action;
-use lakeport_metadata::control::PROTECTION;
 use lakeport_object::{
     BucketEntry, BucketPage, BucketSettings, Configuration, SettingsChange, Versioning,
 };
@@ -99,21 +98,6 @@ pub(crate) async fn put_document(
 ) -> S3Result<()> {
     let (name, body) = (name.to_owned(), document.map(|document| document.0));
     configure(api, bucket, SettingsChange::Document { name, body }).await
-}
-
-/// Whether all nodes know the settings of feature level 11.
-pub(super) async fn has_protection_level(api: &Operations) -> S3Result<bool> {
-    api.engine.has_protection_level().await.map_err(from_engine)
-}
-
-pub(super) async fn require_protection_level(api: &Operations) -> S3Result<()> {
-    match has_protection_level(api).await? {
-        true => Ok(()),
-        false => Err(s3_error!(
-            InvalidRequest,
-            "This setting needs feature level {PROTECTION}: upgrade all nodes, and reset the setting feature_level.hold."
-        )),
-    }
 }
 
 pub(crate) async fn list(
@@ -285,7 +269,7 @@ pub(crate) async fn put_versioning(
     };
     let change = SettingsChange::Versioning(versioning);
     configure_if(api, &req.input.bucket, change, (Configuration::Versioning, &req.headers)).await?;
-    if configuration.mfa_delete.is_some() && has_protection_level(api).await? {
+    if configuration.mfa_delete.is_some() {
         put_document(api, &req.input.bucket, MFA_DELETE_DISABLED, Some(Document::EMPTY)).await?;
     }
     Ok(S3Response::new(PutBucketVersioningOutput {}))

@@ -4,7 +4,6 @@ use crate::access::S3Caller;
 use crate::api::Operations;
 use crate::convert::{meta, names};
 use crate::error::{from_denied, from_engine};
-use crate::ops::buckets::has_protection_level;
 use crate::ops::ownership;
 use crate::ops::tagging::BUCKET_TAGS_MAX;
 use crate::xml::Document;
@@ -36,11 +35,7 @@ pub(crate) async fn run(
             s3_caller.authorize(&api.gateway, action, &bucket).await?;
         }
     }
-    let mut ownership =
-        match input.object_ownership.as_ref().map(ownership::validated).transpose()? {
-            Some(value) if has_protection_level(api).await? => Some(value),
-            _ => None,
-        };
+    let mut ownership = input.object_ownership.as_ref().map(ownership::validated).transpose()?;
     if ownership.is_some() {
         let (action, context) = (Action::PutBucketOwnershipControls, &s3_caller.context);
         let refusal = api.gateway.refuse_if_denied(&s3_caller.principal, action, &bucket, context);

@@ -7,7 +7,6 @@ use crate::api::Operations;
 use crate::convert::names;
 use crate::error::{from_engine, from_protected};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::BOUNDED_RETENTION;
 use lakeport_metadata::index::commit_of_file;
 use lakeport_object::{BucketHandle, Error, GetRequest};
 use lakeport_settings::DELTA_COMMIT_GUARD;
@@ -45,16 +44,13 @@ impl CommitRules {
             .control(Freshness::Confirmed)
             .await
             .map_err(|error| from_engine(error.into()))?;
-        let (guard, keeps_time) =
-            (DELTA_COMMIT_GUARD.get(&view), view.has_level(BOUNDED_RETENTION));
+        let guard = DELTA_COMMIT_GUARD.get(&view);
         drop(view);
-        let keeps_time = keeps_time
-            .map_err(|error| from_engine(lakeport_metadata::MetadataError::from(error).into()))?;
         let keeps_content = match guard {
             Some(guard) => Log { api, bucket, folder }.may_be_race(version, guard).await?,
             None => false,
         };
-        Ok(Self { keeps_content, keeps_time })
+        Ok(Self { keeps_content, keeps_time: true })
     }
 }
 

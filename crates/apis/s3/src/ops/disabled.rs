@@ -1,7 +1,7 @@
 //! Features that are always off. They read as off, because infrastructure tools read every setting of a bucket. Turning
 //! one on is refused.
 
-use super::buckets::{handle, put_document, require_protection_level, settings};
+use super::buckets::{handle, put_document, settings};
 use crate::api::Operations;
 use crate::xml::Document;
 use s3s::dto::*;
@@ -33,7 +33,6 @@ pub(crate) async fn put_acceleration(
             "Transfer acceleration is not supported. The only status is Suspended."
         ));
     }
-    require_protection_level(api).await?;
     put_document(api, &req.input.bucket, ACCELERATION_SUSPENDED, Some(Document::EMPTY)).await?;
     Ok(S3Response::new(PutBucketAccelerateConfigurationOutput {}))
 }

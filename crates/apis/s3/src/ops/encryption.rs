@@ -1,8 +1,6 @@
 //! The encryption configuration of a bucket. It is read and written here, because `s3s` lacks `BlockedEncryptionTypes`.
 
-use super::buckets::{
-    configure_if, handle, has_protection_level, require_protection_level, settings, with_revision,
-};
+use super::buckets::{configure_if, handle, settings, with_revision};
 use crate::api::Operations;
 use crate::convert::sse;
 use crate::error::{custom, from_engine};
@@ -112,11 +110,11 @@ pub(crate) async fn put(
             ));
         }
     };
-    let mut wanted = Encryption::default();
+    let mut wanted =
+        Encryption { bucket_key_enabled: rule.bucket_key_enabled, ..Encryption::default() };
     match &rule.blocked[..] {
         [] => {}
         [kind] if kind == "SSE-C" || kind == "NONE" => {
-            require_protection_level(api).await?;
             wanted.blocks_sse_c = Some(kind == "SSE-C");
         }
         _ => {
@@ -125,9 +123,6 @@ pub(crate) async fn put(
                 "BlockedEncryptionTypes must have one EncryptionType: SSE-C or NONE."
             ));
         }
-    }
-    if has_protection_level(api).await? {
-        wanted.bucket_key_enabled = rule.bucket_key_enabled;
     }
     if let Some(default) = &rule.default {
         let sse = sse::managed(default.sse_algorithm.as_str(), default.kms_master_key_id.clone())?;

@@ -5,12 +5,10 @@
 
 use crate::access::S3Caller;
 use crate::api::Operations;
-use crate::error::from_engine;
 use crate::headers::joined;
 use http::HeaderMap;
 use lakeport_gateway::Resource;
 use lakeport_iam::Action;
-use lakeport_metadata::control::REPLICATION;
 use lakeport_proto::index::Origin;
 use lakeport_s3_format::import::{ETAG, MODIFIED, OWNER, PREFIX, VERSION_ID};
 use s3s::{S3Result, s3_error};
@@ -33,7 +31,6 @@ pub(super) async fn origin(
     Box::pin(async {
         let action = Action::ImportObjects;
         caller.authorize(&api.gateway, action, &Resource::Server).await?;
-        require_level(api, "Importing a version").await?;
         parse(headers, caller.context.now_ms).map(Some)
     })
     .await
@@ -42,16 +39,6 @@ pub(super) async fn origin(
 /// The owner of a new version.
 pub(super) fn owner(origin: Option<&Origin>, writer: String) -> String {
     origin.map_or(writer, |_| OWNER.to_owned())
-}
-
-pub(super) async fn require_level(api: &Operations, what: &str) -> S3Result<()> {
-    match api.engine.has_level(REPLICATION).await.map_err(from_engine)? {
-        true => Ok(()),
-        false => Err(s3_error!(
-            InvalidRequest,
-            "{what} needs feature level {REPLICATION}: upgrade all nodes, and reset the setting feature_level.hold."
-        )),
-    }
 }
 
 fn parse(headers: &HeaderMap, now_ms: u64) -> S3Result<Origin> {

@@ -1,10 +1,9 @@
 //! Lifecycle configurations. `lakeport_lifecycle` applies them. One with a transition or an unknown element is refused, so
 //! that nobody relies on a rule that has no effect.
 
-use super::buckets::{configure_if, has_protection_level, settings, with_revision};
+use super::buckets::{configure_if, settings, with_revision};
 use crate::api::Operations;
 use crate::convert::timestamp;
-use crate::error::from_engine;
 use crate::headers::format_date;
 use crate::xml::Document;
 use bytes::Bytes;
@@ -66,7 +65,7 @@ pub(crate) async fn put(
     let configuration =
         BucketLifecycleConfiguration { rules: validated(rules.unwrap_or_default())? };
     let varies = match req.input.transition_default_minimum_object_size {
-        Some(size) if size == transition_size(true) => has_protection_level(api).await?,
+        Some(size) if size == transition_size(true) => true,
         Some(size) if size != transition_size(false) => {
             return Err(s3_error!(
                 InvalidArgument,
@@ -84,9 +83,6 @@ pub(crate) async fn put(
             InvalidRequest,
             "A lifecycle configuration may have at most {DOCUMENT_BYTES_MAX} bytes."
         ));
-    }
-    if configuration.rules.iter().flat_map(rule).any(|rule| rule.expires_versions()) {
-        api.engine.require_governance().await.map_err(from_engine)?;
     }
     let change = SettingsChange::Document { name: DOCUMENT.to_owned(), body: Some(document.0) };
     configure_if(api, &req.input.bucket, change, (Configuration::Document(DOCUMENT), &req.headers))

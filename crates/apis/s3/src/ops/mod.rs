@@ -37,7 +37,6 @@ pub(crate) use lifecycle::RuleCache;
 pub use lifecycle::rules as lifecycle_rules;
 pub(crate) use listing::wants_metadata;
 pub(crate) use multipart::find_upload;
-pub(crate) use notification::require_change_log;
 pub(crate) use object_lock::{requested_hold, requested_retention};
 
 use crate::api::Operations;

@@ -5,12 +5,12 @@ use crate::api::Operations;
 use crate::error::from_engine;
 use crate::xml::Document;
 use lakeport_change_log::s3_event::parse_kinds;
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
-use lakeport_metadata::control::{ControlView, REPLICATION};
 use lakeport_metadata::index::NOTIFICATION_DOCUMENT;
 use lakeport_metadata::index::limits::MAX_NOTIFICATION_RULES;
 use lakeport_metadata::{Freshness, MetadataError};
-use lakeport_object::{Engine, SettingsChange};
+use lakeport_object::SettingsChange;
 use lakeport_proto::index::{NotificationRule, NotificationRules};
 use s3s::dto::*;
 use s3s::xml::SerializeContent;
@@ -21,16 +21,6 @@ const DOCUMENT_BYTES_MAX: usize = 32 * 1024;
 const ID_BYTES_MAX: usize = 255;
 
 const ELEMENTS: &str = "NotificationConfiguration QueueConfiguration Id Queue Event Filter S3Key FilterRule Name Value";
-
-pub(crate) async fn require_change_log(engine: &Engine) -> S3Result<()> {
-    match engine.has_change_log().await.map_err(from_engine)? {
-        true => Ok(()),
-        false => Err(s3_error!(
-            InvalidRequest,
-            "Events need feature level {REPLICATION}: upgrade all nodes, and reset the setting feature_level.hold."
-        )),
-    }
-}
 
 pub(crate) async fn get(
     api: &Operations,
@@ -61,7 +51,6 @@ pub(crate) async fn put(
         ));
     }
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
-    require_change_log(&api.engine).await?;
     let view = api.gateway.metadata().control(Freshness::Linearizable).await;
     let (view, mut rules) = (view.map_err(|error| from_engine(error.into()))?, Vec::new());
     let too_large = || {

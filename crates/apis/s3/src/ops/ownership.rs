@@ -1,7 +1,7 @@
 //! Ownership controls: who is shown as the owner of an object, and whether ACLs can be set. An owner has no permissions
 //! beyond those of policies, whatever the setting.
 
-use super::buckets::{put_document, require_protection_level, settings};
+use super::buckets::{put_document, settings};
 use crate::api::Operations;
 use crate::xml::Document;
 use lakeport_object::{BucketHandle, BucketSettings};
@@ -94,7 +94,6 @@ pub(crate) async fn put(
         return Err(s3_error!(MalformedXML, "Ownership controls must have one rule."));
     };
     let value = validated(&rule.object_ownership)?;
-    require_protection_level(api).await?;
     store(api, &req.input.bucket, value).await?;
     Ok(S3Response::new(PutBucketOwnershipControlsOutput {}))
 }

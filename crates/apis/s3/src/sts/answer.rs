@@ -202,7 +202,6 @@ impl From<SessionError> for StsError {
                 (StatusCode::BAD_REQUEST, "PackedPolicyTooLarge")
             }
             SessionError::Policy(_) => (StatusCode::BAD_REQUEST, "MalformedPolicyDocument"),
-            SessionError::NotYet => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
         };
         Self::new(status, code, message)
     }

@@ -15,15 +15,15 @@ use crate::audit::Audit;
 use crate::journal::{Cause, Gap, Segment, Stream, node_of};
 use futures::future::BoxFuture;
 use lakeport_jobs::{Failure, Job, Round};
-use lakeport_metadata::control::{ClusterMap, ControlView, Node, PROTECTION};
+use lakeport_metadata::control::{ClusterMap, ControlView, Node};
 use lakeport_object::{Engine, Error};
 use lakeport_proto::control::NodeState;
 use lakeport_types::{BucketName, ErrorClass, HasClass, NodeId};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -195,9 +195,7 @@ impl Audit {
         let view = self.view(TICK).await;
         schedule.is_restored |= view.as_ref().is_some_and(ControlView::is_restore_pending);
         let map = view.and_then(|view| view.map().ok()?);
-        // Nodes of an earlier release would refuse the bucket's name.
-        let map: Option<Arc<ClusterMap>> =
-            map.filter(|map| map.cluster.feature_level >= PROTECTION && self.config().is_some());
+        let map = map.filter(|_| self.config().is_some());
         let (Some(map), Some(engine)) = (map, archive.engine.get()) else {
             return Ok(());
         };

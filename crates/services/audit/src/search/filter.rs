@@ -42,7 +42,7 @@ pub struct Filter {
     /// The query's `source`, looked up.
     #[serde(default)]
     pub source: Option<SourceFilter>,
-    /// Without its times and paging. A node of an earlier release refuses one with a `source`, and so can't ignore it.
+    /// The query without its times and paging.
     query: AuditQuery,
 }
 

@@ -18,7 +18,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use lakeport_admin_api::{ActivityRow, AuditPage, AuditStatus, AuditWarning, AuditWarningKind};
 use lakeport_metadata::control::{ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Error, Frame, Method, Refusal, Router, Services};
+use lakeport_rpc::{Frame, Method, Refusal, Router, Services};
 use lakeport_types::NodeId;
 use local::{Request, Response, SEARCH_TIME_MAX};
 use parking_lot::Mutex;
@@ -184,10 +184,7 @@ impl Audit {
             false => CALL_TIME_MAX,
         };
         let response = SEARCH.call(peers, node, &request, limit).await;
-        let response = response.map_err(|error| match error {
-            Error::Refused { .. } => format!("it may run an earlier release ({error})"),
-            _ => error.to_string(),
-        })?;
+        let response = response.map_err(|error| error.to_string())?;
         let decode = move || {
             let plain = zstd::Decoder::new(&response.head[..])?;
             let plain = std::io::BufReader::new(std::io::Read::take(plain, RESPONSE_BYTES_MAX));

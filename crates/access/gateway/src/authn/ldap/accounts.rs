@@ -7,8 +7,7 @@ use crate::authn::principal::Principal;
 use crate::gateway::Gateway;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, User, basis_absent, basis_revision, ldap_name,
-    ldap_name_of_namesake,
+    ControlView, User, basis_absent, basis_revision, ldap_name, ldap_name_of_namesake,
 };
 use lakeport_proto::control::{LdapState, PutUser, UserRow, command};
 use lakeport_types::TimestampMs;
@@ -76,12 +75,10 @@ impl Gateway {
             enabled: true,
             ..UserRow::default()
         });
-        if view.has_level(ACCESS_INTENT)? {
-            let account = row.ldap.get_or_insert_default();
-            account.dn.clone_from(&found.label);
-            if found.is_disabled && account.entry_id.is_empty() {
-                account.entry_id = found.entry_id.clone().into();
-            }
+        let account = row.ldap.get_or_insert_default();
+        account.dn.clone_from(&found.label);
+        if found.is_disabled && account.entry_id.is_empty() {
+            account.entry_id = found.entry_id.clone().into();
         }
         if found.is_disabled {
             return Ok(put(old.as_ref(), suspended(row, LdapState::LdapDisabled)));
@@ -144,8 +141,8 @@ impl Gateway {
     }
 }
 
-/// The ID by which a user is followed; empty if only the DN counts. A user who went missing below feature level 19 is not
-/// followed, or the upgrade would bring back keys and policies that a move had ended.
+/// The ID by which a user is followed; empty if only the DN counts. A missing user whose row has no DN, as releases before
+/// 0.3.0 stored it, is not followed: that would bring back keys and policies that a move had ended.
 pub(super) fn followed_id(user: &User) -> &[u8] {
     let account =
         user.ldap.as_ref().filter(|account| !(user.is_missing() && account.dn.is_empty()));
@@ -156,10 +153,7 @@ pub(super) fn followed_id(user: &User) -> &[u8] {
 pub(super) fn name_of(view: &ControlView, found: &LdapUser) -> Result<String, LdapError> {
     let (name, id) = (ldap_name(&found.dn), found.entry_id.as_slice());
     let holder = view.user(&name)?;
-    if id.is_empty()
-        || !view.has_level(ACCESS_INTENT)?
-        || holder.iter().any(|user| followed_id(user) == id)
-    {
+    if id.is_empty() || holder.iter().any(|user| followed_id(user) == id) {
         return Ok(name);
     }
     if let Some(moved) = view.find_ldap_user(|user| followed_id(user) == id)? {

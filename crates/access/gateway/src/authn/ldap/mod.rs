@@ -26,9 +26,7 @@ use crate::gateway::Gateway;
 use arc_swap::ArcSwapOption;
 use client::{Connection, Directory};
 use futures::future::{BoxFuture, join_all};
-use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, Group, LDAP_CONFIG, User, ldap_dn, normalize_dn,
-};
+use lakeport_metadata::control::{ControlView, Group, LDAP_CONFIG, User, ldap_dn, normalize_dn};
 use lakeport_proto::control::{Basis, LdapGroup, PutSealedSecret, command};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -214,7 +212,7 @@ async fn follow_user(
     user: &User,
     mapped: Option<&[Group]>,
 ) -> Lookup {
-    let id = if view.has_level(ACCESS_INTENT)? { accounts::followed_id(user) } else { &[] };
+    let id = accounts::followed_id(user);
     let label = user.ldap.as_ref().map(|account| account.dn.as_str()).filter(|dn| !dn.is_empty());
     let Some(mut found) =
         connection.user_at(label.or(ldap_dn(&user.name)).unwrap_or_default(), id).await?

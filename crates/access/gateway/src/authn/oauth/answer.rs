@@ -158,7 +158,6 @@ impl From<SessionError> for Problem {
     fn from(error: SessionError) -> Self {
         match error {
             SessionError::Holder(error) => error.into(),
-            SessionError::NotYet => Self::Unavailable,
             SessionError::IdentityTooLong => {
                 Self::Request("the token has too many policies, or its names are too long")
             }

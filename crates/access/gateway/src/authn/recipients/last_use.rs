@@ -5,7 +5,7 @@ use crate::gateway::Gateway;
 use bytes::Bytes;
 use lakeport_jobs::JobSet;
 use lakeport_metadata::control::limits::TOKEN_USES_MAX;
-use lakeport_metadata::control::{ControlView, LastUse, RECIPIENT_SETTINGS, Token};
+use lakeport_metadata::control::{ControlView, LastUse, Token};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::{self as row, RecordTokenUses, TokenUse, command, outcome};
 use parking_lot::Mutex;
@@ -70,10 +70,6 @@ impl Gateway {
             return Ok(());
         }
         let view = self.metadata.control(Freshness::Confirmed).await?;
-        let cluster = view.cluster()?;
-        if cluster.is_none_or(|cluster| cluster.feature_level < RECIPIENT_SETTINGS) {
-            return Ok(());
-        }
         let due = self.due_uses(&view)?;
         if due.is_empty() {
             return Ok(());

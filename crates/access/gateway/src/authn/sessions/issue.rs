@@ -19,9 +19,6 @@ pub const SESSION_TTL_MIN: Duration = Duration::from_secs(900);
 /// Longest life of a session: as long as a presigned URL may say that it is good for.
 pub const SESSION_TTL_MAX: Duration = Duration::from_secs(crate::authn::sigv4::MAX_PRESIGNED_S);
 
-/// Feature level of the cluster from which on every node knows temporary credentials.
-const LEVEL: u32 = 3;
-
 #[derive(Clone, Debug)]
 pub struct TemporaryCredentials {
     pub access_key: String,
@@ -50,9 +47,6 @@ pub enum SessionError {
     IdentityTooLong,
     #[error("session policy: {0}")]
     Policy(#[from] lakeport_iam::Error),
-    /// An older node would not know the credentials.
-    #[error("temporary credentials are unavailable until all nodes are upgraded")]
-    NotYet,
     /// The access key behind it can't be looked up, or is gone.
     #[error(transparent)]
     Holder(#[from] AuthError),
@@ -67,7 +61,6 @@ impl HasClass for SessionError {
             | Self::NameTooLong
             | Self::IdentityTooLong
             | Self::Policy(_) => ErrorClass::InvalidInput,
-            Self::NotYet => ErrorClass::Unavailable,
             Self::Holder(error) => error.class(),
         }
     }
@@ -174,14 +167,10 @@ impl Gateway {
         })
     }
 
-    /// The time, once every node knows sessions.
+    /// Returns the cluster time.
     async fn time_for_sessions(&self) -> Result<TimestampMs, SessionError> {
         let view = self.metadata.control(Freshness::Confirmed).await;
         let view = view.map_err(AuthError::from)?;
-        let cluster = view.cluster().map_err(AuthError::from)?;
-        if cluster.is_none_or(|cluster| cluster.feature_level < LEVEL) {
-            return Err(SessionError::NotYet);
-        }
         Ok(view.now(self.clock.wall()))
     }
 

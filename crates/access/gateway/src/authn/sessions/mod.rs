@@ -71,7 +71,7 @@ impl Sessions {
         let claims = SessionKeys::new(&key).open(token)?;
         let policy = match claims.policy.as_str() {
             "" => None,
-            // It was read when the session was made: here only a node of an older version may fail.
+            // The policy was already parsed when the session was made.
             document => Some(Arc::new(Policy::parse(document).ok()?)),
         };
         let opened = Arc::new(Opened { claims, policy });
