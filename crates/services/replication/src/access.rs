@@ -6,8 +6,8 @@ use crate::sender::{Link, changed_keys};
 use crate::wire::{Call, RowKeys, Subject, Withheld};
 use bytes::Bytes;
 use lakeport_access_model::intersect::{Narrowed, describe};
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::tag;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_proto::control::Lane;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -42,30 +42,18 @@ fn decode(value: Option<Bytes>) -> Result<Option<Withheld>> {
         .map_err(|_| Error::malformed("the list of withheld grants"))
 }
 
-impl Link {
-    /// Whether both sites have feature level 16.
-    pub(crate) async fn is_upgraded(&self, view: &ControlView) -> Result<bool> {
-        Ok(view.has_level(RECOVERY_WINDOW)?
-            && (self.config.value.location.is_some()
-                || self.target.call(0, Call::Ping(())).await?.capabilities >= 1))
-    }
-}
-
-async fn withheld_by(link: &Link, view: &ControlView) -> Result<Option<Withheld>> {
-    if !link.is_upgraded(view).await? {
-        return Ok(None);
-    }
+async fn withheld_by(link: &Link) -> Result<Option<Withheld>> {
     let ask = Call::RowValues(RowKeys { keys: vec![WITHHELD_KEY.into()] });
     decode(link.target.call(0, ask).await?.rows.pop().and_then(|row| row.value))
 }
 
-pub(crate) async fn is_withholding(link: &Link, view: &ControlView) -> Result<bool> {
-    Ok(withheld_by(link, view).await?.is_some())
+pub(crate) async fn is_withholding(link: &Link) -> Result<bool> {
+    Ok(withheld_by(link).await?.is_some())
 }
 
 /// Whether a replica that has the revocations of a view has its grants too.
 pub(crate) async fn has_grants(link: &Link, view: &ControlView) -> Result<bool> {
-    Ok(match withheld_by(link, view).await?.map(|row| row.granted) {
+    Ok(match withheld_by(link).await?.map(|row| row.granted) {
         None => true,
         Some(None) => false,
         Some(Some(position)) => {
@@ -101,8 +89,7 @@ pub(crate) fn warnings(view: &ControlView) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// The shares with tables that a standby refuses only until it is promoted. A primary of an earlier release sends all
-/// changes so.
+/// The shares with tables that a standby refuses only until it is promoted.
 pub(crate) fn shares_ahead_of_data(view: &ControlView) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for share in view.shares(None, usize::MAX)? {

@@ -43,8 +43,7 @@ pub(crate) struct Sides<'a> {
 /// How one lane of a replica relates to its primary.
 pub(crate) struct LaneStatus {
     pub(crate) lane: Lane,
-    /// `None` while either side is below feature level 16.
-    pub(crate) held: Option<Timeline>,
+    pub(crate) held: Timeline,
     /// It may have what the primary lacks.
     pub(crate) is_foreign: bool,
     pub(crate) last_order: u64,
@@ -69,14 +68,13 @@ impl Replication {
             let bytes = hex::decode(query.cursor.unwrap_or_default()).ok();
             let at = bytes.and_then(|bytes| DiscardCursor::decode(&bytes[..]).ok());
             let at = at.ok_or_else(|| Error::invalid("the cursor is not valid"))?;
-            let view = self.upgraded_view().await?;
+            let view = self.view().await?;
             let Some(spec) = query.replica else {
                 let link = self.link(&view, name)?;
                 let sides = link.sides(self);
                 let both = sides.statuses().await?;
-                if let Some(held) =
-                    both[0].held.as_ref().filter(|held| held.is_drill && query.stop_writes)
-                {
+                let held = &both[0].held;
+                if held.is_drill && query.stop_writes {
                     swap(sides.target, Lane::Access, held.clone(), held.clone()).await?;
                 }
                 return sides.page(&both, at).await;
@@ -102,7 +100,7 @@ impl Sides<'_> {
         let (mut both, view) = (self.statuses().await?, self.node.view().await?);
         let buckets = self.buckets().await?;
         for lane in &mut both {
-            let has_mark = lane.held.as_ref().and_then(Timeline::tip).is_some();
+            let has_mark = lane.held.tip().is_some();
             lane.is_foreign |= !has_mark && !buckets.is_empty();
         }
         // Its marks say nothing about the buckets that this store never got.
@@ -260,14 +258,14 @@ impl Sides<'_> {
         if !both.iter().any(|lane| lane.is_foreign) {
             return Ok(());
         }
-        if let Some(held) = both[0].held.clone().filter(|held| held.is_drill) {
-            swap(self.target, Lane::Access, held, Timeline::default()).await?;
+        if both[0].held.is_drill {
+            swap(self.target, Lane::Access, both[0].held.clone(), Timeline::default()).await?;
         }
         self.forget_progress(false).await?;
         for lane in &mut both {
             let found = self.target.call(0, Call::State(lane.lane.into())).await?.timeline;
             // The sender may have stopped it meanwhile.
-            lane.held = lane.held.take().and(found.map(|held| *held));
+            lane.held = *found.unwrap_or_default();
         }
         self.adopt(both).await
     }
@@ -308,7 +306,6 @@ impl Sides<'_> {
     /// Gives the replica this store's marks in place of these.
     pub(crate) async fn adopt(&self, both: [LaneStatus; 2]) -> Result<()> {
         for LaneStatus { lane, held, last_order, .. } in both.into_iter().rev() {
-            let Some(held) = held else { continue };
             let discarded_order =
                 (lane == Lane::Catalog).then(|| held.last_order().max(last_order));
             let next = Timeline { discarded_order, ..self.node.mark(lane).await? };

@@ -7,7 +7,7 @@ use lakeport_admin_api::{self as api, Holder};
 use lakeport_backup::print_time;
 use lakeport_backup::restore::erasure_detail;
 use lakeport_gateway::audit;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::ErasureRow;
 use lakeport_types::TimestampMs;
 use std::time::Duration;
@@ -104,10 +104,7 @@ impl Replication {
         let orphans = orphans.ok().and_then(|found| found.ok());
         let has_orphan = orphans.iter().flatten().any(|(_, one)| one.name == row.bucket);
         let takes_buckets = row.only_deleted && row.prefix.is_empty();
-        if (has_orphan || orphans.is_none())
-            && !takes_buckets
-            && view.has_level(BOUNDED_RETENTION)?
-        {
+        if (has_orphan || orphans.is_none()) && !takes_buckets {
             let doubt =
                 if has_orphan { "" } else { " if there is one (that could not be checked)" };
             row.left.push(format!(
@@ -210,7 +207,7 @@ impl Replication {
     /// A sentence for operators while recovery windows are shorter than their periods for lack of space.
     pub async fn shortened_windows(&self) -> Result<Option<String>> {
         let engine = &self.deps.engine;
-        if !engine.has_recovery_window().await? || !engine.has_shortened_window().await? {
+        if !engine.has_shortened_window().await? {
             return Ok(None);
         }
         let mut all = self.deps.engine.recovery_windows().await?;
@@ -227,9 +224,6 @@ impl Replication {
 
     /// What the status says of recovery windows and erasures.
     pub(crate) async fn recovery_notes(&self) -> Result<Vec<String>> {
-        if !self.recent_view().await?.has_level(RECOVERY_WINDOW)? {
-            return Ok(Vec::new());
-        }
         let shortened = tokio::time::timeout(WINDOWS_WAIT, self.shortened_windows()).await;
         let mut notes: Vec<_> = shortened.ok().and_then(Result::ok).flatten().into_iter().collect();
         let mut pending: Vec<_> = self

@@ -27,13 +27,14 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn cannot_retain() -> Self {
+    /// Refuses the other site, a "standby" or "primary", for its feature level.
+    pub(crate) fn partner_too_old(role: &str) -> Self {
+        let oldest = lakeport_metadata::control::OLDEST_FEATURE_LEVEL;
         Self::conflict(
             format!(
-                "the standby is below its source's feature level {}",
-                lakeport_metadata::control::SHARE_HISTORY
+                "the {role} is below feature level {oldest}, the oldest that this release replicates with"
             ),
-            "upgrade all its nodes, and reset its setting feature_level.hold",
+            format!("upgrade all nodes of the {role}, and reset its setting feature_level.hold"),
         )
     }
 

@@ -2,7 +2,7 @@
 
 use crate::config::{REBUILD, REPLICA};
 use crate::error::Result;
-use crate::node::{Replication, has_level};
+use crate::node::Replication;
 use crate::peers::Progress;
 use crate::restore::CopiedPolicies;
 use crate::roles::CATCH_UP_MAX;
@@ -65,13 +65,12 @@ impl Replication {
         });
     }
 
-    /// The leader's view, once the cluster has change logs.
+    /// Returns the view if this node is the leader.
     async fn duty(&self) -> Result<Option<ControlView>> {
         if !self.is_leader() {
             return Ok(None);
         }
-        let view = self.recent_view().await?;
-        Ok(has_level(&view)?.then_some(view))
+        self.recent_view().await.map(Some)
     }
 
     /// A replica or webhook that fails is no failure of this job: each has its own status and alert.

@@ -108,9 +108,6 @@ impl Replication {
     /// The keys that only one side can unwrap.
     pub(crate) async fn key_differences(&self, link: &Link) -> Result<Vec<String>> {
         let (view, mut found) = (self.view().await?, Vec::new());
-        if !link.is_upgraded(&view).await? {
-            return Ok(found);
-        }
         let replica = link.config.name();
         for (name, _) in buckets_of(&view)? {
             let Some(bucket) = self.export_bucket(&name).await?.filter(|own| !own.keys.is_empty())
@@ -160,12 +157,6 @@ impl Replication {
         Box::pin(async move {
             let (view, engine) = (self.view().await?, &self.deps.engine);
             let link = self.link(&view, replica)?;
-            if !link.is_upgraded(&view).await? {
-                return Err(Error::conflict(
-                    "this needs feature level 16 at both sites",
-                    "upgrade all nodes, and reset the setting feature_level.hold",
-                ));
-            }
             let (found, left): (Vec<_>, Vec<_>) =
                 self.lost_keys(&link).await?.into_iter().partition(|lost| lost.plain.is_some());
             // No master key is created while one is missing, and only the operator gives up objects.

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use lakeport_admin_api as api;
 use lakeport_backup::Location;
 use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW, basis_absent, basis_revision};
+use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_object::GetRequest;
 use lakeport_proto::control::{Basis, PutSealedSecret, SiteRow};
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey, TimestampMs};
@@ -21,8 +21,6 @@ use std::time::Duration;
 const REPLICAS_MAX: usize = 8;
 /// How long `add` compares contents before it leaves that to a dry run, which has pages.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
-/// The code for a standby of a release that can't be inspected.
-const TOO_OLD: &str = "CannotList";
 /// Written to a copy and deleted again, to try new credentials.
 const TRIAL: &str = "trial";
 
@@ -35,17 +33,14 @@ impl Replication {
         spec: api::ReplicaSpec,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let view = self.upgraded_view().await?;
+            let view = self.view().await?;
             let config = self.validate(&view, name, &spec)?;
             let put = PutSealedSecret {
                 based_on: basis_absent(),
                 ..self.sealed(&format!("{REPLICA}{name}"), &config)
             };
             check_size(&put)?;
-            let target = match self.inspect(&view, &config, &spec, false).await {
-                Err(error) if error.code == TOO_OLD => None,
-                inspected => inspected?,
-            };
+            let target = self.inspect(&view, &config, &spec, false).await?;
             let sides =
                 target.as_deref().map(|target| Sides { node: self, target, config: &config });
             let foreign = match &sides {
@@ -91,11 +86,9 @@ impl Replication {
         match remote.attach(&spec.address, &standby, TimestampMs(self.now_ms())).await {
             Ok(()) => Ok(Some(Box::new(remote))),
             Err(error) if error.code == UNRELATED => Ok(None),
-            Err(error) if error.message.contains("unknown field") => Err(Error::new(
-                TOO_OLD,
-                "the other store runs a release that can't list what it would lose",
-                "upgrade it",
-            )),
+            Err(error) if error.message.contains("unknown field") => {
+                Err(Error::partner_too_old("standby"))
+            }
             Err(error) => Err(as_bad_address(error)),
         }
     }
@@ -134,7 +127,7 @@ impl Replication {
             return Err(Error::invalid(format!("a store has at most {REPLICAS_MAX} replicas")));
         }
         check_buckets(view, &spec.buckets)?;
-        config.encrypt_if(spec.encrypt, view)?;
+        config.encrypt_if(spec.encrypt)?;
         config.buckets.clone_from(&spec.buckets);
         config.bandwidth = spec.bandwidth.as_deref().map_or(Ok(0), config::bandwidth)?;
         config.since_ms = self.now_ms();
@@ -241,7 +234,7 @@ impl Replication {
             config.is_paused = change.paused.unwrap_or(config.is_paused);
             config.bandwidth =
                 change.bandwidth.as_deref().map_or(Ok(config.bandwidth), config::bandwidth)?;
-            config.encrypt_if(change.encrypt, &view)?;
+            config.encrypt_if(change.encrypt)?;
             widen(&view, config, &change)?;
             Box::pin(self.change_address(&view, config, &change)).await?;
             if change.resync {
@@ -360,7 +353,7 @@ impl Sides<'_> {
     /// Refuses a replica that would lose something unasked. Returns its statuses if it needs this store's marks.
     async fn check_new(&self, may_discard: bool) -> Result<Option<[LaneStatus; 2]>> {
         let both = self.statuses_of_new().await?;
-        if !both.iter().any(|lane| lane.is_foreign && lane.held.is_some()) {
+        if !both.iter().any(|lane| lane.is_foreign) {
             return Ok(None);
         }
         if may_discard {
@@ -452,7 +445,6 @@ fn widen(
         return Ok(());
     }
     check_buckets(view, &change.add_buckets)?;
-    let before = config.buckets.len();
     for bucket in &change.add_buckets {
         if !config.includes(bucket) {
             config.buckets.push(bucket.clone());
@@ -460,10 +452,6 @@ fn widen(
     }
     if change.all_buckets {
         config.buckets.clear();
-    }
-    // A leader of an earlier release would send only the bucket's later changes.
-    if config.buckets.len() != before && !view.has_level(RECOVERY_WINDOW)? {
-        config.since_ms += 1;
     }
     Ok(())
 }

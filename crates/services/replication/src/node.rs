@@ -8,7 +8,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use lakeport_change_log::Logs;
 use lakeport_gateway::{Gateway, Sealer};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ClusterMap, ControlView, REPLICATION};
+use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_object::Engine;
 use lakeport_proto::control::{Reason, SiteCommand, command, outcome, site_command};
 use lakeport_rpc::Peers;
@@ -85,18 +85,6 @@ impl Replication {
         Ok(self.logs.0.control(Freshness::Confirmed).await?)
     }
 
-    /// The current view, if all nodes have change logs.
-    pub(crate) async fn upgraded_view(&self) -> Result<ControlView> {
-        let view = self.view().await?;
-        match has_level(&view)? {
-            true => Ok(view),
-            false => Err(Error::conflict(
-                format!("replication and events need feature level {REPLICATION}"),
-                "upgrade all nodes, and reset the setting feature_level.hold",
-            )),
-        }
-    }
-
     pub(crate) fn now_ms(&self) -> u64 {
         self.deps.gateway.clock().wall().0
     }
@@ -149,10 +137,6 @@ impl Replication {
 
 pub(crate) fn map_of(view: &ControlView) -> Result<Arc<ClusterMap>> {
     view.map()?.ok_or_else(|| Error::failed("the cluster has not been bootstrapped yet"))
-}
-
-pub(crate) fn has_level(view: &ControlView) -> Result<bool> {
-    Ok(map_of(view)?.cluster.feature_level >= REPLICATION)
 }
 
 /// Runs so many at once, and returns their results in their order. The first error ends all.

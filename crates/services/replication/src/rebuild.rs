@@ -39,7 +39,7 @@ impl Replication {
     /// key.
     pub fn begin_rebuild(&self, spec: api::CopyRebuildSpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let view = self.upgraded_view().await?;
+            let view = self.view().await?;
             let (config, site) = (ReplicaConfig::of(&spec.address)?, view.site()?);
             let archive = Archive::new(self, &config, u64::MAX)?;
             let head = archive.existing_head().await.map_err(as_bad_address)?;

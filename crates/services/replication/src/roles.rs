@@ -14,9 +14,9 @@ use futures::future::BoxFuture;
 use lakeport_admin_api as api;
 use lakeport_backup::print_time;
 use lakeport_change_log::Heads;
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::PROMOTION_GAP;
 use lakeport_metadata::control::sequencers::PROMOTION_STEP;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_metadata::index::ORDERS_PER_MS;
 use lakeport_proto::control::{
     Lane, LaneState, PutSealedSecret, SetSite, SiteRole, SiteRow, site_command,
@@ -100,7 +100,7 @@ impl Replication {
                 || role.revision == site.revision && role.is_read_only != view.is_read_only()
         };
         // Control state was rolled back alone, so the groups would take its commands for delayed ones.
-        if roles.iter().any(is_later) && view.has_level(RECOVERY_WINDOW)? {
+        if roles.iter().any(is_later) {
             let revision_floor = roles.iter().map(|role| role.session).max().unwrap_or(0);
             let row = Some(if has_own_writes(&site) {
                 site
@@ -147,7 +147,7 @@ impl Replication {
     /// Makes this store a standby. Fails if it has data that would be lost.
     pub fn attach(&self, spec: api::StandbySpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let view = self.upgraded_view().await?;
+            let view = self.view().await?;
             let (site, family) = (view.site()?, hex::decode(&spec.family).map_err(Error::invalid)?);
             self.sealer_of(&spec.key)?;
             if family.len() != 16 || spec.cluster.len() > 64 || spec.epoch > u64::from(u16::MAX) {
@@ -185,10 +185,10 @@ impl Replication {
             if inspection.as_ref().is_some_and(|key| *key != spec.key) {
                 return Err(Error::conflict(
                     "another `replication add` has reached this store meanwhile",
-                    "try again; a primary of an earlier release must wait ten minutes first",
+                    "try again",
                 ));
             }
-            // A primary of an earlier release neither inspects nor replaces marks.
+            // Only a primary that has inspected this store replaces its marks.
             let standby = if site.family != family || inspection.is_none() {
                 self.with_timelines(as_standby(&site, spec.epoch), Timelines::default()).await?
             } else if has_own_writes(&site) {
@@ -487,14 +487,11 @@ impl Replication {
     async fn hand_down_marks(&self, link: &Link) -> Result<Timelines> {
         self.catch_up(link).await?;
         let (mut timelines, until) = (Timelines::default(), Instant::now() + MARKS_WAIT_MAX);
-        if !self.view().await?.has_level(RECOVERY_WINDOW)? {
-            return Ok(timelines);
-        }
         for (lane, timeline) in LANES.into_iter().zip(&mut timelines) {
             let last = self.mark(lane).await?.tip();
             loop {
                 let found = link.target.call(0, Call::State(lane.into())).await?;
-                let Some(held) = found.timeline else { break };
+                let held = found.timeline.unwrap_or_default();
                 let is_complete = lane == Lane::Access || found.checkpoint.complete == held.tip();
                 if is_complete && last.is_none_or(|last| held.includes(last)) {
                     *timeline = *held;
@@ -600,12 +597,6 @@ fn losses(site: &SiteRow, heard_ms: u64) -> String {
 }
 
 fn check_drill(view: &ControlView, site: &SiteRow) -> Result<()> {
-    if !view.has_level(RECOVERY_WINDOW)? {
-        return Err(Error::conflict(
-            format!("--drill needs feature level {RECOVERY_WINDOW}"),
-            "upgrade both sites; or run `lakeport admin replication remove` on the primary, and then promote this store",
-        ));
-    }
     if crate::status::is_diverged(site) {
         return Err(Error::diverged("REPLICA", false));
     }

@@ -2,7 +2,7 @@
 
 use crate::config::{REBUILD, ReplicaConfig, Stored};
 use crate::error::{Error, Result};
-use crate::node::{Replication, has_level};
+use crate::node::Replication;
 use crate::peers::Progress;
 use crate::standby::checkpoint_of;
 use crate::timeline::{LANES, timeline_of};
@@ -89,9 +89,6 @@ impl Replication {
                 epoch: site.epoch,
                 ..api::ReplicationStatus::default()
             };
-            if !has_level(&view)? {
-                return Ok(status);
-            }
             let (heads, mut progress) =
                 (self.logs.heads(&view).await?, self.leader_progress().await?);
             let time = |ms: u64| (ms > 0).then(|| print_time(TimestampMs(ms)));

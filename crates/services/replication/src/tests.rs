@@ -127,14 +127,9 @@ fn the_additions_of_protocol_2_are_encoded_as_recorded() {
 }
 
 #[test]
-fn a_node_of_protocol_1_skips_no_pass_of_a_comparison_that_it_resumes() {
-    let passes = |can_retain| -> Vec<i32> {
-        let all = std::iter::successors(Some(Pass::CopyData), |pass| pass.next(can_retain));
-        all.map(i32::from).collect()
-    };
-    // It counts up to 5, and ends the comparison after any higher number.
-    assert_eq!(passes(false), [0, 1, 2, 3, 4, 5, 7]);
-    assert_eq!(passes(true), [0, 6, 1, 2, 3, 4, 5, 7]);
+fn a_comparison_makes_every_pass() {
+    let all = std::iter::successors(Some(Pass::CopyData), |pass| pass.next());
+    assert_eq!(all.map(i32::from).collect::<Vec<_>>(), [0, 6, 1, 2, 3, 4, 5, 7]);
 }
 
 fn item() -> Item {

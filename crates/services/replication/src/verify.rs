@@ -147,10 +147,8 @@ impl Replication {
             at.cursor = self
                 .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
                 .await?;
-            // The next page may be requested from a node of the previous release, which lacks the last class.
-            let n_classes = CLASSES.len() - usize::from(!self.deps.engine.can_retain().await?);
             match at.cursor.is_empty() {
-                true if step + 1 >= 2 * n_classes => at.bucket.push('\0'),
+                true if step + 1 >= 2 * CLASSES.len() => at.bucket.push('\0'),
                 true => at.pass = at.pass.saturating_add(1),
                 false => {}
             }
@@ -249,7 +247,7 @@ impl Replication {
             let position = link.target.call(0, Call::State(lane.into())).await?.state.position;
             let view = self.view().await?;
             // Grants that were made meanwhile are on their way.
-            if lane == Lane::Access && is_withholding(link, &view).await? {
+            if lane == Lane::Access && is_withholding(link).await? {
                 continue;
             }
             let keys = differing_keys(
@@ -258,7 +256,7 @@ impl Replication {
                 lane,
             )
             .await?;
-            if lane == Lane::Access && is_withholding(link, &view).await? {
+            if lane == Lane::Access && is_withholding(link).await? {
                 continue;
             }
             let changed = changed_keys(&self.view().await?, lane, position)?.unwrap_or_default();

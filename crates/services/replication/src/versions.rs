@@ -13,8 +13,8 @@ use lakeport_metadata::index::limits::MAX_FOUND_VERSIONS;
 use lakeport_metadata::ranges::RangeMap;
 use lakeport_object::{BodyError, BodyStream, Engine, body_of};
 use lakeport_proto::index::{
-    self, FoundVersion, GetBucket, GetVersions, Multipart, ScanVersions, Striped, VersionClass,
-    VersionName, answer, body, query,
+    self, FoundVersion, GetBucket, GetVersions, Multipart, ScanVersions, Striped, VersionName,
+    answer, body, query,
 };
 use lakeport_types::{BucketName, ErrorClass, HasClass, IndexGroupId};
 use prost::Message;
@@ -43,7 +43,7 @@ impl Loaded {
             return Ok(Bytes::new());
         };
         object.body = object.body.filter(|_| with_data);
-        // A standby that received the version below feature level 20 has stored it without these.
+        // A standby that received the version before 0.3.0 has stored it without these.
         object.contents.clear();
         let mut hasher = blake3::Hasher::new();
         hasher.update(&object.encode_to_vec());
@@ -184,9 +184,6 @@ impl Replication {
 
     /// A page of versions, without their records.
     pub(crate) async fn scan(&self, scan: &Scan) -> Result<Response> {
-        if scan.class() == VersionClass::Retained && !self.deps.engine.can_retain().await? {
-            return Ok(Response::default());
-        }
         let from = VersionName::decode(scan.cursor.clone())
             .map_err(|_| Error::invalid("the cursor is not valid"))?;
         let mut retries = MOVE_RETRIES.start();
@@ -247,9 +244,6 @@ impl Replication {
         found: &mut [FoundVersion],
     ) -> Result<()> {
         let (bucket, retained) = (&items[wanted[0]].bucket, items[wanted[0]].is_retained());
-        if retained && !self.deps.engine.can_retain().await? {
-            return Ok(());
-        }
         let mut retries = MOVE_RETRIES.start();
         loop {
             let view = self.view().await?;

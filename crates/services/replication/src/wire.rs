@@ -20,7 +20,7 @@ use prost::Message;
 
 /// Rises when a site must refuse what it would otherwise misread.
 pub(crate) const PROTOCOL: u64 = 1;
-/// What a site at the current feature level announces in [`Response::capabilities`].
+/// The value of [`Response::capabilities`], without which a primary of 0.3.0 would leave out calls.
 pub(crate) const CAPABILITIES: u32 = 1;
 
 pub(crate) fn seal(sealer: &Sealer, purpose: &str, message: &impl Message) -> Bytes {

@@ -153,7 +153,7 @@ pub struct Timeline {
     /// Only in a response: fingerprints of marks that a standby's index groups have, and its control state has lost.
     #[prost(uint64, repeated, tag = "10")]
     pub later: ::prost::alloc::vec::Vec<u64>,
-    /// The runs of `group_marks`, from feature level 17.
+    /// The runs of `group_marks`.
     #[prost(btree_map = "uint32, fixed64", tag = "11")]
     pub group_runs: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
@@ -225,7 +225,7 @@ pub struct Checkpoint {
     /// The marks that a standby gave its own index groups before it stored this checkpoint.
     #[prost(btree_map = "uint32, uint64", tag = "21")]
     pub group_marks: ::prost::alloc::collections::BTreeMap<u32, u64>,
-    /// The runs of those marks, from feature level 17.
+    /// The runs of those marks.
     #[prost(btree_map = "uint32, fixed64", tag = "22")]
     pub group_runs: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(message, required, tag = "25")]
@@ -268,7 +268,7 @@ pub struct Selection {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A standby below feature level 16 does not store it.
+/// What the replica lacks, and which buckets it gets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ledger {
     #[prost(message, repeated, tag = "1")]
@@ -687,13 +687,13 @@ pub struct Response {
     /// Where the next page begins; empty at the end.
     #[prost(bytes = "bytes", tag = "7")]
     pub next: ::prost::bytes::Bytes,
-    /// Of a scan or a probe: the store has feature level 14. An earlier release takes retained versions for data.
+    /// Always true from a standby. Without it, a primary of 0.3.0 sends no retained versions.
     #[prost(bool, tag = "8")]
     pub can_retain: bool,
-    /// 1 if the replica supports the calls and fields of feature level 16, otherwise 0.
+    /// Always 1 from a standby. One that responds with 0 is too old.
     #[prost(uint32, tag = "9")]
     pub capabilities: u32,
-    /// With a lane's state, from feature level 16 on.
+    /// Comes with a lane's state.
     #[prost(message, optional, boxed, tag = "20")]
     pub timeline: ::core::option::Option<::prost::alloc::boxed::Box<Timeline>>,
     #[prost(message, optional, boxed, tag = "45")]
@@ -701,7 +701,7 @@ pub struct Response {
     /// Of a `Resume`.
     #[prost(uint64, tag = "25")]
     pub resume_at: u64,
-    /// Of an `Erase`, from feature level 20 on: the erased bytes have left the replica's drives.
+    /// Of an `Erase`: the erased bytes have left the replica's drives.
     #[prost(bool, tag = "46")]
     pub is_purged: bool,
 }
@@ -719,7 +719,7 @@ pub struct Transfer {
     /// How long the node may pause first, for its uploads.
     #[prost(uint64, tag = "5")]
     pub pause_max_ms: u64,
-    /// The replica keeps what arrives of a large item.
+    /// Always true. Without it, a node of 0.3.0 resumes no large item.
     #[prost(bool, tag = "25")]
     pub can_resume: bool,
     /// It may have some of these items in part.

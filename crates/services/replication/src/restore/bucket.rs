@@ -10,7 +10,7 @@ use crate::versions::buckets_of;
 use bytes::Bytes;
 use lakeport_iam::statements::intersect;
 use lakeport_lifecycle::DOCUMENT as LIFECYCLE;
-use lakeport_metadata::control::{RECOVERY_WINDOW, basis_absent};
+use lakeport_metadata::control::basis_absent;
 use lakeport_metadata::index::NOTIFICATION_DOCUMENT;
 use lakeport_object::{
     BucketHandle, CreateBucket, Error as EngineError, SettingsChange, Versioning,
@@ -28,7 +28,7 @@ const ACCESS: &str = "recovery-access";
 const DOCUMENTS: [&str; 2] = ["cors", "ownership"];
 /// Tags a new bucket until it has all its settings, so that a repeated restore completes them.
 const UNFINISHED: &str = "lakeport:restoring";
-/// The revision of the policy that closes the replica of a deleted bucket.
+/// The revision of the stored policy by which a primary before 0.3.0 closed the replica of a deleted bucket.
 const CLOSED_REVISION: u64 = 1;
 
 fn document_of(access: BucketAccessRow) -> Bytes {
@@ -57,9 +57,7 @@ impl Replication {
             *copied = CopiedPolicies::default();
             return Ok(());
         };
-        if copied.buckets_revision == Some(view.buckets_revision())
-            || !view.has_level(RECOVERY_WINDOW)?
-        {
+        if copied.buckets_revision == Some(view.buckets_revision()) {
             return Ok(());
         }
         let (mut revisions, mut result) = (BTreeMap::new(), Ok(()));

@@ -28,7 +28,7 @@ use lakeport_admin_api::{self as api, RestoreState};
 use lakeport_env::Backoff;
 use lakeport_gateway::Resource;
 use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW, basis_absent, basis_revision};
+use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -99,16 +99,6 @@ fn read_only() -> Error {
     Error::conflict("this store is read-only", "run the restore on the primary, with --from")
 }
 
-fn check_level(view: &ControlView) -> Result<()> {
-    match view.has_level(RECOVERY_WINDOW)? {
-        true => Ok(()),
-        false => Err(Error::conflict(
-            format!("a restore needs feature level {RECOVERY_WINDOW}"),
-            "upgrade all nodes, and reset the setting feature_level.hold",
-        )),
-    }
-}
-
 fn check_spec(spec: &api::RestoreSpec, at_ms: u64) -> Result<()> {
     let n_sources = usize::from(spec.from.is_some()) + usize::from(spec.copy.is_some());
     let problem = if spec.path.is_empty() {
@@ -144,7 +134,6 @@ impl Replication {
 
     async fn new_record(&self, spec: api::RestoreSpec, user: String) -> Result<Record> {
         let (view, started_ms) = (self.view().await?, self.now_ms());
-        check_level(&view)?;
         let at_ms = source::parse_time(&spec.at, started_ms)?;
         check_spec(&spec, at_ms)?;
         if let Some(copy) = &spec.copy {

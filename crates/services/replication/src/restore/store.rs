@@ -161,7 +161,6 @@ impl Replication {
                 "run the restore there, without --from",
             ));
         }
-        super::check_level(&self.view().await?)?;
         let past = Box::pin(self.read_past(request)).await?;
         Ok(Response { past: Some(Box::new(past)), ..Response::default() })
     }

@@ -31,8 +31,6 @@ pub(super) struct Slot {
     session: Mutex<Weak<Shared>>,
     /// Whether all rows were compared since the replica's settings, and so its buckets, last changed.
     is_compared: AtomicBool,
-    /// Whether both sites have feature level 16.
-    pub(super) is_upgraded: AtomicBool,
 }
 
 #[derive(Default)]
@@ -52,8 +50,6 @@ impl Shared {
 enum Mode {
     #[default]
     New,
-    /// A site is below feature level 16, so all rows are sent at once.
-    Mirroring,
     Narrowing(Box<Tracker>),
     /// The outcome of a request is unknown, so the session has to end.
     Failed,
@@ -115,12 +111,8 @@ impl Session<'_> {
             let shared = self.link.access.session.lock().upgrade();
             if let Some(shared) = shared {
                 let mut mode = shared.mode.lock().await;
-                match *mode {
-                    Mode::Mirroring => return Ok(()),
-                    Mode::Narrowing(_) => {
-                        return self.take_step(&shared, &mut mode, step).await.map(drop);
-                    }
-                    Mode::New | Mode::Failed => {}
+                if matches!(*mode, Mode::Narrowing(_)) {
+                    return self.take_step(&shared, &mut mode, step).await.map(drop);
                 }
             }
             tokio::time::sleep(START_POLL).await;
@@ -129,11 +121,7 @@ impl Session<'_> {
     }
 
     /// The access lane's own turn. Returns whether anything was sent.
-    pub(super) async fn send_access(
-        &mut self,
-        view: &ControlView,
-        is_heartbeat: bool,
-    ) -> Result<bool> {
+    pub(super) async fn send_access(&mut self, is_heartbeat: bool) -> Result<bool> {
         let shared = Arc::clone(&self.access);
         let mut mode = shared.mode.lock().await;
         *self.link.access.session.lock() = Arc::downgrade(&shared);
@@ -142,42 +130,28 @@ impl Session<'_> {
         }
         let starts = match *mode {
             Mode::New => true,
-            Mode::Mirroring => is_heartbeat,
             Mode::Narrowing(_) => self.state.source != self.source,
             Mode::Failed => return Err(interrupted()),
         };
         if starts {
-            *mode = self.start_access(view).await?;
+            *mode = self.start_access();
         }
-        let is_sent = if matches!(*mode, Mode::Mirroring) {
-            self.mirror_rows(view, is_heartbeat).await?
-        } else {
-            let step = if is_heartbeat || starts { Step::Heartbeat } else { Step::Narrow };
-            let (is_sent, state) = self.take_step(&shared, &mut mode, step).await?;
-            self.state = state;
-            is_sent
-        };
+        let step = if is_heartbeat || starts { Step::Heartbeat } else { Step::Narrow };
+        let (is_sent, state) = self.take_step(&shared, &mut mode, step).await?;
+        self.state = state;
         self.link.access.is_compared.store(true, Relaxed);
         Ok(is_sent)
     }
 
-    async fn start_access(&mut self, view: &ControlView) -> Result<Mode> {
-        let is_upgraded = self.link.is_upgraded(view).await?;
-        self.link.access.is_upgraded.store(is_upgraded, Relaxed);
-        if !is_upgraded {
-            return Ok(Mode::Mirroring);
-        }
-        if !std::mem::take(&mut self.closed).is_empty() {
-            self.state.source.clear();
-        }
-        Ok(Mode::Narrowing(Box::new(Tracker {
+    fn start_access(&self) -> Mode {
+        Mode::Narrowing(Box::new(Tracker {
             state: self.state.clone(),
             seen: None,
             held: Narrowed::default(),
             report: None,
             granted: None,
             round: None,
-        })))
+        }))
     }
 
     async fn take_step(

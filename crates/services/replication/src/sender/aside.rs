@@ -145,7 +145,8 @@ impl Session<'_> {
         error: Error,
     ) -> Result<()> {
         let is_known = self.checkpoint.ledger.entry(extent, &item).is_some();
-        if !self.flow.is_capable || self.count_failure(&item) < attempts && !is_known {
+        // The discard that precedes the first step must remove everything.
+        if !self.flow.has_begun() || self.count_failure(&item) < attempts && !is_known {
             return Err(error);
         }
         self.flow.failed.insert(name_of(&item));

@@ -34,7 +34,7 @@ impl Session<'_> {
 
     pub(super) fn is_full(&self) -> bool {
         let since = self.link.memory.lock().full_since;
-        self.flow.is_capable && since.is_some_and(|since| since.elapsed() >= FULL_FOR)
+        since.is_some_and(|since| since.elapsed() >= FULL_FOR)
     }
 
     /// Returns a commit order above which all later changes are, in every group.
@@ -51,7 +51,7 @@ impl Session<'_> {
     /// The next round leaves out the versions that were removed up to this order; 0 unless the replica is catching up.
     pub(super) async fn horizon(&self) -> Result<u64> {
         let lag_ms = self.node.now_ms().saturating_sub(self.as_of_ms());
-        if !self.flow.is_capable || self.flow.has_caught_up && lag_ms <= LAG_MAX_MS {
+        if self.flow.has_caught_up && lag_ms <= LAG_MAX_MS {
             return Ok(0);
         }
         let heads = self.node.logs.heads(&self.node.view().await?).await?;
@@ -99,11 +99,9 @@ impl Session<'_> {
         from_ms: u64,
         to_ms: u64,
     ) -> Result<()> {
-        if self.flow.is_capable {
-            let gap = Gap { bucket, from_ms, to_ms: to_ms.max(from_ms + 1) };
-            self.call(Call::Gap(gap.clone())).await?;
-            self.checkpoint.ledger.add_gap(gap);
-        }
+        let gap = Gap { bucket, from_ms, to_ms: to_ms.max(from_ms + 1) };
+        self.call(Call::Gap(gap.clone())).await?;
+        self.checkpoint.ledger.add_gap(gap);
         Ok(())
     }
 

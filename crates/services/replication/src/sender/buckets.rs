@@ -102,7 +102,7 @@ impl Session<'_> {
     pub(super) async fn send_bucket(&self, bucket: &BucketRef) -> Result<()> {
         let found = self.node.export_any_bucket(bucket).await;
         if let Some(found) = found.map_err(|error| error.about(&bucket.name))? {
-            self.note_keys(&found)?;
+            self.note_keys(&found);
             self.put_bucket(found).await.map_err(|error| error.about(&bucket.name))?;
         }
         Ok(())

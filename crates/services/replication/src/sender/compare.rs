@@ -42,12 +42,11 @@ impl Pass {
         }
     }
 
-    /// Until the store can retain versions, a node of the previous release may resume the comparison. It treats a pass
-    /// that it does not know as the last one.
-    pub(crate) fn next(self, can_retain: bool) -> Option<Self> {
+    /// Returns the pass that follows this one.
+    pub(crate) fn next(self) -> Option<Self> {
         Some(match self {
-            Self::CopyData if can_retain => Self::CopyRetained,
-            Self::CopyData | Self::CopyRetained => Self::CopyPointers,
+            Self::CopyData => Self::CopyRetained,
+            Self::CopyRetained => Self::CopyPointers,
             Self::CopyPointers => Self::PrunePointers,
             Self::PrunePointers => Self::PruneMarkers,
             Self::PruneMarkers => Self::CopyMarkers,
@@ -160,7 +159,7 @@ impl Session<'_> {
         since_ms: Option<u64>,
     ) -> Result<()> {
         let unfinished = self.checkpoint.comparison.clone();
-        if !self.flow.is_capable || unfinished.as_ref().is_some_and(|at| at.only.names.is_empty()) {
+        if unfinished.as_ref().is_some_and(|at| at.only.names.is_empty()) {
             return self.begin_comparison().await;
         }
         let is_new = since_ms.is_none() && unfinished.as_ref().is_none_or(Comparison::is_preparing);
@@ -262,7 +261,7 @@ impl Session<'_> {
         if let Some(mut early) = self.checkpoint.ledger.pruning.clone() {
             let is_done = Box::pin(self.compare_slice(&buckets, &mut early)).await?;
             self.checkpoint.ledger.pruning =
-                if is_done { self.next_pass(early).await? } else { Some(early) };
+                if is_done { Self::next_pass(early) } else { Some(early) };
         } else if Box::pin(self.compare_slice(&buckets, &mut at)).await? {
             return Box::pin(self.end_pass(at)).await;
         }
@@ -314,9 +313,9 @@ impl Session<'_> {
         run_all(n_scans, work).await
     }
 
-    async fn next_pass(&self, at: Comparison) -> Result<Option<Comparison>> {
-        let next = at.pass().next(self.node.deps.engine.can_retain().await?).map(i32::from);
-        Ok(next.map(|pass| Comparison { pass, bucket: String::new(), cursor: Bytes::new(), ..at }))
+    fn next_pass(at: Comparison) -> Option<Comparison> {
+        let next = at.pass().next().map(i32::from);
+        next.map(|pass| Comparison { pass, bucket: String::new(), cursor: Bytes::new(), ..at })
     }
 
     async fn end_pass(&mut self, at: Comparison) -> Result<()> {
@@ -343,7 +342,7 @@ impl Session<'_> {
             }
             _ => {}
         }
-        self.checkpoint.comparison = self.next_pass(at).await?;
+        self.checkpoint.comparison = Self::next_pass(at);
         match pass {
             // The first makes the replica complete, and the second releases what has waited for its removals.
             Pass::CopyMarkers | Pass::PruneRetained => Box::pin(self.round()).await,
@@ -362,8 +361,7 @@ impl Session<'_> {
         if self.is_left_out(&scan.bucket) {
             return self.check_set_aside(&page.items).await.map(|()| page.next);
         }
-        let with_data = self.flow.is_capable
-            && self.config().resync_data_ms > self.checkpoint.ledger.resynced_data_ms;
+        let with_data = self.config().resync_data_ms > self.checkpoint.ledger.resynced_data_ms;
         if with_data {
             let mut bytes = 0;
             let last = self.node.find(&page.items).await?.into_iter().position(|own| {

@@ -5,13 +5,11 @@ use crate::access::WITHHELD_KEY;
 use crate::error::Result;
 use crate::rows::{SiteRows, take_page};
 use crate::target::Target;
-use crate::versions::find_bucket;
 use crate::wire::{Call, RowPage, Rows};
 use bytes::Bytes;
 use lakeport_metadata::control::ControlView;
-use lakeport_metadata::control::replicated::{Owner, lane_of, owner_of};
-use lakeport_proto::control::{BucketAccessRow, Counters, Lane, LaneState, ReplicatedRow};
-use prost::Message;
+use lakeport_metadata::control::replicated::lane_of;
+use lakeport_proto::control::{Counters, Lane, LaneState, ReplicatedRow};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LOG_PAGE: usize = 256;
@@ -80,91 +78,28 @@ impl Session<'_> {
             || self.state.position < view.counters().log.unwrap_or_default().last
     }
 
-    /// A policy belongs to a name. While the replica has the objects of a deleted bucket, neither the end of its policy nor
-    /// that of a successor may open them, so it gets one that denies everything.
-    async fn policies_of_former_buckets(
-        &self,
-        view: &ControlView,
-        keys: &BTreeSet<Bytes>,
-    ) -> Result<BTreeMap<Bytes, Bytes>> {
-        let (mut by_name, mut closed) = (BTreeMap::new(), BTreeMap::new());
-        for key in keys {
-            if let (Lane::Access, Some(Owner::Bucket(name))) = (self.lane, owner_of(key)) {
-                by_name.insert(name, key);
-            }
-        }
-        if by_name.is_empty() {
-            return Ok(closed);
-        }
-        for bucket in self.call(Call::ListBuckets(())).await?.buckets {
-            if let (Some(key), None) =
-                (by_name.get(bucket.name.as_str()), find_bucket(view, &bucket)?)
-            {
-                let resources =
-                    ["", "/*"].map(|rest| format!("arn:aws:s3:::{}{rest}", bucket.name));
-                let deny = serde_json::json!({ "Sid": "DeletedOnThePrimary", "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources });
-                let policy =
-                    serde_json::json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string();
-                // No stored policy has this revision.
-                let row = BucketAccessRow { policy, public_access_block: None, revision: 1 };
-                closed.insert((*key).clone(), row.encode_to_vec().into());
-            }
-        }
-        Ok(closed)
-    }
-
-    /// Brings the lane to the state of a view, in one step. Returns whether anything was sent.
-    pub(super) async fn send_rows(
-        &mut self,
-        view: &ControlView,
-        is_heartbeat: bool,
-    ) -> Result<bool> {
-        match self.lane {
-            Lane::Access => Box::pin(self.send_access(view, is_heartbeat)).await,
-            Lane::Catalog => Box::pin(self.mirror_rows(view, is_heartbeat)).await,
-        }
-    }
-
-    /// Sends the rows as they are: those of the catalog, and those of access below feature level 16.
-    pub(super) async fn mirror_rows(
-        &mut self,
-        view: &ControlView,
-        is_heartbeat: bool,
-    ) -> Result<bool> {
-        let config = match self.lane {
-            Lane::Access => self.config().clone(),
-            Lane::Catalog => self.rows_config(view)?,
-        };
+    /// Brings the catalog lane to the state of a view, in one step.
+    pub(super) async fn send_catalog(&mut self, view: &ControlView) -> Result<()> {
+        let config = self.rows_config(view)?;
         let own = SiteRows::new(self.node, view, Some(&config))?;
-        let changed = match self.state.source == self.source {
-            true => changed_keys(view, self.lane, self.state.position)?,
-            false => None,
+        let changed = if self.state.source == self.source {
+            changed_keys(view, Lane::Catalog, self.state.position)?
+        } else {
+            None
         };
         let state = LaneState {
             session: self.state.session,
             source: self.source.clone(),
             position: view.counters().log.unwrap_or_default().last,
         };
-        let mut keys = match changed {
-            Some(keys) if keys.is_empty() && !is_heartbeat => {
-                self.state = state;
-                return Ok(false);
-            }
+        let keys = match changed {
             Some(keys) => keys,
-            None => differing_keys(&own, &*self.link.target, self.lane).await?,
+            None => differing_keys(&own, &*self.link.target, Lane::Catalog).await?,
         };
-        keys.extend(std::mem::take(&mut self.closed).into_keys());
-        self.closed = self.policies_of_former_buckets(view, &keys).await?;
-        // Without its source, the next session compares all rows.
-        let source = if self.closed.is_empty() { self.source.clone() } else { Bytes::new() };
-        let sent = LaneState { source, ..state.clone() };
-        let mut rows = keys.into_iter().map(|key| match self.closed.get(&key).cloned() {
-            None => own.export(key),
-            value => Ok(ReplicatedRow { key, value }),
-        });
-        self.commit_rows(view, (self.lane, &sent), &mut rows, own.export_counters()).await?;
+        let mut rows = keys.into_iter().map(|key| own.export(key));
+        self.commit_rows(view, (Lane::Catalog, &state), &mut rows, own.export_counters()).await?;
         self.state = state;
-        Ok(true)
+        Ok(())
     }
 
     /// Sends rows that appear all at once.

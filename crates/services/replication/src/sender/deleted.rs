@@ -25,9 +25,7 @@ impl Session<'_> {
     ) -> Result<()> {
         let all = [replaced.clone(), gone].concat();
         // A comparison leaves a gap anyway, and a pointer could name a file that it has not brought.
-        let Some(cut) =
-            cut.filter(|_| self.flow.is_capable && self.checkpoint.comparison.is_none())
-        else {
+        let Some(cut) = cut.filter(|_| self.checkpoint.comparison.is_none()) else {
             return self.note_unsent(all, false).await;
         };
         let (mut deleted, excluded): (Vec<_>, _) = all
@@ -73,7 +71,7 @@ impl Session<'_> {
 
     /// Records a gap from the first change on that each bucket will never get.
     async fn note_unsent(&mut self, buckets: Vec<BucketRef>, only_settings: bool) -> Result<()> {
-        if buckets.is_empty() || !self.flow.is_capable {
+        if buckets.is_empty() {
             return Ok(());
         }
         let (logs, view) = (&self.node.logs, self.node.view().await?);

@@ -4,16 +4,14 @@ use super::Session;
 use crate::error::Result;
 use crate::wire::{Call, Erase};
 use bytes::Bytes;
-use lakeport_metadata::control::BOUNDED_RETENTION;
 use lakeport_proto::control::{ErasureRow, Purge};
 
 impl Session<'_> {
     /// An erasure waits until the replica has every removal before it. Otherwise that would retain them afterwards.
     pub(super) async fn send_erasures(&mut self) -> Result<()> {
         let (id, rows) = (self.id().to_owned(), self.node.recent_view().await?.erasures(0)?);
-        let has_level = self.node.recent_view().await?.has_level(BOUNDED_RETENTION)?;
         // A standby purges in order, so a round asks only until it finds an erasure that is not purged.
-        let mut asks = has_level;
+        let mut asks = true;
         for row in rows {
             // Either side may have been rolled back since.
             let is_erased = row.id <= self.checkpoint.erased && row.replicas.contains(&id);
@@ -40,7 +38,7 @@ impl Session<'_> {
             while let Some(cursor) = next {
                 let response = self.call(Call::Erase(Erase { row: row.clone(), cursor })).await?;
                 next = Some(response.next).filter(|next| !next.is_empty());
-                is_purged = response.is_purged && has_level;
+                is_purged = response.is_purged;
             }
             asks &= is_purged;
             if is_erased && !is_purged {

@@ -34,9 +34,6 @@ impl Session<'_> {
             }
             match written {
                 Err(error) if error.code == OUT_OF_SPACE => {
-                    if !self.node.deps.engine.has_recovery_window().await? {
-                        return Ok(());
-                    }
                     self.node.note_result(self.id(), self.lane as usize, Some(&error));
                 }
                 written => return written,

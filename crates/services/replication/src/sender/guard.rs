@@ -7,7 +7,6 @@ use crate::node::Replication;
 use crate::timeline::{LANES, swap, timeline_of};
 use crate::versions::find_bucket;
 use crate::wire::{Call, Checkpoint, Mark, MarkExtent, Response, Timeline};
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::Lane;
 use lakeport_types::IndexGroupId;
@@ -23,21 +22,19 @@ const INDEX_WAIT_MAX: Duration = Duration::from_secs(5);
 /// What a session knows of the replica's timeline.
 #[derive(Default)]
 pub(super) struct Guard {
-    /// `None` while either side is below feature level 16.
-    held: Option<Timeline>,
+    held: Timeline,
     pending: VecDeque<(Mark, MarkExtent)>,
     complete: Option<Mark>,
 }
 
 impl Guard {
-    pub(super) fn of(view: &ControlView, lane: Lane, opened: &mut Response) -> Result<Self> {
-        let has_level = view.has_level(RECOVERY_WINDOW)?;
-        let held = opened.timeline.take().filter(|_| has_level).map(|held| held.as_sent());
-        if let (Lane::Access, Some(Timeline { extent: Some(extent), .. })) = (lane, &held) {
+    pub(super) fn of(lane: Lane, opened: &mut Response) -> Self {
+        let held = opened.timeline.take().unwrap_or_default().as_sent();
+        if let (Lane::Access, Some(extent)) = (lane, &held.extent) {
             // Heartbeats advance it without a mark, so a rollback may have given the later positions to other changes.
             opened.state.position = opened.state.position.min(extent.position);
         }
-        Ok(Self { held, pending: VecDeque::new(), complete: opened.checkpoint.complete })
+        Self { held, pending: VecDeque::new(), complete: opened.checkpoint.complete }
     }
 }
 
@@ -81,7 +78,7 @@ impl Replication {
             // This store has been brought back to the state that it had lost.
             return sides.set_diverged(both, false).await;
         };
-        if both.iter().any(|lane| lane.held.as_ref().is_none_or(|held| held.is_drill)) {
+        if both.iter().any(|lane| lane.held.is_drill) {
             return Err(error);
         }
         self.note_result(&link.config.id, lane as usize, Some(&error));
@@ -103,33 +100,28 @@ impl Sides<'_> {
         let Response { state, checkpoint, timeline, .. } =
             self.target.call(0, Call::State(lane.into())).await?;
         let view = self.node.view().await?;
-        let has_level = view.has_level(RECOVERY_WINDOW)?;
-        let held = timeline.filter(|_| has_level).map(|held| *held);
-        let is_foreign =
-            match held.as_ref().filter(|held| held.tip().is_some() || !held.later.is_empty()) {
-                Some(held) => {
-                    let own = self.node.own_timeline(lane).await?;
-                    held.tip().is_some_and(|tip| !own.includes(tip))
-                        || held.later.iter().any(|mark| !own.includes_fingerprint(*mark))
-                }
-                // An earlier release left no mark. Positions tell until this store has written past them.
-                None => {
-                    let source = source_of(&view, self.config)?;
-                    let mut is_ahead = state.source == source
-                        && state.position > view.counters().log.unwrap_or_default().last;
-                    if lane == Lane::Catalog && checkpoint.source == source {
-                        let heads = self.node.logs.heads(&view).await?.positions();
-                        is_ahead |= checkpoint.data.iter().any(|(id, at)| heads.get(id) < Some(at));
-                    }
-                    is_ahead
-                }
-            };
+        let held = *timeline.unwrap_or_default();
+        let is_foreign = if held.tip().is_some() || !held.later.is_empty() {
+            let own = self.node.own_timeline(lane).await?;
+            held.tip().is_some_and(|tip| !own.includes(tip))
+                || held.later.iter().any(|mark| !own.includes_fingerprint(*mark))
+        } else {
+            // The replica has no mark yet. Positions tell until this store has written past them.
+            let source = source_of(&view, self.config)?;
+            let mut is_ahead = state.source == source
+                && state.position > view.counters().log.unwrap_or_default().last;
+            if lane == Lane::Catalog && checkpoint.source == source {
+                let heads = self.node.logs.heads(&view).await?.positions();
+                is_ahead |= checkpoint.data.iter().any(|(id, at)| heads.get(id) < Some(at));
+            }
+            is_ahead
+        };
         Ok(LaneStatus { lane, held, is_foreign, last_order: checkpoint.last_order })
     }
 
     async fn set_diverged(&self, both: [LaneStatus; 2], is_diverged: bool) -> Result<()> {
         for LaneStatus { lane, held, .. } in both {
-            if let Some(held) = held.filter(|held| held.is_diverged != is_diverged) {
+            if held.is_diverged != is_diverged {
                 swap(self.target, lane, held.clone(), Timeline { is_diverged, ..held }).await?;
             }
         }
@@ -139,18 +131,18 @@ impl Sides<'_> {
 
 impl LaneStatus {
     fn is_stopped(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| held.is_diverged)
+        self.held.is_diverged
     }
 
     fn check(&self, link: &Link) -> Result<()> {
         let name = link.config.name();
-        match &self.held {
-            Some(held) if held.is_drill => Err(Error::in_drill(name)),
-            _ if self.is_foreign => {
-                Err(Error::diverged(name, link.config.value.location.is_some()))
-            }
-            _ => Ok(()),
+        if self.held.is_drill {
+            return Err(Error::in_drill(name));
         }
+        if self.is_foreign {
+            return Err(Error::diverged(name, link.config.value.location.is_some()));
+        }
+        Ok(())
     }
 }
 
@@ -179,16 +171,13 @@ impl Session<'_> {
 
     async fn cover_lane(&self, lane: Lane) -> Result<()> {
         let mut guard = self.link.guard(lane).await;
-        if guard.held.is_none() {
-            return Ok(());
-        }
         let own = self.node.mark(lane).await?;
         self.hand_mark(lane, &mut guard, own).await
     }
 
     async fn hand_mark(&self, lane: Lane, guard: &mut Guard, own: Timeline) -> Result<()> {
-        let (Some(held), Some(tip), Some(extent)) = (&guard.held, own.tip(), own.extent.clone())
-        else {
+        let held = &guard.held;
+        let (Some(tip), Some(extent)) = (own.tip(), own.extent.clone()) else {
             return Ok(());
         };
         if held.is_diverged || held.tip().is_some_and(|mark| !own.includes(mark)) {
@@ -202,7 +191,7 @@ impl Session<'_> {
         };
         if next != *held {
             swap(&*self.link.target, lane, held.clone(), next.clone()).await?;
-            guard.held = Some(next);
+            guard.held = next;
         }
         if guard.pending.back().is_none_or(|(last, _)| *last != tip) {
             guard.pending.truncate(PENDING_MAX - 1);
@@ -259,13 +248,7 @@ impl Session<'_> {
         let mut guard = self.guard().await;
         let view = self.node.recent_view().await?;
         let own = timeline_of(&view.site()?, self.lane)?;
-        let Some(held) = &guard.held else {
-            // The next heartbeat of a copy, which would notice the new level too, may be minutes away.
-            let is_upgraded =
-                self.config().location.is_some() && view.has_level(RECOVERY_WINDOW)?;
-            return if is_upgraded { Err(Error::timeline_changed()) } else { Ok(()) };
-        };
-        let is_known = own.tip().is_none_or(|tip| held.includes(tip));
+        let is_known = own.tip().is_none_or(|tip| guard.held.includes(tip));
         if self.lane == Lane::Access {
             return if is_known {
                 Ok(())
@@ -280,11 +263,11 @@ impl Session<'_> {
         if is_due && self.is_whole(&self.checkpoint) { self.save().await } else { Ok(()) }
     }
 
-    /// Ends an idle session too, if the replica was stopped, restarted or rolled back, or both sides have marks now.
+    /// Ends an idle session too, if the replica was stopped, restarted or rolled back.
     pub(super) async fn check_replica(&self) -> Result<()> {
         let guard = self.guard().await;
         let mut found = self.call(Call::State(self.lane.into())).await?;
-        let now = Guard::of(&self.node.recent_view().await?, self.lane, &mut found)?;
+        let now = Guard::of(self.lane, &mut found);
         match found.state.session == self.state.session && now.held == guard.held {
             true => Ok(()),
             false => Err(Error::timeline_changed()),
@@ -293,7 +276,7 @@ impl Session<'_> {
 
     /// The discarded history may have used this store's bucket ids and commit orders for other things.
     pub(super) async fn finish_discard(&mut self) -> Result<()> {
-        let held = self.guard().await.held.as_ref().and_then(|held| held.discarded_order);
+        let held = self.guard().await.held.discarded_order;
         let Some(order) = held.filter(|_| self.lane == Lane::Catalog) else {
             return Ok(());
         };
@@ -308,11 +291,10 @@ impl Session<'_> {
                 self.drop_bucket(bucket).await?;
             }
         }
-        if let Some(held) = &mut self.guard().await.held {
-            let next = Timeline { discarded_order: None, ..held.clone() };
-            swap(&*self.link.target, self.lane, held.clone(), next.clone()).await?;
-            *held = next;
-        }
+        let mut guard = self.guard().await;
+        let next = Timeline { discarded_order: None, ..guard.held.clone() };
+        swap(&*self.link.target, self.lane, guard.held.clone(), next.clone()).await?;
+        guard.held = next;
         Ok(())
     }
 }

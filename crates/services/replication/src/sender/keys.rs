@@ -6,7 +6,6 @@ use crate::versions::buckets_of;
 use crate::wire::{Bucket, BucketRef, Call};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,15 +29,8 @@ struct Checks {
 }
 
 impl Session<'_> {
-    /// Refuses a bucket with a missing key if the replica could not take that key later.
-    pub(super) fn note_keys(&self, bucket: &Bucket) -> Result<()> {
-        let mut keys = bucket.row.settings.iter().flat_map(|own| &own.keys).zip(&bucket.keys);
-        if let Some((key, _)) = keys.find(|(key, plain)| plain.is_empty() && !key.is_forgotten)
-            && !self.link.access.is_upgraded.load(Relaxed)
-        {
-            let message = format!("master key '{}' is not available", key.master_key);
-            return Err(Error::new("Refused", message, "see `lakeport admin kms list`"));
-        }
+    /// Schedules a check that the replica has the bucket's keys.
+    pub(super) fn note_keys(&self, bucket: &Bucket) {
         if !bucket.keys.is_empty() {
             self.link
                 .keys
@@ -47,13 +39,11 @@ impl Session<'_> {
                 .due
                 .insert(bucket.row.bucket_id, (Instant::now(), bucket.into()));
         }
-        Ok(())
     }
 
     pub(super) async fn put_bucket(&self, bucket: Bucket) -> Result<()> {
         // An off-site backup wraps no keys, and stores the message as it is.
-        let resends_keys =
-            self.link.access.is_upgraded.load(Relaxed) && self.config().location.is_none();
+        let resends_keys = self.config().location.is_none();
         self.call(Call::PutBucket(Box::new(Bucket { resends_keys, ..bucket }))).await.map(drop)
     }
 
@@ -94,9 +84,6 @@ impl Session<'_> {
         else {
             return Ok(Ok(true));
         };
-        if !self.link.access.is_upgraded.load(Relaxed) {
-            return Ok(Ok(false));
-        }
         let mut lacking = self.link.lacking_keys(&bucket).await?;
         if lacking.iter().any(|(_, is_here)| *is_here) {
             self.put_bucket(bucket.clone()).await?;

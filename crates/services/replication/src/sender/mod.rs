@@ -142,8 +142,6 @@ struct Session<'a> {
     buckets_revision: Option<u64>,
     flow: round::Flow,
     access: Arc<access::Shared>,
-    /// Rows that were sent in place of bucket policies, which are still to follow.
-    closed: BTreeMap<Bytes, Bytes>,
 }
 
 impl<'a> Session<'a> {
@@ -163,7 +161,7 @@ impl<'a> Session<'a> {
         let source = source_of(&view, &link.config.value)?;
         let mut guard = link.guard(lane).await;
         let mut opened = link.target.call(0, Call::Open(lane.into())).await?;
-        *guard = guard::Guard::of(&view, lane, &mut opened)?;
+        *guard = guard::Guard::of(lane, &mut opened);
         drop(guard);
         let Response { state, checkpoint, .. } = opened;
         Ok(Self {
@@ -176,7 +174,6 @@ impl<'a> Session<'a> {
             buckets_revision: None,
             flow: round::Flow::default(),
             access: Arc::default(),
-            closed: BTreeMap::new(),
         })
     }
 
@@ -203,7 +200,7 @@ impl<'a> Session<'a> {
         let mut all = self.node.progress.lock();
         let progress = all.entry(self.id().to_owned()).or_default();
         if self.lane == Lane::Access {
-            let is_sent = self.closed.is_empty() && !self.access.is_withholding();
+            let is_sent = !self.access.is_withholding();
             progress.access_position = if is_sent { self.state.position } else { 0 };
             return;
         }
@@ -230,11 +227,9 @@ impl<'a> Session<'a> {
             }
             let pause = match self.lane {
                 Lane::Access => {
-                    let heartbeat =
-                        if self.closed.is_empty() { heartbeat } else { HEARTBEAT_EVERY };
                     let is_due = last.is_none_or(|at| at.elapsed() >= heartbeat);
                     if is_due || self.is_behind(&self.node.recent_view().await?) {
-                        let is_sent = self.send_rows(&self.node.view().await?, is_due).await?;
+                        let is_sent = Box::pin(self.send_access(is_due)).await?;
                         last = is_sent.then_some(began).or(last);
                     }
                     ACCESS_EVERY

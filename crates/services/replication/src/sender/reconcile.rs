@@ -103,7 +103,7 @@ impl Session<'_> {
         self.before_changing(&items).await?;
         self.send_as(Action::Repair, items).await?;
 
-        // A marker can't be rewritten as an object, and an earlier release rewrites nothing. All these were just read.
+        // A marker can't be rewritten as an object. All these were just read.
         let items = items_of(&self.still_different(different, with_data).await?);
         if !items.is_empty() {
             self.mark_incomplete().await?;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 /// A cut is taken again if a bucket or range changes meanwhile.
 const CUT_ATTEMPTS: usize = 10;
-/// How often an idle standby is told that it is still current, and one of an earlier release is asked for its capabilities.
+/// How often an idle standby is told that it is still current.
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
 /// Each attempt to send to a full replica wastes bandwidth.
 const FULL_PAUSE: Duration = Duration::from_secs(4);
@@ -37,8 +37,6 @@ pub(super) struct Memory {
 /// What a session knows about its transfers.
 #[derive(Default)]
 pub(super) struct Flow {
-    /// Both sites have feature level 16, so the replica stores the checkpoint's ledger.
-    pub(super) is_capable: bool,
     /// Until then, the replica may have a part of what is to be sent.
     pub(super) has_caught_up: bool,
     /// The replica has no unfinished transfers.
@@ -49,6 +47,13 @@ pub(super) struct Flow {
     /// The deleted buckets whose last changes this round sends.
     pub(super) deleted: Vec<BucketRef>,
     refreshed: Option<Instant>,
+}
+
+impl Flow {
+    /// Whether the session has begun its first step.
+    pub(super) fn has_begun(&self) -> bool {
+        self.refreshed.is_some()
+    }
 }
 
 /// Groups share no clock, so the heads are read three times. What a writer did before a change that one reading
@@ -111,7 +116,7 @@ impl Session<'_> {
         Box::pin(self.retry_set_aside()).await?;
         self.flow.has_caught_up = self.checkpoint.comparison.is_none();
         let is_again = self.flow.tidy_again.is_some_and(|at| at <= Instant::now());
-        if self.flow.has_caught_up && self.flow.is_capable && (!self.flow.is_tidy || is_again) {
+        if self.flow.has_caught_up && (!self.flow.is_tidy || is_again) {
             self.call(Call::DropUnfinished(())).await?;
             self.flow.tidy_again = (!self.flow.is_tidy).then(|| Instant::now() + TIDY_AGAIN_AFTER);
             self.flow.is_tidy = true;
@@ -123,15 +128,11 @@ impl Session<'_> {
     }
 
     async fn advance(&mut self, is_round_due: bool) -> Result<()> {
-        let is_first = self.flow.refreshed.is_none();
+        let is_first = !self.flow.has_begun();
         let is_refresh = self.flow.refreshed.is_none_or(|at| at.elapsed() >= REFRESH_EVERY);
         let is_copy = self.config().location.is_some();
         if is_refresh {
             self.flow.refreshed = Some(Instant::now());
-            self.flow.is_capable = self.flow.is_capable
-                || self.node.deps.engine.has_recovery_window().await?
-                    && (is_copy
-                        || self.link.target.call(0, Call::Ping(())).await?.capabilities > 0);
         }
         let began_ms = self.node.now_ms();
         let view = self.node.view().await?;
@@ -261,7 +262,7 @@ impl Session<'_> {
         Box::pin(self.replay(&cut, Phase::Data, cut.data.positions())).await?;
         Box::pin(self.replay(&cut, Phase::Pointers, cut.pointers.clone())).await?;
         if self.is_behind(view) {
-            self.send_rows(view, true).await?;
+            Box::pin(self.send_catalog(view)).await?;
         }
         self.flow.is_tidy &= obsolete.is_empty();
         for one in obsolete {

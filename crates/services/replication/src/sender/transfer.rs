@@ -150,7 +150,7 @@ impl Session<'_> {
                     items: items.clone(),
                     bandwidth,
                     pause_max_ms: 0,
-                    can_resume: self.flow.is_capable,
+                    can_resume: true,
                     is_retry: !self.flow.has_caught_up,
                 };
                 let sent = self.transfer_on(nodes[at % nodes.len()], transfer);
@@ -231,7 +231,7 @@ impl Replication {
                 (Action::Update, Some(object)) => object.body = None,
                 _ => {}
             }
-            if transfer.can_resume && item.is_put() && item.size > SMALL_BYTES {
+            if item.is_put() && item.size > SMALL_BYTES {
                 // A copy rewrites in place, so it can't tell the new bytes from the damaged ones.
                 let is_in_place = item.rewrites && link.config.value.location.is_some();
                 item.resume_at = Some(match transfer.is_retry && !is_in_place {

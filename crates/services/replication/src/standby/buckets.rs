@@ -98,7 +98,7 @@ impl Standby<'_> {
             }
             match self.node.wrap_key(&key.master_key, plain).await {
                 Ok(wrapped) => key.wrapped = wrapped,
-                // Neither a rebuild nor a primary below feature level 16 sends the key again.
+                // A rebuild does not send the key again.
                 Err(error) if !is_resent && !plain.is_empty() => return Err(error),
                 // Otherwise it would count as missing, and no other bucket could get a master key. The sender retries.
                 Err(_) => key.is_forgotten = true,

@@ -17,6 +17,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONNECTION};
 use http::{HeaderMap, StatusCode};
 use lakeport_gateway::Sealer;
+use lakeport_metadata::control::OLDEST_FEATURE_LEVEL;
 use lakeport_object::{BodyStream, body_of};
 use lakeport_proto::control::{SiteRole, SiteRow};
 use std::sync::Arc;
@@ -71,9 +72,8 @@ impl Replication {
     }
 
     async fn respond(self: &Arc<Self>, frames: Frames) -> Result<wire::Response> {
-        let is_capable = self.deps.engine.has_recovery_window().await?;
-        let capabilities = if is_capable { wire::CAPABILITIES } else { 0 };
-        Ok(wire::Response { capabilities, ..self.receive(frames).await? })
+        let response = self.receive(frames).await?;
+        Ok(wire::Response { capabilities: wire::CAPABILITIES, can_retain: true, ..response })
     }
 
     async fn receive(self: &Arc<Self>, mut frames: Frames) -> Result<wire::Response> {
@@ -109,6 +109,10 @@ impl Replication {
                 "the endpoint leads to a witness of the standby, which receives no data",
                 "take the witness out of the load balancer, or name a node with data drives in `--endpoint`",
             )),
+            // Level 0 comes with no rows. A rebuild does not pass here, and takes the rows of any release.
+            Call::Rows(rows) if (1..OLDEST_FEATURE_LEVEL).contains(&rows.feature_level) => {
+                Err(Error::partner_too_old("primary"))
+            }
             Call::Apply(batch) => {
                 self.apply_batch(site, batch, frames).await?;
                 Ok(wire::Response::default())

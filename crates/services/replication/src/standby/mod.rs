@@ -10,10 +10,9 @@ use crate::node::Replication;
 use crate::rows::SiteRows;
 use crate::target::{Items, Target, apply_each};
 use crate::versions::{bucket_digest, buckets_of, find_bucket};
-use crate::wire::{Batch, CAPABILITIES, Call, Checkpoint, Response, Rows};
+use crate::wire::{Batch, Call, Checkpoint, Response, Rows};
 use async_trait::async_trait;
 use futures::FutureExt;
-use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_proto::control::site_command::Kind;
 use lakeport_proto::control::{Lane, OpenSession, ReplicateRows, SaveCheckpoint, SiteRow};
 use prost::Message;
@@ -33,12 +32,10 @@ impl Standby<'_> {
         let view = self.node.view().await?;
         let (site, lane) = (view.site()?, Lane::try_from(lane).unwrap_or_default());
         let mut response = Response { checkpoint: checkpoint_of(&site), ..Response::default() };
-        if view.has_level(RECOVERY_WINDOW)? {
-            response.timeline = Some(Box::new(Box::pin(self.timeline(&view, lane)).await?));
-            if lane == Lane::Catalog && self.has_lost(&response.checkpoint).await? {
-                let Checkpoint { last_order, ledger, .. } = response.checkpoint;
-                response.checkpoint = Checkpoint { last_order, ledger, ..Checkpoint::default() };
-            }
+        response.timeline = Some(Box::new(Box::pin(self.timeline(&view, lane)).await?));
+        if lane == Lane::Catalog && self.has_lost(&response.checkpoint).await? {
+            let Checkpoint { last_order, ledger, .. } = response.checkpoint;
+            response.checkpoint = Checkpoint { last_order, ledger, ..Checkpoint::default() };
         }
         let state = if lane == Lane::Access { site.access } else { site.catalog };
         Ok(Response { state: state.unwrap_or_default(), ..response })
@@ -136,8 +133,6 @@ impl Target for Standby<'_> {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
         self.check_not_restarted(session)?;
         let (node, mut response) = (self.node, Response::default());
-        let can_retain =
-            matches!(call, Call::Scan(_) | Call::Probe(_)) && node.deps.engine.can_retain().await?;
         match call {
             Call::Ping(()) => {}
             Call::State(lane) => response = self.state(lane).await?,
@@ -187,12 +182,7 @@ impl Target for Standby<'_> {
             }
             Call::Apply(_) | Call::Past(_) => return Err(Error::malformed("the request")),
         }
-        let has_level = node.recent_view().await?.has_level(RECOVERY_WINDOW)?;
-        Ok(Response {
-            can_retain,
-            capabilities: if has_level { CAPABILITIES } else { 0 },
-            ..response
-        })
+        Ok(response)
     }
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {

@@ -88,14 +88,13 @@ impl Standby<'_> {
     ) -> Result<()> {
         let action = Action::try_from(item.action).map_err(|_| Error::malformed("an item"))?;
         let is_retained = item.is_retained();
-        if is_retained && !self.node.deps.engine.can_retain().await? {
-            return Err(Error::cannot_retain());
-        }
-        let mut origin =
-            Origin { session, replaces_null: action == Action::Repair, ..Origin::default() };
-        if self.node.deps.engine.has_recovery_window().await? {
-            (origin.removed_ms, origin.replaces_version) = (item.removed_ms, item.rewrites);
-        }
+        let origin = Origin {
+            session,
+            replaces_null: action == Action::Repair,
+            removed_ms: item.removed_ms,
+            replaces_version: item.rewrites,
+            ..Origin::default()
+        };
         if item.rewrites {
             Box::pin(self.check_rewrite(&item)).await?;
         }

@@ -16,18 +16,16 @@ pub(crate) use service::if_intact;
 use super::{Items, Target, apply_each};
 use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
-use crate::node::{Replication, map_of, run_all};
+use crate::node::{Replication, run_all};
 use crate::versions::{ITEMS_AT_ONCE, bucket_digest};
-use crate::wire::{
-    Batch, Bucket, BucketRef, CAPABILITIES, Call, Checkpoint, CopyHead, CopyWindow, Response,
-};
+use crate::wire::{Batch, Bucket, BucketRef, Call, Checkpoint, CopyHead, CopyWindow, Response};
 use async_trait::async_trait;
 use futures::FutureExt;
 use lakeport_admin_api::CopyStatus;
 use lakeport_backup::{Location, Repository};
 use lakeport_gateway::{Gateway, Sealer};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::Lane;
 use lakeport_settings::REPLICA_RECOVERY_WINDOW;
 use object_store::ObjectStore;
@@ -42,8 +40,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The protocol of a copy from feature level 16 on. A release that knows only protocol 1 refuses it.
-const UPGRADED: u64 = 2;
+/// The protocol in which a copy is written. One of protocol 1 is read as it is, and raised before its first change.
+const PROTOCOL: u64 = 2;
 /// Versions that a node uploads at once, each with a chunk in memory.
 const UPLOADS_MAX: usize = 32;
 /// Names of one listing.
@@ -66,7 +64,6 @@ pub(super) fn damaged(message: impl Display) -> Error {
 /// How the copy is written.
 #[derive(Clone, Copy, Default)]
 struct Mode {
-    is_upgraded: bool,
     encrypts: bool,
     window_ms: u64,
     read_at: Option<Instant>,
@@ -99,35 +96,21 @@ fn bucket_name(bucket_id: u64) -> String {
     format!("buckets/{bucket_id:016x}")
 }
 
-fn can_upgrade(view: &ControlView) -> Result<bool> {
-    Ok(map_of(view)?.cluster.feature_level >= RECOVERY_WINDOW)
-}
-
-/// In milliseconds; `None` below its feature level.
-fn window_of(view: &ControlView) -> Result<Option<u64>> {
+/// Returns the recovery window of the copy in milliseconds.
+fn window_of(view: &ControlView) -> Result<u64> {
     let window = REPLICA_RECOVERY_WINDOW.try_get(view)?.unwrap_or_default();
-    Ok(can_upgrade(view)?.then_some(window.as_secs() * 1_000))
-}
-
-fn needs_level(what: &str) -> Error {
-    Error::conflict(
-        format!("{what} needs feature level {RECOVERY_WINDOW}"),
-        "upgrade all nodes, and reset the setting feature_level.hold",
-    )
+    Ok(window.as_secs() * 1_000)
 }
 
 impl ReplicaConfig {
     /// Nothing turns it off again.
-    pub(crate) fn encrypt_if(&mut self, is_wanted: bool, view: &ControlView) -> Result<()> {
+    pub(crate) fn encrypt_if(&mut self, is_wanted: bool) -> Result<()> {
         if is_wanted && self.location.is_none() {
             return Err(Error::new(
                 "InvalidArgument",
                 "--encrypt is for an off-site backup",
                 "a standby stores objects as its primary does, so encrypt the buckets",
             ));
-        }
-        if is_wanted && !can_upgrade(view)? {
-            return Err(needs_level("an encrypted copy"));
         }
         self.encrypts |= is_wanted;
         Ok(())
@@ -195,11 +178,10 @@ impl Archive {
             }
             none => return none,
         };
-        if !(1..=UPGRADED).contains(&head.protocol) {
+        if !(1..=PROTOCOL).contains(&head.protocol) {
             return Err(Error::malformed("the copy"));
         }
         let mut mode = self.mode.lock();
-        mode.is_upgraded |= head.protocol == UPGRADED;
         mode.encrypts |= head.encrypts;
         mode.read_at = Some(began);
         Ok(Some(head))
@@ -216,20 +198,10 @@ impl Archive {
         })
     }
 
-    /// Writes the head with the protocol of this store's feature level. An encrypted copy stays so.
+    /// Writes the head with the current protocol. An encrypted copy stays so.
     pub(crate) async fn write_head(&self, head: CopyHead) -> Result<()> {
-        let (is_upgraded, mode) = (can_upgrade(&self.view().await?)?, self.mode());
-        if mode.is_upgraded && !is_upgraded {
-            return Err(needs_level("this copy"));
-        }
-        let protocol = if is_upgraded { UPGRADED } else { 1 };
-        let head = CopyHead { protocol, encrypts: mode.encrypts, ..head };
-        if is_upgraded {
-            self.write_one(&format!("{}{HEAD}", service::SPARE), &head).await?;
-        }
-        self.write_one(HEAD, &head).await?;
-        self.mode.lock().is_upgraded |= is_upgraded;
-        Ok(())
+        let head = CopyHead { protocol: PROTOCOL, encrypts: self.mode().encrypts, ..head };
+        self.write(HEAD, &head).await
     }
 
     /// S3 fences nobody, so a primary looks before it publishes or deletes.
@@ -246,11 +218,12 @@ impl Archive {
 
     /// Checks the epoch, and announces a new protocol before anything uses it.
     async fn begin_change(&self) -> Result<()> {
-        let (head, window) = (self.check_epoch().await?, window_of(&self.view().await?)?);
-        if window.is_some() && (head.protocol, head.encrypts) != (UPGRADED, self.mode().encrypts) {
+        let head = self.check_epoch().await?;
+        let window_ms = window_of(&self.view().await?)?;
+        if head.protocol != PROTOCOL || head.encrypts != self.mode().encrypts {
             self.write_head(head).boxed().await?;
         }
-        self.mode.lock().window_ms = window.unwrap_or(0);
+        self.mode.lock().window_ms = window_ms;
         Ok(())
     }
 
@@ -319,8 +292,7 @@ impl Target for Archive {
         if session != 0 || matches!(call, Call::SwapTimeline(_)) {
             self.begin_change().await?;
         }
-        let capabilities = if can_upgrade(&self.view().await?)? { CAPABILITIES } else { 0 };
-        let mut response = Response { capabilities, ..Response::default() };
+        let mut response = Response::default();
         match call {
             Call::Ping(()) => drop(self.check_epoch().await?),
             Call::Open(lane) | Call::State(lane) => {

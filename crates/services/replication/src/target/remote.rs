@@ -8,7 +8,7 @@ use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
 use crate::node::{Replication, SimulatedNetwork};
 use crate::versions::{ITEMS_AT_ONCE, Loaded};
-use crate::wire::{self, Batch, Call, Item, PROTOCOL, Request, Response};
+use crate::wire::{self, Batch, Call, PROTOCOL, Request, Response};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::future::{self, BoxFuture};
@@ -18,7 +18,6 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Sealer, sigv4};
 use lakeport_http::{ClientBuilder, Destination, authorization};
 use lakeport_object::{BodyStream, body_of};
-use lakeport_proto::index::VersionClass;
 use lakeport_types::{TimestampMs, causes};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -166,7 +165,12 @@ impl Remote {
             }
         };
         if status.is_success() {
-            return wire::open(&self.sealer, "response", &body);
+            let response: Response = wire::open(&self.sealer, "response", &body)?;
+            // A standby that has these calls and is below the oldest level refuses the first rows instead.
+            if response.capabilities < wire::CAPABILITIES {
+                return Err(Error::partner_too_old("standby").about(&self.endpoint));
+            }
+            return Ok(response);
         }
         // Sealed, because it can fence this store.
         let error = self
@@ -245,16 +249,7 @@ impl Remote {
 #[async_trait]
 impl Target for Remote {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
-        let scans = matches!(&call, Call::Scan(scan) if scan.class() == VersionClass::Retained);
-        let probes =
-            matches!(&call, Call::Probe(probe) if probe.items.iter().any(Item::is_retained));
-        let response = self.exchange(session, call, body_of(Bytes::new())).await?;
-        // A probe precedes each retained version, so none reaches a release that would make it visible.
-        match response.can_retain {
-            false if scans => Ok(Response::default()),
-            false if probes => Err(Error::cannot_retain()),
-            _ => Ok(response),
-        }
+        self.exchange(session, call, body_of(Bytes::new())).await
     }
 
     async fn apply(&self, batch: Batch, items: Items) -> Result<()> {

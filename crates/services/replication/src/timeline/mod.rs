@@ -16,7 +16,6 @@ use crate::node::Replication;
 use crate::wire::{Checkpoint, Mark, MarkExtent, Timeline};
 use futures::future::try_join_all;
 use lakeport_change_log::{Heads, Positions};
-use lakeport_metadata::control::{RECOVERY_WINDOW, RETIRED_LAYOUTS};
 use lakeport_proto::control::{Lane, SetTimeline, SiteRole, SiteRow, StoredTimeline, site_command};
 use lakeport_proto::index::change_log_command::Kind;
 use lakeport_proto::index::{ChangePage, RunMark};
@@ -203,16 +202,14 @@ impl Replication {
         mut site: SiteRow,
         mut new: Timelines,
     ) -> Result<SiteRow> {
-        let view = self.view().await?;
-        if view.has_level(RECOVERY_WINDOW)? {
-            if site.role() == SiteRole::Standby {
-                let found = marks_of(&self.logs.heads(&view).await?);
-                let last = found.into_values().chain(new[1].tip().map(|tip| tip.tick)).max();
-                new[1].own_mark = last.unwrap_or(0) | FINGERPRINT;
-            }
-            site.access_timeline = Some(successor(&site, Lane::Access, VERSION_GAP, &new[0]));
-            site.catalog_timeline = Some(successor(&site, Lane::Catalog, VERSION_GAP, &new[1]));
+        if site.role() == SiteRole::Standby {
+            let view = self.view().await?;
+            let found = marks_of(&self.logs.heads(&view).await?);
+            let last = found.into_values().chain(new[1].tip().map(|tip| tip.tick)).max();
+            new[1].own_mark = last.unwrap_or(0) | FINGERPRINT;
         }
+        site.access_timeline = Some(successor(&site, Lane::Access, VERSION_GAP, &new[0]));
+        site.catalog_timeline = Some(successor(&site, Lane::Catalog, VERSION_GAP, &new[1]));
         Ok(site)
     }
 
@@ -301,9 +298,8 @@ impl Replication {
             tick: found.into_values().chain(own.tip().map(|tip| tip.tick)).max().unwrap_or(0) + 1,
         };
         let changed = own.advance(mark, extent);
-        let run = view.has_level(RETIRED_LAYOUTS)?.then_some(mark.run);
-        own.group_runs.extend(changed.iter().filter_map(|group| Some((*group, run?))));
-        self.mark_groups(changed, mark.tick, run).await?;
+        own.group_runs.extend(changed.iter().map(|group| (*group, mark.run)));
+        self.mark_groups(changed, mark.tick, Some(mark.run)).await?;
         self.store_timeline(&site, lane, &own).await?;
         *last = Some(mark);
         Ok(Some(own))

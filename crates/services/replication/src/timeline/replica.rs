@@ -9,7 +9,7 @@ use crate::standby::{Standby, checkpoint_of};
 use crate::target::{Archive, Target, token_of};
 use crate::wire::{Call, Checkpoint, Response, Swap, Timeline};
 use lakeport_gateway::Sealer;
-use lakeport_metadata::control::{ControlView, RECOVERY_WINDOW, RETIRED_LAYOUTS};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::Lane;
 use std::time::Duration;
 
@@ -113,15 +113,12 @@ impl Standby<'_> {
     /// Ties a checkpoint to the present state of the index groups.
     pub(crate) async fn mark_groups(&self, checkpoint: &mut Checkpoint) -> Result<()> {
         let view = self.node.recent_view().await?;
-        if !view.has_level(RECOVERY_WINDOW)? {
-            return Ok(());
-        }
         let found = marks_of(&self.node.logs.heads(&view).await?);
         let mark = timeline_of(&self.site, Lane::Catalog)?.next_group_mark(&found);
         checkpoint.group_marks = found.keys().map(|group| (*group, mark)).collect();
-        let run = view.has_level(RETIRED_LAYOUTS)?.then(|| self.node.process_id());
-        checkpoint.group_runs = found.keys().filter_map(|group| Some((*group, run?))).collect();
-        self.node.mark_groups(found.into_keys().collect(), mark, run).await
+        let run = self.node.process_id();
+        checkpoint.group_runs = found.keys().map(|group| (*group, run)).collect();
+        self.node.mark_groups(found.into_keys().collect(), mark, Some(run)).await
     }
 
     /// Whether an index group has lost what the checkpoint says that it has.

@@ -6,7 +6,7 @@ use super::erase::erase_skipped;
 use super::event::{FAILING, HELD, SKIPPED, SKIPS, decode};
 use super::kafka::Producer;
 use super::schedule::{Place, Schedule};
-use super::{PAGE_ROWS, SKIPPED_MAX, can_hold, read_all, timeout_of};
+use super::{PAGE_ROWS, SKIPPED_MAX, read_all, timeout_of};
 use crate::config::Stored;
 use crate::error::{Error, Result};
 use crate::node::Replication;
@@ -133,10 +133,10 @@ impl Delivery<'_> {
         if cursors.index.len() < heads.0.len() {
             return Ok(false);
         }
-        let (queues, can_hold) = (Queues::of(logs, &heads, id), can_hold(&view)?);
+        let queues = Queues::of(logs, &heads, id);
         // A former leader may have held events after this one began.
         let has_orphans = heads.n_queued(id, HELD) > 0 && self.schedule.lock().n_holding() == 0;
-        if can_hold && (!reading.has_begun || has_orphans) {
+        if !reading.has_begun || has_orphans {
             self.adopt(&queues, reading.has_begun).await?;
         }
         reading.has_begun = true;
@@ -163,7 +163,7 @@ impl Delivery<'_> {
                 }
             }
         }
-        let n_held = can_hold.then(|| heads.n_queued(id, HELD));
+        let n_held = heads.n_queued(id, HELD);
         let has_loaded = self.store(&queues, n_held, &cursors, reading).await?;
         queues.drop_first(SKIPPED, heads.n_queued(id, SKIPPED).saturating_sub(SKIPPED_MAX)).await?;
         Ok(has_loaded || (has_more && self.schedule.lock().has_room()))
@@ -267,23 +267,17 @@ impl Delivery<'_> {
     }
 
     /// Stores the edits, and only then moves the cursors and reads held events. Returns whether it read any.
-    /// `n_held` is `None` below the feature level that has queues.
     async fn store(
         &self,
         queues: &Queues,
-        n_held: Option<u64>,
+        n_held: u64,
         cursors: &Place,
         reading: &mut Reading,
     ) -> Result<bool> {
         let (passed, (to_load, max), edits) = {
             let mut schedule = self.schedule.lock();
-            match n_held {
-                Some(n_held) => schedule.hold(n_held),
-                // They are written when the level has risen.
-                None => schedule.edits.retain(|_, value| !value.is_empty()),
-            }
-            let edits = n_held.map(|_| schedule.edits.clone()).unwrap_or_default();
-            (schedule.passed(), schedule.to_load(), edits)
+            schedule.hold(n_held);
+            (schedule.passed(), schedule.to_load(), schedule.edits.clone())
         };
         let mut rows: Vec<_> = edits
             .iter()

@@ -9,16 +9,16 @@ mod skip;
 
 use crate::config::{self, Stored, removal};
 use crate::error::{Error, Result};
-use crate::node::{Replication, map_of};
+use crate::node::Replication;
 use crate::versions::buckets_of;
 use event::{FAILING, HELD, SKIPPED, decode};
 use futures::future::BoxFuture;
 use lakeport_admin_api::{EventFormat, Webhook, WebhookList, WebhookSpec};
 use lakeport_change_log::{Heads, Queues};
 use lakeport_http::validate_endpoint;
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
-use lakeport_metadata::control::{ControlView, KAFKA_TARGETS, RECOVERY_WINDOW};
 use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{Basis, ControlCursor, site_command};
 use lakeport_proto::index::change_log_command::Kind;
@@ -41,8 +41,7 @@ const PAGE_ROWS: u32 = 1_000;
 const NAMED_MAX: u32 = 100;
 /// So many of the latest events that were set aside are kept. One response has them all.
 const SKIPPED_MAX: u64 = 1_000;
-/// The stored URL has the time-out and format after this, as a fragment. A standby with an older version reads the
-/// same configuration, and would refuse further fields.
+/// The stored URL has the time-out and format after this, as a fragment.
 const OPTIONS: &str = "#lakeport=";
 
 fn to_stored(spec: &WebhookSpec) -> WebhookSpec {
@@ -89,21 +88,6 @@ fn validate(spec: &WebhookSpec) -> Result<(), String> {
         ));
     }
     kafka::validate(target)
-}
-
-/// Whether all nodes know the queues of webhooks.
-fn can_hold(view: &ControlView) -> Result<bool> {
-    Ok(map_of(view)?.cluster.feature_level >= RECOVERY_WINDOW)
-}
-
-fn require_level(view: &ControlView, level: u32, what: &str) -> Result<()> {
-    match view.has_level(level)? {
-        true => Ok(()),
-        false => Err(Error::conflict(
-            format!("{what} needs feature level {level}"),
-            "upgrade all nodes, and reset the setting feature_level.hold",
-        )),
-    }
 }
 
 fn no_such_webhook(name: &str) -> Error {
@@ -208,12 +192,7 @@ impl Replication {
         Box::pin(async move {
             config::check_name(name)?;
             validate(&spec).map_err(Error::invalid)?;
-            let view = self.upgraded_view().await?;
-            if spec.kafka.is_some() {
-                require_level(&view, KAFKA_TARGETS, "a Kafka target")?;
-            } else if spec.timeout_seconds.is_some() || spec.format.is_some() {
-                require_level(&view, RECOVERY_WINDOW, "a webhook's time-out or format")?;
-            }
+            let view = self.view().await?;
             let stored = self.stored_webhooks(&view)?;
             match stored.iter().find(|other| other.name() == name) {
                 None if stored.len() >= WEBHOOKS_MAX => {

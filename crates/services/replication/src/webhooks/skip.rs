@@ -1,14 +1,13 @@
 //! Shows the events that a webhook refuses, and sets them aside.
 
 use super::event::{FAILING, SKIPPED, SKIPS, decode};
-use super::{no_such_webhook, read_all, require_level};
+use super::{no_such_webhook, read_all};
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::wire::{Failure, Skip};
 use futures::future::BoxFuture;
 use lakeport_admin_api::{FailedEvent, FailedEvents, SkipEvents, WebhookSpec};
 use lakeport_change_log::{Queues, s3_event};
-use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_metadata::control::replicated::EVENT_TARGET_PREFIX;
 use prost::Message;
 
@@ -28,7 +27,6 @@ impl Replication {
         let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));
         let found = self.stored_webhooks(&view)?.into_iter().find(|webhook| webhook.id == id);
         let webhook = found.ok_or_else(|| no_such_webhook(name))?;
-        require_level(&view, RECOVERY_WINDOW, "setting events aside")?;
         Ok((Queues::of(&self.logs, &self.logs.heads(&view).await?, &id), webhook.value))
     }
 

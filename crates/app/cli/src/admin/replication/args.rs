@@ -180,7 +180,7 @@ pub(super) struct UpdateArgs {
     #[arg(long, value_name = "NAME")]
     pub(super) region: Option<String>,
     /// Also replicate this bucket or warehouse; may be repeated
-    #[arg(long = "add-bucket", alias = "bucket", value_name = "NAME")]
+    #[arg(long = "add-bucket", value_name = "NAME")]
     pub(super) add_buckets: Vec<String>,
     /// Replicate all buckets, also later ones
     #[arg(long, conflicts_with = "add_buckets")]

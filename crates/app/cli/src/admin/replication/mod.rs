@@ -112,17 +112,9 @@ impl DiscardArgs {
         let mut query =
             api::DiscardQuery { replica: new, cursor: None, stop_writes: !self.dry_run };
         loop {
-            let page = match client.call(&api::LIST_DISCARDED, [&replica.name], &query).await {
-                Err(error) if !self.dry_run && is_from_earlier_release(&error) => {
-                    context.out.warning(
-                        "One of the stores runs a release that can't list what is discarded.",
-                    );
-                    return Ok(());
-                }
-                page => page?,
-            };
+            let page = client.call(&api::LIST_DISCARDED, [&replica.name], &query).await?;
             for change in &page.changes {
-                // `add --discard-changes --json` has always printed one object.
+                // `add --discard-changes --json` prints one object.
                 if context.out.json && !self.dry_run {
                     context.out.warning(&text::discarded(change));
                 } else {
@@ -144,11 +136,6 @@ impl DiscardArgs {
         });
         Ok(())
     }
-}
-
-fn is_from_earlier_release(error: &ClientError) -> bool {
-    error.code() == "CannotList"
-        || matches!(error, ClientError::Refused { status: 404, code, .. } if !["NoSuchReplica", "NoSuchBucket"].contains(&code.as_str()))
 }
 
 impl AddressArgs {

@@ -49,9 +49,7 @@ impl Archive {
     /// Its failures are in the status, and don't hold up the rounds.
     pub(super) async fn maintain_copy(&self) -> Result<CopyStatus> {
         let (view, mut state) = (self.view().await?, self.maintenance.lock().await);
-        let Some(window_ms) = super::window_of(&view)? else {
-            return Ok(CopyStatus { has_plaintext: true, ..CopyStatus::default() });
-        };
+        let window_ms = super::window_of(&view)?;
         let (through_ms, now) = (expired_through(&view, window_ms), Instant::now());
         let may_check = state.checked.is_none_or(|at| now >= at + CHECK_EVERY);
         let is_due = match state.error {

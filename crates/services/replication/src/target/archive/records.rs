@@ -58,17 +58,17 @@ impl Archive {
     }
 
     async fn put_version(&self, Loaded { mut item, bodies }: Loaded) -> Result<()> {
-        let (stem, is_upgraded) = (self.stem(&item), self.mode().is_upgraded);
+        let stem = self.stem(&item);
         let (name, skipped) = (record_name(&stem, item.class()), item.resume_at.take());
         let (is_repair, rewrites) = (item.action() == Action::Repair, item.rewrites);
         item.set_action(Action::Put);
         (item.rewrites, item.removed_ms) = (false, 0);
-        (item.has_chunk_tags, item.shares_chunks) =
-            (is_upgraded, is_upgraded && item.is_retained());
+        item.has_chunk_tags = true;
+        item.shares_chunks = item.is_retained();
         let chunks = self.chunks(&mut item);
         let names: BTreeSet<_> = chunks.concat().into_iter().map(|chunk| chunk.name).collect();
         let mut removed = None;
-        if is_upgraded && !names.is_empty() && !item.is_retained() {
+        if !names.is_empty() && !item.is_retained() {
             if is_repair {
                 // A version that returns must not lose its new chunks when the window gives way.
                 if self.is_in_window(&stem).await? {
@@ -89,7 +89,7 @@ impl Archive {
             false => None,
         };
         let mut former = Box::new(former.or(removed).unwrap_or_default());
-        let marker = (is_upgraded && names.len() > 1).then(|| format!("unfinished/{stem}"));
+        let marker = (names.len() > 1).then(|| format!("unfinished/{stem}"));
         if let Some(marker) = &marker {
             self.put(marker, Bytes::new()).await?;
         }
@@ -114,7 +114,7 @@ impl Archive {
         let stem = self.stem(&item);
         let name = record_name(&stem, item.class());
         let mut there = if_intact(self.read::<Item>(&name).await)?;
-        if there.is_none() && item.is_retained() && self.mode().is_upgraded {
+        if there.is_none() && item.is_retained() {
             let is_marker = item.object.as_ref().is_some_and(|object| object.delete_marker);
             let live = record_name(&stem, class_of(&item.key, is_marker));
             there = if_intact(self.read_version(&live, &stem).await)?.map(|live| Item {
@@ -149,7 +149,7 @@ impl Archive {
         }
         self.delete(&name).await?;
         let chunks = self.chunks(&mut there).concat();
-        let is_shared = self.mode().is_upgraded && (there.shares_chunks || !there.is_retained());
+        let is_shared = there.shares_chunks || !there.is_retained();
         // The window may have given way already, and left the chunks to the record that was just deleted.
         if chunks.is_empty() || is_shared && self.is_held(&stem).await? {
             return Ok(());
@@ -248,10 +248,7 @@ impl Archive {
             return Ok(Bytes::new());
         };
         let spare = format!("{SPARE}{name}");
-        if may_write
-            && self.mode().is_upgraded
-            && if_intact(self.read_one::<Item>(&spare).await)?.is_none()
-        {
+        if may_write && if_intact(self.read_one::<Item>(&spare).await)?.is_none() {
             self.write_one(&spare, &found).await?;
         }
         if found.shares_chunks && !self.has_chunks(found.clone()).await? {

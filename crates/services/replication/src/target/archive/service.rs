@@ -107,9 +107,7 @@ impl Archive {
 
     /// Deletes a message, after its spare.
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
-        if self.mode().is_upgraded {
-            self.delete_one(&format!("{SPARE}{name}")).await?;
-        }
+        self.delete_one(&format!("{SPARE}{name}")).await?;
         self.delete_one(name).await
     }
 
@@ -143,9 +141,7 @@ impl Archive {
 
     /// The spare goes first, so that it is never the older one.
     pub(crate) async fn write(&self, name: &str, message: &impl Message) -> Result<()> {
-        if self.mode().is_upgraded {
-            self.write_one(&format!("{SPARE}{name}"), message).await?;
-        }
+        self.write_one(&format!("{SPARE}{name}"), message).await?;
         self.write_one(name, message).await
     }
 

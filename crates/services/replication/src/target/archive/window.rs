@@ -106,7 +106,7 @@ impl Archive {
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         for _ in 0..GIVE_WAY_ATTEMPTS {
             match self.put_once(name, bytes.clone()).await {
-                Err(error) if error.code == OUT_OF_SPACE && self.mode().is_upgraded => {
+                Err(error) if error.code == OUT_OF_SPACE => {
                     if !self.give_way(bytes.len() as u64).boxed().await? {
                         break;
                     }
