@@ -125,11 +125,7 @@ async function approve(plans, details) {
  * `[method, url, body]`. `details()` adds to the question.
  */
 export function changeInSteps(steps, basis, details) {
-  const send = (prefix, [method, url, body]) => {
-    // Nodes of the previous release know only this form of the precondition.
-    const basedOn = method === "PATCH" && /^\/(shares|recipients)\//.test(url) && basis.seen.revision;
-    return admin(method, prefix + url, basedOn ? { ...body, basedOn } : body, precondition(basis));
-  };
+  const send = (prefix, [method, url, body]) => admin(method, prefix + url, body, precondition(basis));
   const plan = () => Promise.all(steps(basis?.seen).filter(([, url]) => PLANNED.test(url)).map((step) => send("/plan", step)));
   return writeOn(basis, async (_, seen) => {
     const [requests, plans] = [steps(seen), await plan()];

@@ -14,7 +14,6 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{BOUNDED_RETENTION, REPLICATION};
 use lakeport_object::{BucketEntry, BucketHandle, Error};
 use lakeport_types::BucketName;
 use std::sync::Arc;
@@ -57,7 +56,7 @@ async fn usage_of(
 ) -> Result<api::BucketUsage, Error> {
     let engine = &admin.engine;
     let mut usage = engine.bucket_usage(bucket).await?;
-    while !usage.is_complete && Instant::now() < deadline && engine.has_level(REPLICATION).await? {
+    while !usage.is_complete && Instant::now() < deadline {
         usage = engine.bucket_usage(bucket).await?;
     }
     let retained = engine.retained_usage(bucket).await?;
@@ -93,11 +92,6 @@ async fn space(
     caller: Caller,
 ) -> Result<Json<api::SpaceUsage>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    if !admin.engine.has_level(BOUNDED_RETENTION).await? {
-        return Err(AdminError::needs_upgrade(
-            "measuring the drives' space needs feature level 20".to_owned(),
-        ));
-    }
     (admin.space_usage)().await.map(Json).map_err(|error| AdminError::unavailable(error.0))
 }
 

@@ -12,7 +12,7 @@ use lakeport_gateway::{Caller, PolicyRefusal, Resource, audit, check_bucket_poli
 use lakeport_iam::Action;
 use lakeport_lifecycle::{Report, Status};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{REPLICATION, basis_absent, basis_revision};
+use lakeport_metadata::control::{basis_absent, basis_revision};
 use lakeport_object::{BucketHandle, Configuration, Error, SettingsChange};
 use lakeport_proto::control::{BucketAccessRow, PutBucketAccess, command};
 use lakeport_types::{BucketName, ErrorClass, TimestampMs, parse_duration};
@@ -132,11 +132,6 @@ async fn put_policy(
     caller.authorize_also(action, &Resource::Bucket(name.clone())).await?;
     let (bucket, policy) = (find(&admin, &name).await?, policy?);
     let view = admin.control(Freshness::Linearizable).await?;
-    if lakeport_iam::minio::has_minio_id(&policy) && !view.has_level(REPLICATION)? {
-        return Err(AdminError::needs_upgrade(format!(
-            "the field ID needs feature level {REPLICATION}"
-        )));
-    }
     if !removes {
         check_bucket_policy(&view, &name, &policy).map_err(|refusal| match refusal {
             PolicyRefusal::Malformed(message) => AdminError::invalid(message),

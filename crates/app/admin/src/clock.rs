@@ -9,7 +9,6 @@ use axum::extract::State;
 use bytes::Bytes;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
-use lakeport_metadata::control::{ControlView, PROTECTION};
 use lakeport_metadata::{ClockStatus, Freshness, STEP_MAX};
 use lakeport_proto::control::{SetClock, command};
 use lakeport_proto::index;
@@ -62,7 +61,6 @@ async fn confirm(
             audit::detail(&"the clock already agrees with the cluster time");
             return Ok(describe(status));
         };
-        check_level(&view)?;
         let seconds = u64::try_from(confirmed.unix_timestamp()).unwrap_or(0);
         if seconds.abs_diff(row.trusted_ms / 1_000) > STEP_MAX.as_secs() {
             let message =
@@ -99,7 +97,6 @@ async fn repair(
     let cursor = request.cursor.as_deref().map_or(Some((0, Bytes::new())), parse_cursor);
     let (first, mut from) = cursor.ok_or_else(|| AdminError::invalid("the cursor is invalid"))?;
     let view = admin.control(Freshness::Linearizable).await?;
-    check_level(&view)?;
     if let Err(why) = view.cluster_time() {
         return Err(wrong_state(why.to_string()));
     }
@@ -161,15 +158,6 @@ async fn repair_page(
         index::outcome::Kind::Refused(refused) => Err(wrong_state(refused.detail)
             .with_remedy("check `lakeport admin clock status ALIAS`, and run the repair again")),
         _ => Err(AdminError::internal("unexpected response to a repair")),
-    }
-}
-
-fn check_level(view: &ControlView) -> Result<(), AdminError> {
-    match view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION) {
-        true => Ok(()),
-        false => Err(AdminError::needs_upgrade(format!(
-            "confirming or repairing the time needs feature level {PROTECTION}"
-        ))),
     }
 }
 

@@ -100,14 +100,6 @@ impl AdminError {
         Self::new(ErrorClass::Internal, "Internal", message)
     }
 
-    /// A change that the cluster's feature level does not allow yet.
-    pub(crate) fn needs_upgrade(message: String) -> Self {
-        let remedy = "upgrade every node, and if the level is held, run `lakeport admin config reset ALIAS feature_level.hold`";
-        Self::new(ErrorClass::PreconditionFailed, "WrongState", message)
-            .with_remedy(remedy)
-            .with_code(Code::FeatureLevelTooLow)
-    }
-
     pub(crate) fn limit_reached(detail: &str) -> Self {
         let message = format!("limit reached: {detail}");
         Self::new(ErrorClass::InvalidInput, "LimitReached", message)

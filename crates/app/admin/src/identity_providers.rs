@@ -14,9 +14,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, ProviderFound, Resource, check_jwks, role_arn};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{
-    ACCESS_INTENT, IdentityProvider, PROTECTION, check_identity_name,
-};
+use lakeport_metadata::control::{IdentityProvider, check_identity_name};
 use lakeport_proto::control::{
     DeleteIdentityProvider, GroupPolicy, IdentityProviderRow, PutIdentityProvider, command,
 };
@@ -52,11 +50,8 @@ async fn put(
     let there = view.identity_provider(&name)?;
     let seen = there.as_ref().map(|provider| provider.revision);
     let based_on = basis_seen(&headers, seen, &name)?;
-    // An existing provider never comes to grant more by an upgrade.
-    let group_paths = match &there {
-        Some(there) => there.group_paths,
-        None => view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION),
-    };
+    // An update never makes an existing provider grant more.
+    let group_paths = there.as_ref().is_none_or(|there| there.group_paths);
     let mut row = row(&admin, name.clone(), spec, there).await?;
     row.group_paths = group_paths;
     let command =
@@ -145,10 +140,7 @@ async fn row(
     // An update never makes a provider accept another kind of token.
     let access_token_issuer = match &there {
         Some(there) if there.issuer == issuer => there.access_token_issuer.clone(),
-        _ if admin.engine.has_level(ACCESS_INTENT).await? => {
-            access_token_issuer.unwrap_or_default()
-        }
-        _ => String::new(),
+        _ => access_token_issuer.unwrap_or_default(),
     };
     let mut group_policies = Vec::new();
     for (group, policies) in spec.group_policies {

@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn every_field_of_a_job_reaches_the_client() {
-        // As an older node reports it, without `node`.
+        // A node reports its jobs without `node`.
         let census = api::Census { least_margin: Some(-1), ..api::Census::default() };
         let mut expected = json!({ "id": "7-3", "kind": "debts", "state": "running", "groupsDone": 1,
             "groupsTotal": 2, "writes": 3, "shardsHealed": 4, "shardsLeft": 5, "writesLost": 6, "bytes": 7,

@@ -102,7 +102,6 @@ async fn create(
     Path(name): Path<String>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.engine.require_governance().await?;
     let kms = admin.engine.kms()?;
     kms.create(&admin.engine, &name).await.map_err(of_storage)?;
     Ok(StatusCode::CREATED)

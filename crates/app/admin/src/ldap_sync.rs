@@ -14,7 +14,7 @@ use lakeport_iam::Action;
 use lakeport_jobs::{Failure, JobSet, Round};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, LDAP_CONFIG, User, basis_revision, ldap_dn, ldap_name,
+    ControlView, LDAP_CONFIG, User, basis_revision, ldap_dn, ldap_name,
 };
 use lakeport_proto::control::{
     DeleteGroup, DeleteUser, GroupRow, LdapState, PutGroup, Reason, command, outcome,
@@ -197,7 +197,7 @@ impl LdapSync {
     /// Records the ID and the current DN of each group that has policies.
     async fn follow_groups(&self, time: Duration) -> Result<bool, AdminError> {
         let (view, mut is_done) = (self.view().await?, true);
-        if self.is_enabled(&view)? && view.has_level(ACCESS_INTENT)? {
+        if self.is_enabled(&view)? {
             let Ok(found) = timeout(time, self.gateway.follow_ldap_groups(&view)).await else {
                 return Ok(false);
             };

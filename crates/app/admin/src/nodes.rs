@@ -18,9 +18,6 @@ use lakeport_types::{ErrorClass, NodeId, TimestampMs, Zone};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Binaries below this feature level can't be asked for their version. All of them are 0.1.0.
-const REPORTS_BUILD: u32 = 18;
-
 /// Identifies a node's binary. Nodes exchange it as JSON.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Build {
@@ -91,9 +88,7 @@ pub(crate) fn no_such_node(id: &str) -> AdminError {
 /// Like [`describe`], and asks the nodes that are up for their versions.
 pub(crate) async fn describe_with_versions(admin: &Admin, map: &ClusterMap) -> Vec<api::Node> {
     let nodes = describe(admin, map).into_iter().map(|mut node| async move {
-        if node.feature_level < REPORTS_BUILD {
-            node.version = Some("0.1.0".to_owned());
-        } else if node.state == api::NodeState::Ok {
+        if node.state == api::NodeState::Ok {
             let build = (admin.builds)(NodeId(node.id)).await;
             node.public_listener = build.as_ref().and_then(|build| build.public_listener.clone());
             (node.version, node.commit) = build.map(|build| (build.version, build.commit)).unzip();

@@ -12,7 +12,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::{Action, BUILT_IN_POLICIES, Policy};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{PolicyDocument, REPLICATION, check_identity_name};
+use lakeport_metadata::control::{PolicyDocument, check_identity_name};
 use lakeport_proto::control::{DeletePolicy, PutPolicy, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -51,10 +51,6 @@ pub(crate) async fn put(
         AdminError::invalid(format!("policy '{name}' is invalid: {error}"))
     };
     let policy = Policy::parse(document).map_err(malformed)?;
-    if lakeport_iam::minio::has_minio_id(document) && !admin.engine.has_level(REPLICATION).await? {
-        let message = format!("policy '{name}': the field ID needs feature level {REPLICATION}");
-        return Err(AdminError::invalid(message).with_remedy("write Id instead"));
-    }
     let there = admin.control(Freshness::Linearizable).await?.policy(&name)?;
     let there = there.filter(|policy| !policy.built_in);
     // Scripts put their policies at each start: one that was taken once is taken again.

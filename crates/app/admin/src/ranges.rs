@@ -108,9 +108,6 @@ async fn begin(
             return Err(AdminError::invalid("give exactly one of from, prefix and rangeOf"));
         }
     };
-    if !admin.engine.has_protection_level().await? {
-        return Err(AdminError::needs_upgrade("key ranges need feature level 11".to_owned()));
-    }
     if map.moving.is_some() {
         let error = wrong_state(format!("a key range of bucket '{name}' is already moving"));
         return Err(

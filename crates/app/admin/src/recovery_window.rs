@@ -74,15 +74,6 @@ async fn may_see(admin: &Admin, caller: &Caller, bucket: &str) -> Result<bool, A
         || may_change(caller, bucket).await?)
 }
 
-async fn require_level(admin: &Admin) -> Result<(), AdminError> {
-    match admin.engine.has_recovery_window().await? {
-        true => Ok(()),
-        false => {
-            Err(AdminError::needs_upgrade("recovery windows need feature level 16".to_owned()))
-        }
-    }
-}
-
 async fn get(
     State(admin): State<Admin>,
     caller: Caller,
@@ -104,7 +95,6 @@ async fn put(
     caller.authorize(&Resource::Bucket(name.clone())).await?;
     let (bucket, seconds) = (find(&admin, &name).await?, body.parse()?.seconds);
     audit::detail(&format_args!("bucket={name} seconds={seconds}"));
-    require_level(&admin).await?;
     admin.engine.set_recovery_window(&bucket, Duration::from_secs(seconds)).await?;
     Ok(Json(describe(name, &admin.engine.recovery_window(&bucket).await?)))
 }
@@ -178,7 +168,6 @@ async fn create_erasure(
     if is_key || !prefix.is_empty() {
         ObjectKey::new(&prefix).map_err(|error| AdminError::invalid(error.to_string()))?;
     }
-    require_level(&admin).await?;
     let row = ErasureRow { bucket, prefix, is_key, only_deleted, ..ErasureRow::default() };
     let warning = if only_deleted { None } else { what_stays(&admin, &name, &row).await? };
     let mut erasure = erase(&admin, row.clone()).await?;

@@ -19,7 +19,7 @@ use lakeport_gateway::{Caller, Gateway, required_revision};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
-use lakeport_metadata::control::{ControlMachine, ControlView, SHARE_RULE};
+use lakeport_metadata::control::{ControlMachine, ControlView};
 use lakeport_proto::control::{Edit, Reason, Refused, command, outcome};
 use lakeport_types::ErrorClass;
 use prost::Message;
@@ -155,7 +155,7 @@ pub(crate) fn submit(
                 // The key of hash masks and discovery only prepare the change. Without its record, though, the
                 // request's own discovery would look like a conflict.
                 if !matches!(object, Object::Secret(_))
-                    && (origin == Origin::Administrator || !keeps_records(&view)?)
+                    && (origin == Origin::Administrator || plan::is_planning())
                 {
                     with_context(|context| context.required.take());
                 }
@@ -182,10 +182,6 @@ async fn send(
     }
 }
 
-fn keeps_records(view: &ControlView) -> Result<bool, AdminError> {
-    Ok(!plan::is_planning() && view.has_level(SHARE_RULE)?)
-}
-
 /// Adds the guard and the record to a command, as far as the cluster understands them.
 fn edit_of(
     gateway: &Gateway,
@@ -197,7 +193,7 @@ fn edit_of(
     if let Some((_, revision)) = guard.filter(|(guarded, _)| guarded == object) {
         condition::add_basis(&mut plain, *revision);
     }
-    if !keeps_records(view)? {
+    if plan::is_planning() {
         return Ok(plain);
     }
     let editor = with_context(|context| Some(context.editor.clone())).unwrap_or_default();

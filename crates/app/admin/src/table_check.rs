@@ -7,7 +7,7 @@ use crate::table_clients::clients;
 use lakeport_admin_api::{TableCheckView, TableRef as RequestedTable, name_warning};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, SHARED_BY_UUID, SharedTable, TableOptions, TableSource,
+    ControlView, IcebergSource, SharedTable, TableOptions, TableSource,
 };
 use lakeport_proto::control::NewTable;
 use lakeport_restrictions::bound_table;
@@ -80,11 +80,7 @@ impl Source {
                 let (table_ref, state) = found.map_err(|error| {
                     unreadable((schema, name), Some(&*source), &in_catalog, &error)
                 })?;
-                // A node of an older version would read past it. Once there is none, the store finds it out itself.
-                let cluster = view.cluster()?;
-                let is_known =
-                    cluster.is_some_and(|cluster| cluster.feature_level >= SHARED_BY_UUID);
-                source.uuid = is_known.then_some(state.uuid);
+                source.uuid = Some(state.uuid);
                 (table_ref, Some(Box::new(state)))
             }
         };

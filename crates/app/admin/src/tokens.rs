@@ -2,7 +2,7 @@
 
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
-use crate::recipients::access::{authorize_shares, granted_shares, require_level};
+use crate::recipients::access::{authorize_shares, granted_shares};
 use crate::recipients::bytes_of;
 use crate::recipients::views::{limits_row, profile};
 use crate::router::Admin;
@@ -84,7 +84,6 @@ async fn create(
     let command = if request.limits.is_empty() {
         command::Kind::CreateToken(token)
     } else {
-        require_level(&view)?;
         command::Kind::IssueToken(IssueToken {
             token: Some(token),
             settings: Some(TokenSettings {
@@ -148,7 +147,6 @@ async fn update(
 ) -> Result<Json<TokenView>, AdminError> {
     let (view, token) = admin.managed_token(&caller, &id).await?;
     let change = body.parse()?;
-    require_level(&view)?;
     crate::condition::require(&admin, &caller, change.based_on).await?;
     let command = command::Kind::UpdateToken(UpdateToken {
         token_id: bytes_of(token.id),

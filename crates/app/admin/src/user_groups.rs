@@ -13,7 +13,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Group, check_holder_name, ldap_dn};
+use lakeport_metadata::control::{ControlView, Group, check_holder_name, ldap_dn};
 use lakeport_proto::control::{DeleteGroup, GroupRow, Names, PutGroup, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -139,8 +139,7 @@ pub(crate) async fn change(
                 .with_changes(vec!["its members have changed".to_owned()]));
         }
     }
-    let expected_members =
-        if view.has_level(ACCESS_INTENT)? { expected.map(|names| Names { names }) } else { None };
+    let expected_members = expected.map(|names| Names { names });
     drop(view);
     let detail = format!(
         "group={name} enabled={} policies={} added={} removed={}",

@@ -159,9 +159,6 @@ impl Api {
     }
 
     /// Ends a dry run with its plan. Otherwise returns the basis with which the change is sent.
-    ///
-    /// An older server has no route for plans, so it can't mistake one for the change. It would ignore most
-    /// preconditions, so `--if-revision` asks for the plan too.
     async fn before_change(
         &self,
         method: api::Method,
@@ -171,23 +168,15 @@ impl Api {
     ) -> Result<Basis, ClientError> {
         let ChangeOptions { dry_run, if_revision } = self.options;
         let basis = match if_revision {
-            None if !dry_run => return Ok(basis),
             None => basis,
             Some(0) => Basis::Absent,
             Some(revision) => Basis::Revision(revision),
         };
-        match self.send_plan(method, plan_path, body.to_vec(), basis).await {
-            Ok(plan) if dry_run => Err(ClientError::Planned(Box::new(plan))),
-            Ok(_) => Ok(basis),
-            Err(error) if error.code() == "NotPlannable" && !dry_run => Ok(basis),
-            Err(ClientError::Foreign { status: 404, .. }) => {
-                let flag = if dry_run { "--dry-run" } else { "--if-revision" };
-                let message = format!("the server is too old for {flag}; nothing was changed");
-                Err(ClientError::refused(501, "NotImplemented", &message)
-                    .with_remedy("upgrade every node first"))
-            }
-            Err(error) => Err(error),
+        if !dry_run {
+            return Ok(basis);
         }
+        let plan = self.send_plan(method, plan_path, body.to_vec(), basis).await?;
+        Err(ClientError::Planned(Box::new(plan)))
     }
 
     /// The health of the cluster, or whether the node at this address can be stopped. Works without a quorum.
@@ -329,26 +318,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_without_plans_gets_no_change() {
-        for (dry_run, if_revision) in [(true, None), (false, Some(7))] {
-            let (alias, server) = serve(http("404 Not Found", ""));
-            let store = open(alias).with_options(ChangeOptions { dry_run, if_revision });
-            let error = store.call(&api::DELETE_SHARE, ["s"], &()).await.unwrap_err();
-            assert_eq!(error.exit_code(), 7);
-            assert!(
-                server.join().unwrap().starts_with("DELETE /_lakeport/admin/v1/plan/shares/s ")
-            );
-        }
+    async fn a_dry_run_asks_only_for_the_plan() {
+        let (alias, server) = serve(http("404 Not Found", ""));
+        let store = open(alias).with_options(ChangeOptions { dry_run: true, if_revision: None });
+        store.call(&api::DELETE_SHARE, ["s"], &()).await.unwrap_err();
+        assert!(server.join().unwrap().starts_with("DELETE /_lakeport/admin/v1/plan/shares/s "));
     }
 
     #[tokio::test]
-    async fn a_route_that_an_earlier_release_lacks_is_a_rejection() {
+    async fn a_route_that_the_server_lacks_suggests_an_upgrade() {
         let missing = failure(http("404 Not Found", ""), Method::Put).await;
-        assert!(missing.is_rejection() && missing.remedy().ends_with("upgrade every node first"));
+        assert!(missing.remedy().ends_with("upgrade every node first"));
         for (status, body) in [("503 Service Unavailable", ""), ("404 Not Found", "a proxy's page")]
         {
             let other = failure(http(status, body), Method::Put).await;
-            assert!(!other.is_rejection() && !other.remedy().contains("upgrade"), "{status}");
+            assert!(!other.remedy().contains("upgrade"), "{status}");
         }
     }
 

@@ -61,7 +61,7 @@ pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), Client
             return Err(ClientError::NotImplemented { what: "erasing such a table" });
         }
     };
-    // This also finds a missing permission or an older server before anything is changed.
+    // This also finds a missing permission before anything is changed.
     let mut plan = client.call(&api::ERASE_TABLE, [bucket], &spec).await?;
     let (uses, name) = (Uses::of(&alias, &table.source, context).await, &args.table);
     if !args.dry_run && !args.yes {

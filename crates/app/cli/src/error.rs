@@ -95,8 +95,6 @@ impl ClientError {
     pub(crate) fn is_rejection(&self) -> bool {
         match self {
             Self::Refused { status, .. } => *status != 429 && (*status < 500 || *status == 501),
-            // An earlier release answers a route that it lacks with an empty 404.
-            Self::Foreign { status, cause, .. } => *status == 404 && cause.is_empty(),
             _ => false,
         }
     }
@@ -139,7 +137,7 @@ impl ClientError {
         self
     }
 
-    /// Empty if the server is an older one.
+    /// Returns the causes that the server named.
     pub(crate) fn diagnostics(&self) -> &[Diagnostic] {
         match self {
             Self::Refused { diagnostics, .. } | Self::Import { diagnostics, .. } => diagnostics,
@@ -327,10 +325,8 @@ fn remedy_of_certificate(cause: &str) -> &'static str {
 /// The remedy for a denial that no policy lifts. S3 has one code for all denials, and in the response
 /// to a bulk delete only the message distinguishes them.
 fn remedy_of_protection(message: &str) -> Option<&'static str> {
-    let by_share = "ask the share's owner to run that command";
     let remedies = [
-        ("its share has delete protection", by_share),
-        (lakeport_table_read::KEPT_FOR_PUBLISHING, by_share),
+        ("its share has delete protection", "ask the share's owner to run that command"),
         ("this store is a read-only standby", "repeat the command with the alias of the primary"),
     ];
     remedies.into_iter().find(|(cause, _)| message.contains(cause)).map(|(_, remedy)| remedy)

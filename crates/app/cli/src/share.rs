@@ -206,7 +206,7 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                 let name = args.parse("table share info ALIAS/SHARE")?;
                 let store = context.api(&name.alias)?;
                 let share = store.get(&api::GET_SHARE, [&name.share]).await?;
-                // An earlier release has no such route.
+                // The share is shown even if its retained bytes can't be measured.
                 let retained = store
                     .get(&api::GET_SHARE_RETENTION, [&name.share])
                     .await
@@ -264,7 +264,6 @@ async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientErr
         spec = Spec::Table(table);
     }
     let has_options = !options.is_empty();
-    let is_known_to_all = matches!(spec, Spec::Table(_)) && !has_options;
     if !matches!(spec, Spec::Source(_)) && !args.options.exclude.is_empty() {
         return Err(exclusion_without_source());
     }
@@ -288,16 +287,6 @@ async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientErr
         ..ShareView::default()
     };
     let share = store.call(&api::CREATE_SHARE, [], &request).await?;
-    // An older server ignores the new fields, and sends no notes. The share has no recipient yet.
-    if (!is_known_to_all && share.notes.is_empty())
-        || (request.publish.is_some() && share.publish.is_none())
-        || (request.rule.is_some() && share.rule.is_none())
-    {
-        store.call(&api::DELETE_SHARE, [&share.name], &()).await?;
-        let message = "the server is too old for --publish or --rule, or for table options, volumes, namespaces and prefixes";
-        let remedy = "upgrade every node first; the share was not created";
-        return Err(ClientError::refused(501, "NotImplemented", message).with_remedy(remedy));
-    }
     done(&share, "created", context)
 }
 
@@ -345,7 +334,7 @@ async fn update(mut args: UpdateArgs, context: &Context) -> Result<(), ClientErr
     done(&share, "updated", context)
 }
 
-/// Options go in `alter` even for added tables: an older server refuses that field, but would ignore a table's `options`.
+/// Builds the request of `share update`. The options of added tables go in `alter`, like those of the other tables.
 fn change_of(args: UpdateArgs) -> Result<ShareChange, ClientError> {
     let mut change = ShareChange {
         description: args.description,

@@ -215,11 +215,8 @@ fn readers(check: &TableCheckView) -> String {
         check.clients.iter().partition(|c| c.readable == Some(true));
     let readers: Vec<&str> = readers.iter().map(|c| c.client.as_str()).collect();
     let mut text = match (readers.is_empty(), others.is_empty()) {
-        // An older server reports only the response formats.
-        (true, true) if check.parquet_clients => "readable in both response formats".to_owned(),
-        (true, true) => "not readable in the parquet response format".to_owned(),
         (false, true) => "readable by all Delta Sharing clients".to_owned(),
-        (true, false) => "no Delta Sharing client is known to read it".to_owned(),
+        (true, _) => "no Delta Sharing client is known to read it".to_owned(),
         (false, false) => format!("readable by {}", readers.join(", ")),
     };
     if check.delta_clients && !check.parquet_clients {

@@ -59,7 +59,7 @@ pub(crate) async fn iceberg_at(
     };
     let query = InventoryQuery { bucket: Some(bucket), location: Some(location), page_token: None };
     let found = match context.api(&alias)?.call(&api::LIST_INVENTORY, [], &query).await {
-        // An older server.
+        // The bucket may not exist, or its name may be invalid.
         Err(error) if is_not_in_catalog(&error) => None,
         page => page?.items.pop(),
     };

@@ -1,4 +1,4 @@
-//! Names on the command line: `ALIAS/SHARE`, and the older form of two words.
+//! Names on the command line: `ALIAS/SHARE`, or the same as two words.
 
 use crate::error::ClientError;
 use clap::Args;

@@ -29,7 +29,7 @@ pub(crate) enum Failure {
         status: StatusCode,
         /// `None` unless the body has one of Lakeport's error formats.
         message: Option<String>,
-        /// `None` if the response does not say, as that of an older server.
+        /// `None` if the response does not say.
         diagnostics: Option<Vec<Diagnostic>>,
     },
 }

@@ -216,7 +216,7 @@ pub struct ObjectCheckPage {
     /// Those that the server could not check, and that may be valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchecked_tables: Vec<TableProblem>,
-    /// Whether this is the last page of the tables. A node of 0.1.0 ends the check without them.
+    /// Whether this is the last page of the tables.
     #[serde(default)]
     pub tables_complete: bool,
     /// Absent on the last page.

@@ -48,7 +48,7 @@ pub struct BucketUsage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub recovery_window: Option<crate::RecoveryWindow>,
-    /// False until a bucket from an earlier release has been counted: the numbers are too low then.
+    /// False while the bucket is still being counted: the numbers are too low then.
     pub complete: bool,
 }
 

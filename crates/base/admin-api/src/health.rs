@@ -59,7 +59,7 @@ pub struct ZoneHealth {
 pub struct NodeJobs {
     /// Node number.
     pub node: u64,
-    /// Null if the node is down, or runs a release that does not report them.
+    /// Null if the node is down or does not respond.
     #[schema(required)]
     pub jobs: Option<Vec<BackgroundJob>>,
 }

@@ -3,7 +3,7 @@
 //! Each module declares the [`Route`]s of one noun next to their types. The server and the CLI are both checked against
 //! these at compile time, and the [OpenAPI document](Document) is derived from them, doc comments included.
 //!
-//! **Invariant:** a client works with older and newer servers. So a field that is added to a released type is an
+//! **Invariant:** a client works with servers of the previous and of later releases. So a field that is added to a released type is an
 //! `Option` or has a default, and is omitted from requests unless it is used. Responses ignore unknown fields, and their
 //! enums keep unknown values. Types that hold a secret do not implement `Debug`.
 

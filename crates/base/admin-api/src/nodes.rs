@@ -57,7 +57,7 @@ pub struct Node {
     /// Version of its binary. Only in `/info`; absent if the node could not be asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Commit of its binary, or `unknown`. Present with every `version` but 0.1.0.
+    /// Commit of its binary, or `unknown`. Present with every `version`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
     /// URL that its public listener is bound to, such as `https://[::]:9443/`. Only with `version`; absent if it has none.

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 /// Prefix of every route's path.
 pub const BASE: &str = "/_lakeport/admin/v1";
 
-/// Replaces [`BASE`] to get the [`crate::Plan`] of a change. An older node has no such routes, so it changes nothing.
+/// Replaces [`BASE`] to get the [`crate::Plan`] of a change.
 pub const PLAN_BASE: &str = "/_lakeport/admin/v1/plan";
 
 /// The HTTP methods that the API uses.

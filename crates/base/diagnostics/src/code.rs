@@ -121,7 +121,7 @@ codes! {
     DeleteProtected { share, schema, table }
         => "lakeport table share update ALIAS/{share} --table {schema}/{table} \
             --delete-protection off",
-    /// A published version of this shared table needs the object.
+    /// A published version of this shared table needs the object. No server sends it any more: the store retains such objects.
     KeptForPublishing { share, schema, table }
         => "lakeport table share update ALIAS/{share} --remove {schema}/{table}",
 

@@ -26,7 +26,7 @@ pub fn insert(headers: &mut HeaderMap, diagnostics: &[Diagnostic]) {
     }
 }
 
-/// `None` if the response has no valid header, as that of an older server.
+/// `None` if the response has no valid header.
 pub fn get(headers: &HeaderMap) -> Option<Vec<Diagnostic>> {
     serde_json::from_slice(headers.get(NAME)?.as_bytes()).ok()
 }

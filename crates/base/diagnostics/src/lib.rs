@@ -22,7 +22,7 @@ use utoipa::openapi::{Object, ObjectBuilder, Type};
 ///
 /// The admin API and the CLI's JSON have a list of them in the field `diagnostics`. Errors of S3,
 /// Delta Sharing and the Iceberg catalog have that list as JSON in the response header
-/// `lakeport-diagnostics`. Many messages have none, and older servers send none: a client shows
+/// `lakeport-diagnostics`. Many messages have none: a client shows
 /// the message unless it knows the code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Diagnostic {

@@ -3,7 +3,7 @@
 use super::{Names, Plan};
 use crate::access::widens_recipient;
 use crate::error::AdminError;
-use crate::recipients::access::{authorize_shares, granted_shares, require_level};
+use crate::recipients::access::{authorize_shares, granted_shares};
 use crate::recipients::{Edit, checked_spec, grant_warnings};
 use crate::router::Admin;
 use crate::share_access::may_read_share;
@@ -155,7 +155,6 @@ impl Plan<'_> {
         let new = checked_spec(wanted.clone())?;
         let (name, resource) = (new.name.clone(), Resource::NamedRecipient(new.name.clone()));
         self.authorize(Action::DeltaSharingListRecipients, resource.clone()).await?;
-        require_level(self.view)?;
         let settings = |spec: &RecipientSpec| RecipientSpec {
             name: String::new(),
             shares: Vec::new(),

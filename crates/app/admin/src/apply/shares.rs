@@ -17,9 +17,7 @@ use lakeport_admin_api::{
 use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
-use lakeport_metadata::control::{
-    ACCESS_INTENT, OwnOptions, SchemaSource, Share, SharedTable, fold_name,
-};
+use lakeport_metadata::control::{OwnOptions, SchemaSource, Share, SharedTable, fold_name};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -242,7 +240,6 @@ impl SchemaPlan<'_, '_> {
             .as_deref()
             .or(recorded_name(&whole, &table.source))
             .is_none_or(|name| source::is_excluded(&whole, name))
-            && self.edit.view.has_level(ACCESS_INTENT)?
         {
             return Ok(false);
         }

@@ -3,15 +3,15 @@
 //! Until they are healed, these writes tolerate fewer failures than the cluster map suggests.
 
 use futures::future::try_join_all;
-use lakeport_metadata::control::{ClusterMap, PROTECTION};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{MetadataClient, MetadataError, Plane};
 use lakeport_proto::index::{ListAtRisk, ListDegraded, Striped, answer, query};
 use lakeport_types::{DriveId, IndexGroupId, PlacementGroupId, WriteId};
 use std::collections::BTreeSet;
 
 /// The page size for listing degraded writes. If a whole page belongs to one placement group, the
-/// rest of that group is skipped, because it may have millions. From feature level 11 on, a second
-/// pass then lists one write for each distinct set of missing shards.
+/// rest of that group is skipped, because it may have millions. A second pass then lists one
+/// write for each distinct set of missing shards.
 const PAGE: u32 = 200;
 
 /// Concurrent queries share network writes and wake-ups.
@@ -39,8 +39,7 @@ impl HealBacklog {
         let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
         let mut backlog = Self::default();
         for groups in groups.chunks(GROUPS_AT_ONCE) {
-            let asking: Vec<_> =
-                groups.iter().map(|id| Self::of_group(*id, metadata, map)).collect();
+            let asking: Vec<_> = groups.iter().map(|id| Self::of_group(*id, metadata)).collect();
             for part in try_join_all(asking).await? {
                 backlog.found.extend(part.found);
             }
@@ -51,11 +50,10 @@ impl HealBacklog {
     async fn of_group(
         group: IndexGroupId,
         metadata: &dyn MetadataClient,
-        map: &ClusterMap,
     ) -> Result<Self, MetadataError> {
         let mut backlog = Self::default();
         let has_skipped = backlog.add_degraded_writes(group, metadata).await?;
-        if has_skipped && map.cluster.feature_level >= PROTECTION {
+        if has_skipped {
             backlog.add_shard_classes(group, metadata).await?;
         }
         Ok(backlog)

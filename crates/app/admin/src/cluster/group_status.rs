@@ -15,9 +15,6 @@ pub type Behind = HashSet<(Plane, NodeId)>;
 /// The actual voters of the index groups that run on a minority of the voters in the map.
 pub type RecoveredVoters = BTreeMap<IndexGroupId, Vec<NodeId>>;
 
-/// The feature level from which a node reports the status of the groups that it leads.
-const STATUS_FEATURE_LEVEL: u32 = 5;
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
@@ -95,15 +92,10 @@ impl GroupStatuses {
         self.0.get(&group.number())
     }
 
-    /// Returns the groups that no leader reported on, although all their voters support reporting.
+    /// Returns the groups that no leader reported on.
     pub fn unknown(&self, map: &ClusterMap, control_voters: &[NodeId]) -> Vec<Plane> {
-        let can_report = |node: &NodeId| {
-            let node = map.nodes.get(node);
-            node.is_none_or(|node| node.feature_level >= STATUS_FEATURE_LEVEL)
-        };
-        let unknown = metadata_groups(map, control_voters)
-            .filter(|(group, voters)| self.get(*group).is_none() && voters.iter().all(can_report));
-        unknown.map(|(group, _)| group).collect()
+        let groups = metadata_groups(map, control_voters).map(|(group, _)| group);
+        groups.filter(|group| self.get(*group).is_none()).collect()
     }
 
     /// `lakeport recover` removes lost voters from a Raft group, but the map lists them until they

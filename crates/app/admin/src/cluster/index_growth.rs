@@ -3,7 +3,7 @@
 
 use super::redundancy::is_up;
 use lakeport_metadata::control::limits::INDEX_GROUPS_MAX;
-use lakeport_metadata::control::{ClusterMap, INDEX_GROUPS_ADDED, Node};
+use lakeport_metadata::control::{ClusterMap, Node};
 use lakeport_placement::{first_voters, n_voters};
 use lakeport_proto::control::{IndexGroupRow, NodeState};
 use lakeport_types::NodeId;
@@ -19,7 +19,7 @@ pub(super) fn missing_index_groups(map: &ClusterMap) -> Vec<IndexGroupRow> {
     let up = staying.clone().filter(|node| is_up(node.id, map));
     let mut votes: BTreeMap<NodeId, usize> = up.map(|node| (node.id, 0)).collect();
     let n_voters = n_voters(staying.clone().count());
-    if map.cluster.feature_level < INDEX_GROUPS_ADDED || votes.len() < n_voters {
+    if votes.len() < n_voters {
         return Vec::new();
     }
     let known = map.index_groups.values().chain(map.unbegun_groups.values());

@@ -12,7 +12,7 @@ use lakeport_admin_api::{LdapDirectory, LdapSpec};
 use lakeport_gateway::{Caller, LdapConfig, LdapTransport, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, LDAP_CONFIG, LDAP_SIGN_IN, basis_revision};
+use lakeport_metadata::control::{ControlView, LDAP_CONFIG, basis_revision};
 use lakeport_types::ErrorClass;
 
 const SUBJECT: &str = "the LDAP configuration";
@@ -169,9 +169,6 @@ pub(crate) async fn store(
 ) -> Result<(), AdminError> {
     // Whoever chooses the directory decides who is in which group.
     caller.authorize_also(Action::AttachPolicy, &Resource::Server).await?;
-    if !view.has_level(LDAP_SIGN_IN)? {
-        return Err(AdminError::needs_upgrade(format!("LDAP needs feature level {LDAP_SIGN_IN}")));
-    }
     let stored = admin.gateway.ldap_config(&view)?;
     let seen = view.sealed_secret(LDAP_CONFIG)?.map_or(0, |row| row.revision);
     drop(view);

@@ -15,8 +15,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, LdapUser, Resource, audit};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, Group, User, ldap_dn, ldap_name, ldap_name_of_namesake,
-    normalize_dn,
+    ControlView, Group, User, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
 use lakeport_proto::control::{LdapGroup, PutGroup, command};
 use std::collections::BTreeSet;
@@ -222,8 +221,7 @@ async fn resolve_group(
         return Ok(known);
     }
     let entry = match admin.gateway.find_ldap_group(view, bare(&change.group)).await {
-        Ok(Some(entry)) if view.has_level(ACCESS_INTENT)? => entry,
-        Ok(Some(_)) => return Ok((name, None)),
+        Ok(Some(entry)) => entry,
         Ok(None) => return known.ok_or_else(unknown),
         Err(error) => return known.ok_or_else(|| error.into()),
     };

@@ -4,7 +4,7 @@
 use crate::error::AdminError;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
-use lakeport_metadata::control::{ControlView, RECIPIENT_SETTINGS, Share};
+use lakeport_metadata::control::{ControlView, Share};
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
@@ -40,16 +40,4 @@ pub(crate) async fn authorize_shares(
         }
     }
     Ok(())
-}
-
-/// An older node would ignore a suspension or an address range.
-pub(crate) fn require_level(view: &ControlView) -> Result<(), AdminError> {
-    let level = view.cluster()?.map_or(0, |cluster| cluster.feature_level);
-    if level >= RECIPIENT_SETTINGS {
-        return Ok(());
-    }
-    let message = format!(
-        "recipients and token settings need feature level {RECIPIENT_SETTINGS}, and the cluster is at {level}"
-    );
-    Err(AdminError::needs_upgrade(message))
 }

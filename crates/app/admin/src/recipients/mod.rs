@@ -13,7 +13,7 @@ use crate::json::Body;
 use crate::router::Admin;
 use crate::routes::Routes;
 use crate::share_access::may_read_share;
-use access::{authorize_shares, granted_shares, require_level};
+use access::{authorize_shares, granted_shares};
 use axum::Json;
 use axum::extract::{Path, State};
 use bytes::Bytes;
@@ -220,8 +220,6 @@ impl Admin {
             caller.authorize_also(grant, &resource).await?;
         }
         let view = self.control(Freshness::Linearizable).await?;
-        require_level(&view)?;
-        properties::require_level(&view, &spec.properties)?;
         let command = command::Kind::PutRecipient(PutRecipient {
             recipient_id: bytes_of(self.new_uuid()),
             name: spec.name.clone(),
@@ -253,7 +251,6 @@ impl Admin {
         }
         let attempt = || async move {
             let view = self.control(Freshness::Linearizable).await?;
-            require_level(&view)?;
             let command = command_for(caller, &view, find(&view, name)?, edit).await?;
             self.propose_widening(command, name).await
         };
@@ -312,7 +309,6 @@ async fn command_for(
                 settings.endpoint = endpoint(text)?;
             }
             let new = properties::changed(recipient.properties.clone(), &change.properties)?;
-            properties::require_level(view, &new)?;
             // A new value opens other rows.
             if new.iter().any(|(name, values)| recipient.properties.get(name) != Some(values)) {
                 for share in granted_shares(view, recipient.id)? {

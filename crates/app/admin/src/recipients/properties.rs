@@ -3,7 +3,7 @@
 use crate::error::AdminError;
 use crate::shares::rule::required_properties;
 use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
-use lakeport_metadata::control::{ControlView, Properties, SHARING_RULES};
+use lakeport_metadata::control::{ControlView, Properties};
 use std::collections::HashMap;
 
 /// The properties that the filters of each share need. Finding them reads all its tables, so a list does that once.
@@ -37,15 +37,6 @@ pub(super) fn changed(mut all: Properties, change: &Properties) -> Result<Proper
         )));
     }
     Ok(all)
-}
-
-pub(super) fn require_level(view: &ControlView, properties: &Properties) -> Result<(), AdminError> {
-    match properties.is_empty() || view.has_level(SHARING_RULES)? {
-        true => Ok(()),
-        false => {
-            Err(AdminError::needs_upgrade(format!("properties need feature level {SHARING_RULES}")))
-        }
-    }
 }
 
 /// About the properties that the filters of these shares need: missing ones, and values that look like mistakes.

@@ -1,6 +1,6 @@
 //! Tokens of named recipients: create, list, rotate.
 
-use super::access::{authorize_shares, granted_shares, require_level};
+use super::access::{authorize_shares, granted_shares};
 use super::activation::activation_url;
 use super::views::{is_over, limits_row, profile, token_type};
 use super::{bytes_of, find};
@@ -21,7 +21,7 @@ use lakeport_diagnostics::Code;
 use lakeport_gateway::{AuthError, Caller, RecipientInfo, Resource, SecretKind, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Recipient, Token, TokenKind};
+use lakeport_metadata::control::{ControlView, Recipient, Token, TokenKind};
 use lakeport_proto::control::{self as row, CreateToken, IssueToken, TokenSettings, command};
 use lakeport_types::{ErrorClass, TimestampMs};
 use std::time::Duration;
@@ -198,7 +198,6 @@ impl Admin {
         let resource = Resource::NamedRecipient(name.to_owned());
         caller.authorize(&resource).await?;
         let view = self.control(Freshness::Linearizable).await?;
-        require_level(&view)?;
         let recipient = find(&view, name)?;
         let shares = granted_shares(&view, recipient.id)?;
         authorize_shares(caller, caller.action(), &shares).await?;
@@ -219,9 +218,8 @@ impl Admin {
                  ISSUER/.well-known/openid-configuration",
             )
         })?;
-        let has_aliases = self.control(Freshness::Linearizable).await?.has_level(ACCESS_INTENT)?;
         Ok(row::Federation {
-            access_token_issuer: alias.filter(|_| has_aliases).unwrap_or_default(),
+            access_token_issuer: alias.unwrap_or_default(),
             issuer,
             audiences: policy.audiences,
             subject_claim: policy.subject_claim.unwrap_or_else(|| "sub".to_owned()),
@@ -285,9 +283,8 @@ impl Admin {
         let endpoint = recipient.endpoint.unwrap_or_else(|| caller.profile_endpoint(&view));
         let (secret, has_link) = (secret.token.expose(), link_ttl.is_some());
         let mut profile = profile(&endpoint, &token, secret);
-        // Tells clients that sign a person in which provider to use. Older nodes don't have this path.
-        let level = view.cluster()?.map_or(0, |cluster| cluster.feature_level);
-        if token.kind == TokenKind::Oidc && level >= lakeport_metadata::control::PROTECTION {
+        // Tells clients that sign a person in which provider to use.
+        if token.kind == TokenKind::Oidc {
             profile.endpoint = format!("{}/federation/{id}", profile.endpoint);
         }
         Ok(RecipientToken {

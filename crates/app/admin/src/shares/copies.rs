@@ -35,7 +35,7 @@ pub(super) async fn erase(
     if admin.rewriter.serves_deleted_rows(&view, &found).await != Ok(false) {
         done.warnings.push("recipients may still read deleted rows, in earlier versions or behind deletion vectors: to erase these too, run `lakeport table erase-deleted` on the table".to_owned());
     }
-    if view.is_read_only() || !admin.engine.has_recovery_window().await? {
+    if view.is_read_only() {
         return Ok(Json(done));
     }
     let has_replicas = admin.replication.has_replicas(&view)?;

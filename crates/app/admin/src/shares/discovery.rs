@@ -338,11 +338,10 @@ impl ShareDiscovery {
             Some(predecessor.and_then(|old| old.options.own.clone()).unwrap_or_default());
         terms.options.lineage =
             predecessor.map(|old| lineage::inherited(round.view, old)).transpose()?;
-        let terms = terms.derived(
+        let mut terms = terms.derived(
             &own::of_source(round.source),
             &round.share.rule.clone().unwrap_or_default(),
         )?;
-        let mut terms = terms.for_cluster(round.view)?;
         let table = Source::find(round.view, round.schema, name, table)?;
         let (rewriter, options) = (&self.rewriter, &mut terms.options);
         // Only its log tells that a Delta table is a copy of a restricted one.
@@ -376,9 +375,7 @@ impl ShareDiscovery {
                 options.lineage.as_ref().filter(|_| options.by_name).map(|l| l.table_id.clone())
             }
         };
-        if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id))
-            && lineage::is_stored(round.view)?
-        {
+        if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id)) {
             options.lineage.get_or_insert_default().is_successor = true;
         }
         terms.validate(is_delta(round.source))?;

@@ -31,9 +31,8 @@ use lakeport_metadata::control::limits::{
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, OwnOptions, Restrictions, SHARE_HISTORY, SHARING_RULES, Share,
-    ShareRule, SharedTable, TableOptions, TableSource, WithheldTable, basis_revision,
-    check_share_name, check_shared_name, fold_name, level_of,
+    ControlView, OwnOptions, Restrictions, Share, ShareRule, SharedTable, TableOptions,
+    TableSource, WithheldTable, basis_revision, check_share_name, check_shared_name, fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
@@ -108,9 +107,7 @@ impl<'a> Edit<'a> {
         check_share_name(name)
             .map_err(|e| AdminError::invalid(format!("share name '{name}': {e}")))?;
         let mut edit = Self::new(admin, caller, view, name, None);
-        if view.has_level(SHARING_RULES)? {
-            edit.command.owner = owner::name_of(caller).unwrap_or_default();
-        }
+        edit.command.owner = owner::name_of(caller).unwrap_or_default();
         Ok(edit)
     }
 
@@ -265,7 +262,6 @@ impl<'a> Edit<'a> {
             replaced.or(displaced.filter(|old| old.discovered)).or(self.waiting(schema, name)?)
             && lineage::restricts_discovery(&old)
             && !terms.shares_everything()
-            && lineage::is_stored(self.view)?
         {
             // What the restriction of the table that it replaces has kept from being discovered stays withheld.
             terms.options.lineage = Some(lineage::inherited(self.view, &old)?);
@@ -274,26 +270,24 @@ impl<'a> Edit<'a> {
         if let Some(old) = self.view.table(self.id, schema, name)?
             && options.start_version.is_none()
         {
-            self.end_streams_if_other(&old, &source.table, &mut terms)?;
+            self.end_streams_if_other(&old, &source.table, &mut terms);
         }
         self.displace(schema, name)?;
         if let Some(discovered_as) = discovered_as {
             self.displace(schema, &discovered_as)?;
         }
         self.expose(full_name, &terms);
-        let terms = terms.for_cluster(self.view)?;
         self.command.add_tables.push(source.into_row(self.admin.new_uuid(), &terms));
         Ok(terms)
     }
 
-    /// Changes the own options of a table, and returns its new terms. Below feature level 19 they can't be stored apart from
-    /// those of a source, so a discovered table then becomes one that was added by name.
+    /// Changes the own options of a table, and returns its new terms.
     pub(crate) async fn alter_table(
         &mut self,
         table: &SharedTable,
         change: &TableOptionsView,
     ) -> Result<Terms, AdminError> {
-        let (terms, mut check) = self.altered(table, change, Addressed::Itself).await?;
+        let (mut terms, mut check) = self.altered(table, change, Addressed::Itself).await?;
         if let Some(check) = check.as_mut().filter(|_| sets_filters(change)) {
             self.sample(&table.source, &terms, check).await;
         }
@@ -303,19 +297,15 @@ impl<'a> Edit<'a> {
         self.checks.extend(check);
         self.expose(format!("{}.{}", table.schema, table.name), &terms);
         let mut source = table.source.clone();
-        let (mut terms, stays) = (
-            terms.for_cluster(self.view)?,
-            table.discovered && self.view.has_level(ACCESS_INTENT)?,
-        );
-        if terms.options.by_name && !table.options.by_name && !stays {
+        if terms.options.by_name && !table.options.by_name && !table.discovered {
             // It follows the name that it has now.
             source = self.renamed(source)?;
             if source != table.source {
                 terms.options.lineage = Some(lineage::extended(self.view, table, Vec::new())?);
             }
         }
-        if stays || (!table.discovered && source == table.source) {
-            self.push_alteration(table, &terms)?;
+        if source == table.source {
+            self.push_alteration(table, &terms);
         } else if terms != Terms::of_table(table) {
             // A new row would be bound to the bucket that has the name now.
             if let Some(bucket) = self.view.lost_bucket(table)? {
@@ -331,22 +321,13 @@ impl<'a> Edit<'a> {
     }
 
     /// Marks a table as a successor if recipients may hold version numbers of another one under its name.
-    fn end_streams_if_other(
-        &mut self,
-        old: &SharedTable,
-        source: &TableSource,
-        terms: &mut Terms,
-    ) -> Result<(), AdminError> {
+    fn end_streams_if_other(&mut self, old: &SharedTable, source: &TableSource, terms: &mut Terms) {
         let was_successor = old.options.lineage.as_ref().is_some_and(|l| l.is_successor);
         let is_other = match lineage::known_id(&old.source, &old.options) {
             Some(id) => Some(id) != lineage::known_id(source, &terms.options),
             None => old.source != *source,
         };
-        if (is_other || was_successor)
-            && old.history
-            && terms.history
-            && self.view.has_level(SHARE_HISTORY)?
-        {
+        if (is_other || was_successor) && old.history && terms.history {
             terms.options.lineage.get_or_insert_default().is_successor = true;
             let (schema, name) = (&old.schema, &old.name);
             self.cautions.push(format!(
@@ -356,7 +337,6 @@ impl<'a> Edit<'a> {
  shell_word(&format!("{schema}/{name}"))
             ));
         }
-        Ok(())
     }
 
     /// A table with the name that it has in the catalog now.
@@ -414,7 +394,7 @@ impl<'a> Edit<'a> {
         if new.options.by_name && !old.options.by_name && is_delta(&table.source) {
             find()?.identify(&self.admin.rewriter, &mut new.options).await?;
             if change.start_version.is_none() {
-                self.end_streams_if_other(table, &table.source, &mut new)?;
+                self.end_streams_if_other(table, &table.source, &mut new);
             }
         }
         let adds_location = new
@@ -440,19 +420,17 @@ impl<'a> Edit<'a> {
         Ok((new, Some(check)))
     }
 
-    fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) -> Result<(), AdminError> {
-        let terms = terms.clone().for_cluster(self.view)?;
-        if terms != Terms::of_table(table) {
+    fn push_alteration(&mut self, table: &SharedTable, terms: &Terms) {
+        if *terms != Terms::of_table(table) {
             self.command.alter_tables.push(AlterTable {
                 schema: table.schema.clone(),
                 table: table.name.clone(),
                 history: terms.history,
                 start_version: terms.start_version,
                 description: table.description.clone(),
-                options: Some(terms.options),
+                options: Some(terms.options.clone()),
             });
         }
-        Ok(())
     }
 
     async fn authorize(
@@ -540,7 +518,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Refuses what is past a limit or needs a higher feature level, before anything is proposed.
+    /// Refuses what is past a limit, before anything is proposed.
     pub(crate) fn validate(&self) -> Result<(), AdminError> {
         let update = &self.command;
         for (what, n, max) in [
@@ -557,17 +535,6 @@ impl<'a> Edit<'a> {
                 let error = AdminError::limit_reached(&message);
                 return Err(error.with_remedy("split it into several changes or shares"));
             }
-        }
-        let has_parameters =
-            self.options().any(|options| !lakeport_share_rewrite::parameters(options).is_empty());
-        let needed =
-            level_of(&self.command(None)).max(if has_parameters { SHARING_RULES } else { 0 });
-        let level = self.view.cluster()?.map_or(0, |cluster| cluster.feature_level);
-        if level < needed {
-            let message = format!(
-                "this change needs feature level {needed}, and the cluster is at level {level}"
-            );
-            return Err(AdminError::needs_upgrade(message));
         }
         let Some(after) = self.preview()? else {
             return Ok(());

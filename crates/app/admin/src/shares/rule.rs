@@ -5,7 +5,7 @@ use super::view::some_of;
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareRuleView, TableOptionsView};
 use lakeport_metadata::control::{
-    ControlView, OwnOptions, Restrictions, SHARE_RULE, ShareRule, SharedTable, TableOptions,
+    ControlView, OwnOptions, Restrictions, ShareRule, SharedTable, TableOptions,
 };
 use lakeport_restrictions::Conflict;
 use lakeport_share_rewrite::parameters;
@@ -102,12 +102,7 @@ pub(super) fn warnings(
 ) -> Result<Vec<String>, AdminError> {
     let members = members(view, share, tables)?;
     let is_restricted = |o: &TableOptions| Restrictions::of(o).withholds_columns_or_rows();
-    let remedy = match view.has_level(SHARE_RULE)? {
-        true => {
-            "Restrict it, give the share a rule for all its tables (`--rule`), or mark it as exempt (`--exempt on`)"
-        }
-        false => "Restrict it, unless that is intended",
-    };
+    let remedy = "Restrict it, give the share a rule for all its tables (`--rule`), or mark it as exempt (`--exempt on`)";
     let mut warnings = Vec::new();
     let (is_covered, what): (fn(&TableOptions) -> bool, _) = match members
         .iter()

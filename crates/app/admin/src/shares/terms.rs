@@ -6,8 +6,7 @@ pub(crate) use lakeport_access_model::sources::folder_url;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, OwnOptions, Restrictions, SchemaSource, ShareRule, SharedTable,
-    TableOptions, limits,
+    OwnOptions, Restrictions, SchemaSource, ShareRule, SharedTable, TableOptions, limits,
 };
 use lakeport_proto::control::Names;
 use lakeport_restrictions::own::{self, NO_MASK};
@@ -63,7 +62,7 @@ impl Terms {
         }
     }
 
-    /// The own options, to which a row from below feature level 19 is converted first. `base` is as in [`base_of`].
+    /// The own options, to which a row that was stored without them is converted first. `base` is as in [`base_of`].
     pub(crate) fn own(&mut self, base: &OwnOptions) -> &mut OwnOptions {
         let own = self
             .options
@@ -318,16 +317,7 @@ impl Terms {
         }
     }
 
-    /// Leaves out what a cluster below feature level 19 can't store.
-    pub(crate) fn for_cluster(mut self, view: &ControlView) -> Result<Self, AdminError> {
-        if !view.has_level(ACCESS_INTENT)? {
-            (self.options.own, self.options.n_reopenings) = (None, 0);
-        }
-        Ok(self)
-    }
-
-    /// The options of a new row. Every feature level has tables that are shared in full; anything else is marked, so that
-    /// a cluster with older nodes refuses it.
+    /// The options of a new row. A table that is shared in full stores none.
     pub(crate) fn stored_options(&self) -> Option<TableOptions> {
         let is_plain =
             self.history && self.start_version == 0 && self.options == TableOptions::default();

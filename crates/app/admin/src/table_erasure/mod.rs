@@ -14,7 +14,7 @@ use lakeport_catalog::extension::delete_exact_version;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, TableLocations};
+use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_object::{BucketHandle, ListUploads, ListVersions, ObjectInfo};
 use lakeport_proto::control::ErasureRow;
 use lakeport_share_rewrite::locations_of;
@@ -47,11 +47,6 @@ pub(crate) async fn erase(
 ) -> Result<Json<api::TableErasure>, AdminError> {
     caller.authorize(&Resource::Bucket(name.clone())).await?;
     let (spec, view) = (body.parse()?, admin.control(Freshness::Linearizable).await?);
-    if !view.has_level(BOUNDED_RETENTION)? {
-        return Err(AdminError::needs_upgrade(
-            "erasing a table's deleted rows needs feature level 20".to_owned(),
-        ));
-    }
     if view.is_read_only() {
         return Err(lakeport_metadata::MetadataError::ReadOnly.into());
     }

@@ -250,11 +250,7 @@ async fn what_all_have_lost_is_no_fault_of_one() {
 async fn a_leader_that_says_nothing_is_no_good_news() {
     let world = World::of(5, 2).await;
     let voters = [1, 2, 3].map(NodeId);
-    let mut map = ClusterMap::clone(&*world.map().await);
+    let map = world.map().await;
     let unknown = GroupStatuses::default().unknown(&map, &voters);
     assert_eq!(unknown, [Plane::Index(HOME), Plane::Control]);
-    // During an upgrade nobody may know how to say it.
-    map.nodes.get_mut(&NodeId(3)).unwrap().feature_level = 4;
-    let unknown = GroupStatuses::default().unknown(&map, &voters);
-    assert!(unknown.is_empty(), "{unknown:?}");
 }

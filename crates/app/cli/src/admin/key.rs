@@ -212,8 +212,6 @@ async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), 
     let mut of_root = Vec::new();
     if matches!(user, None | Some("root")) {
         match api.get(&api::LIST_ACCESS_KEYS, ["root"]).await {
-            // An older server has neither the route nor such keys.
-            Err(error) if matches!(error.exit_code(), 5 | 7) => {}
             Err(error) if user.is_none() && error.exit_code() == 4 => {
                 context.out.note(&format!("Keys of the root are not listed: {error}"));
             }

@@ -26,9 +26,7 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
     }
     let buckets = read(target, context).await?;
     if buckets.iter().any(|usage| !usage.complete) {
-        context.out.warning(
-            "some buckets of an earlier release are not counted yet: finish the upgrade, and run this again",
-        );
+        context.out.warning("some buckets are still being counted: run this again");
     }
     let mut headings = vec!["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS", "RETAINED"];
     let before_retained = headings.len() - 1;

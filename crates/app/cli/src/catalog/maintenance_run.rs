@@ -144,10 +144,6 @@ async fn start(
         }
     };
     match answer {
-        Ok(answer) if query.contains(&("rewriteAll", "true")) && answer["rewriteAll"] != true => Err(ClientError::JobFailed {
-            job: job.to_owned(),
-            message: "the server does not support --rewrite-all and ran an ordinary compaction: upgrade it".to_owned(),
-        }),
         Ok(answer) => Ok(Some(answer["status"][job].clone())),
         Err(ClientError::Refused { status: 504, .. }) => Ok(None),
         Err(error) => Err(error),
@@ -238,9 +234,5 @@ mod tests {
         assert!(!is_another(&first, &first));
         assert!(is_another(&first, &status(json!(7), json!(7_002))));
         assert!(is_another(&json!({ "status": "Disabled" }), &first));
-        // An earlier version does not tell milliseconds.
-        let earlier = |seconds: u64| json!({ "lastRunTimestamp": seconds });
-        assert!(!is_another(&earlier(7), &earlier(7)));
-        assert!(is_another(&earlier(7), &earlier(8)));
     }
 }

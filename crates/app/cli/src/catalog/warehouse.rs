@@ -60,9 +60,6 @@ enum Verb {
     Remove(RemoveArgs),
     /// Configure automatic maintenance for all tables of a warehouse
     Maintenance(MaintenanceArgs),
-    /// The same as `lakeport table encrypt`
-    #[command(hide = true)]
-    Encrypt(super::encrypt::EncryptArgs),
     /// What AIStor's `mc table warehouse` can do besides: not part of this version
     #[command(
         hide = true,
@@ -122,7 +119,7 @@ pub(crate) async fn run(args: WarehouseArgs, context: &Context) -> Result<(), Cl
             let catalog = context.catalog(&alias)?;
             let mut warehouse = catalog.get(&["warehouses", &name], &[]).await?;
             let mut text = info_text(&warehouse);
-            // The caller may have no right to it, and an older server has none.
+            // The caller may have no right to it.
             let window =
                 context.api(&alias)?.get(&lakeport_admin_api::GET_RECOVERY_WINDOW, [&name]).await;
             let window = window.ok().filter(|window| window.seconds > 0);
@@ -137,7 +134,6 @@ pub(crate) async fn run(args: WarehouseArgs, context: &Context) -> Result<(), Cl
         }
         Verb::Remove(args) => remove(&args, context).await,
         Verb::Maintenance(args) => maintenance::run(args, context).await,
-        Verb::Encrypt(args) => super::encrypt::run(args, context).await,
         Verb::Tag(args) => Err(args.refused()),
     }
 }

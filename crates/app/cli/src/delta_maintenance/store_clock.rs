@@ -53,7 +53,7 @@ impl StoreClock {
                 let parse = |text: &str| DateTime::parse_from_rfc3339(text).ok();
                 parse(&clock.cluster_time).min(parse(&clock.node_time))
             }
-            // A user without the permission, an older release, or another S3 server.
+            // A user without the permission, or another S3 server.
             Err(ClientError::Foreign { .. } | ClientError::Refused { .. }) => {
                 let date = response_date(store).await?;
                 date.and_then(|date| DateTime::parse_from_rfc2822(&date).ok())

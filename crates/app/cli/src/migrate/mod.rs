@@ -115,7 +115,7 @@ impl Migration {
 
     /// Whether a version that both stores list with the same attributes needs no request of its own.
     fn trusts_listings(&self) -> bool {
-        self.target.lists_all_metadata && !self.args.verify_only && !self.args.compare_content
+        !self.args.verify_only && !self.args.compare_content
     }
 
     async fn run(&self) -> Result<(), ClientError> {

@@ -7,7 +7,7 @@ use crate::s3::S3;
 use crate::store::Store;
 use crate::{ClientError, Trust};
 use lakeport_admin_api as api;
-use lakeport_metadata::control::{RECOVERY_WINDOW, REPLICATION, ldap_dn};
+use lakeport_metadata::control::ldap_dn;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A disabled group without members, whose description holds the [`Claim`].
@@ -24,8 +24,6 @@ pub(super) struct Claim {
 pub(super) struct Target {
     pub(super) s3: S3,
     pub(super) api: Api,
-    /// Whether all its nodes can list locks and encryption.
-    pub(super) lists_all_metadata: bool,
 }
 
 /// The buckets and identities of the target at one time.
@@ -40,20 +38,9 @@ pub(super) struct Contents {
 impl Target {
     pub(super) async fn connect(alias: Alias, trust: &Trust) -> Result<Self, ClientError> {
         let api = Api::new(alias.clone(), trust)?;
-        let level = api.get(&api::GET_CLUSTER, []).await?.feature_level;
-        if level < REPLICATION {
-            let message = format!(
-                "{} is at feature level {level}, and a migration needs {REPLICATION}",
-                alias.url
-            );
-            return Err(ClientError::refused(412, "FeatureLevel", &message)
-                .with_remedy("upgrade all nodes, and reset the setting feature_level.hold"));
-        }
-        Ok(Self {
-            s3: S3::new(Store::new(alias, trust)?),
-            api,
-            lists_all_metadata: level >= RECOVERY_WINDOW,
-        })
+        // This fails early unless the target is a Lakeport store that accepts the key.
+        api.get(&api::GET_CLUSTER, []).await?;
+        Ok(Self { s3: S3::new(Store::new(alias, trust)?), api })
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, ClientError> {

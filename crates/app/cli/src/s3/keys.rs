@@ -148,11 +148,7 @@ impl Deletion {
         };
         let status =
             if errors.iter().any(|error| error.code == "AccessDenied") { 403 } else { 500 };
-        // A vacuum passes over that refusal, so it must not hide another one.
-        let first = errors.into_iter().min_by_key(|error| {
-            error.message.starts_with(lakeport_table_read::KEPT_FOR_PUBLISHING)
-        });
-        first.map_or(Ok(()), |error| Err(error.with_status(status)))
+        errors.into_iter().next().map_or(Ok(()), |error| Err(error.with_status(status)))
     }
 }
 

@@ -37,7 +37,7 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
         cluster: ClusterInfo {
             id: ClusterId(Uuid::from_u128(1)),
             bootstrapped: TimestampMs(0),
-            feature_level: 9,
+            feature_level: lakeport_metadata::control::FEATURE_LEVEL,
         },
         revision: 1,
         nodes: BTreeMap::new(),

@@ -14,7 +14,7 @@ fn store(nodes: &[(&str, u16)], geometry: Option<Geometry>) -> (ClusterMap, Vec<
         cluster: ClusterInfo {
             id: ClusterId(Uuid::from_u128(1)),
             bootstrapped: TimestampMs(0),
-            feature_level: 11,
+            feature_level: lakeport_metadata::control::FEATURE_LEVEL,
         },
         revision: 1,
         nodes: BTreeMap::new(),

@@ -9,8 +9,7 @@ use lakeport_access_model::sources::{excluded_names, name_in};
 use lakeport_access_model::withheld::{Candidate, Rows, Withheld, is_excluded_or_twin, row_of};
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, SchemaSource, Share, SharedTable, TableOptions, TableSource,
-    fold_name,
+    ControlView, SchemaSource, Share, SharedTable, TableOptions, TableSource, fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, SetSchemaSource, SkippedTable, TableName, UpdateShare, command,
@@ -126,39 +125,35 @@ impl Round<'_> {
 
     /// The command, with what the share has to remember.
     pub(super) fn finish(mut self, new_id: impl Fn() -> Uuid) -> Result<UpdateShare, AdminError> {
-        if self.view.has_level(ACCESS_INTENT)? {
-            self.update_rows(new_id)?;
-        }
+        self.update_rows(new_id)?;
         let mut source = self.source.clone();
         if self.is_done {
             source.skipped = self.skipped;
         }
-        if lineage::is_stored(self.view)? {
-            if self.former != source.former {
-                lineage::set_former(self.view, &mut source, self.former);
+        if self.former != source.former {
+            lineage::set_former(self.view, &mut source, self.former);
+        }
+        for (table, lineage) in self.withheld.changed {
+            if self
+                .command
+                .remove_tables
+                .iter()
+                .any(|gone| (&gone.schema, &gone.table) == (&table.schema, &table.name))
+            {
+                continue;
             }
-            for (table, lineage) in self.withheld.changed {
-                if self
-                    .command
-                    .remove_tables
-                    .iter()
-                    .any(|gone| (&gone.schema, &gone.table) == (&table.schema, &table.name))
-                {
-                    continue;
-                }
-                // The others follow in the round that this change causes.
-                if self.command.encoded_len() > COMMAND_BYTES_MAX / 2 {
-                    break;
-                }
-                self.command.alter_tables.push(AlterTable {
-                    schema: table.schema,
-                    table: table.name,
-                    history: table.history,
-                    start_version: table.start_version,
-                    description: table.description,
-                    options: Some(TableOptions { lineage: Some(lineage), ..table.options }),
-                });
+            // The others follow in the round that this change causes.
+            if self.command.encoded_len() > COMMAND_BYTES_MAX / 2 {
+                break;
             }
+            self.command.alter_tables.push(AlterTable {
+                schema: table.schema,
+                table: table.name,
+                history: table.history,
+                start_version: table.start_version,
+                description: table.description,
+                options: Some(TableOptions { lineage: Some(lineage), ..table.options }),
+            });
         }
         if source != *self.source {
             self.command
@@ -277,7 +272,7 @@ impl Round<'_> {
         name: Option<&str>,
         candidates: &Candidates,
     ) -> Result<bool, AdminError> {
-        if !table.discovered || !successors::is_held(self.view, table)? {
+        if !table.discovered || !successors::is_held(table) {
             return Ok(false);
         }
         let is_withheld =

@@ -13,7 +13,7 @@ use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
+    ControlView, IcebergSource, Publishing, SharedTable, TableSource,
 };
 use lakeport_proto::control::{
     AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
@@ -76,10 +76,9 @@ impl Successor {
 }
 
 /// Whether recipients keep a table until its successor is published.
-pub(super) fn is_held(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
-    Ok((table.options.by_name || (table.discovered && view.has_level(ACCESS_INTENT)?))
+pub(super) fn is_held(table: &SharedTable) -> bool {
+    (table.options.by_name || table.discovered)
         && (is_pinned(table) || matches!(table.publishing, Publishing::Delayed(_)))
-        && view.has_level(SHARE_HISTORY)?)
 }
 
 fn is_pinned(table: &SharedTable) -> bool {
@@ -87,10 +86,10 @@ fn is_pinned(table: &SharedTable) -> bool {
 }
 
 /// Discovery itself replaces the other Iceberg tables of a source.
-fn is_followed(view: &ControlView, table: &SharedTable) -> Result<bool, AdminError> {
-    Ok((table.options.by_name && (is_delta(table) || !table.discovered))
+fn is_followed(table: &SharedTable) -> bool {
+    (table.options.by_name && (is_delta(table) || !table.discovered))
         || pending(table).is_some()
-        || is_held(view, table)?)
+        || is_held(table)
 }
 
 fn pending(table: &SharedTable) -> Option<&PendingSuccessor> {
@@ -313,13 +312,13 @@ impl ShareDiscovery {
         (share, table): (Uuid, &SharedTable),
         command: &mut UpdateShare,
     ) -> Result<(), AdminError> {
-        if !is_followed(view, table)? {
+        if !is_followed(table) {
             return Ok(());
         }
         let mut successor = self.find_successor(view, table).await?;
         let holder = successor.as_ref().map(|holder| holder.found.table_id.clone());
         if let Publishing::Delayed(delay) = table.publishing
-            && is_held(view, table)?
+            && is_held(table)
         {
             successor = after_delay(view, (table, delay), successor, command)?;
         } else if successor.is_none() {
@@ -329,7 +328,7 @@ impl ShareDiscovery {
             return Ok(());
         };
         let id = &successor.found.table_id;
-        if id.is_empty() && !(table.discovered && is_held(view, table)?) {
+        if id.is_empty() && !(table.discovered && is_held(table)) {
             return Ok(());
         }
         if id.is_empty() || is_withheld(view, share, table, id)? {

@@ -214,8 +214,7 @@ impl ShareDiscovery {
             .map_err(AdminError::invalid)?;
         view.pending = shortened(&view.pending);
         let is_same = view.columns == old.columns && view.row_filter == old.row_filter;
-        let mut new =
-            options::with_view(Terms::of_table(table), Some(view))?.for_cluster(control)?.options;
+        let mut new = options::with_view(Terms::of_table(table), Some(view))?.options;
         options::validate(&new)?;
         if !is_same {
             // The comparison went by names, so it holds only while they mean the same columns.

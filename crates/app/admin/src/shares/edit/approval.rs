@@ -63,7 +63,8 @@ impl Edit<'_> {
         self.checks.push(check);
         self.estimate(&name, &table.source, &new.options).await;
         self.expose(name, &new);
-        self.push_alteration(table, &new)
+        self.push_alteration(table, &new);
+        Ok(())
     }
 
     /// Refuses another version than the one that the request names, or than the one at the share's revision that it requires.

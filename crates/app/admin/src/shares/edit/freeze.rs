@@ -2,16 +2,16 @@
 
 use super::Edit;
 use crate::error::{AdminError, of_storage};
-use lakeport_metadata::control::{ACCESS_INTENT, Publishing, SHARE_RULE, SharedTable, TableSource};
+use lakeport_metadata::control::{Publishing, SharedTable, TableSource};
 use lakeport_proto::control::PublishedVersion;
 use lakeport_table_read::{CatalogTable, Error as TableError};
 use lakeport_types::{ErrorClass, HasClass};
 
 impl Edit<'_> {
     /// Whether it pins a share that holds commits back already.
-    pub(super) fn freezes(&self) -> Result<bool, AdminError> {
+    pub(super) fn freezes(&self) -> bool {
         let is_held = self.existing.as_ref().is_some_and(|s| s.publishing != Publishing::Immediate);
-        Ok(self.pins() && is_held && self.view.has_level(SHARE_RULE)?)
+        self.pins() && is_held
     }
 
     /// A table of which recipients have no version stays hidden.
@@ -20,9 +20,8 @@ impl Edit<'_> {
             if self.view.lost_bucket(&table)?.is_some() {
                 continue;
             }
-            let (key, has_orders) =
-                (table.id.simple().to_string(), self.view.has_level(ACCESS_INTENT)?);
-            if has_orders && matches!(table.publishing, Publishing::Delayed(_)) {
+            let key = table.id.simple().to_string();
+            if matches!(table.publishing, Publishing::Delayed(_)) {
                 self.command.seen_until_ms.insert(key.clone(), table.timeline.visible_until_ms);
             }
             let mut pin = match self.pin_of(&table).await {
@@ -39,7 +38,6 @@ impl Edit<'_> {
                     return Err(of_storage(error).about(&about));
                 }
             };
-            pin.late_files_ms.take_if(|_| !has_orders);
             if pin.is_reference {
                 pin.files_order = self
                     .admin

@@ -7,7 +7,7 @@ use crate::shares::rule;
 use crate::shares::terms::Terms;
 use crate::table_check::Source;
 use lakeport_admin_api::{StartVersion, TableCheckView, TableOptionsView};
-use lakeport_metadata::control::{ControlView, Publishing, SHARE_HISTORY, SharedTable};
+use lakeport_metadata::control::{ControlView, Publishing, SharedTable};
 use lakeport_table_read::Error as TableError;
 
 impl Edit<'_> {
@@ -25,10 +25,6 @@ impl Edit<'_> {
         let published = numbered.map(|(_, version)| *version);
         let absent = change.absent_columns.as_deref().unwrap_or_default();
         let absent = &[absent, rule::absent_columns(&terms.options)].concat();
-        if !absent.is_empty() && !self.view.has_level(SHARE_HISTORY)? {
-            let message = format!("absent columns need feature level {SHARE_HISTORY}");
-            return Err(AdminError::needs_upgrade(message));
-        }
         if terms.options.schema_binding.is_empty() {
             let earlier = old.map_or("", |old| old.options.schema_binding.as_str());
             let bound = rewriter
@@ -125,7 +121,7 @@ impl Edit<'_> {
     ) -> Result<Option<(SharedTable, u64)>, AdminError> {
         let was = self.existing.as_ref().map(|share| share.publishing.clone()).unwrap_or_default();
         let publishing = match &self.command.publishing {
-            Some(new) if old.is_none() || !self.freezes()? => Publishing::from(Some(new.clone())),
+            Some(new) if old.is_none() || !self.freezes() => Publishing::from(Some(new.clone())),
             _ => was.clone(),
         };
         if publishing == Publishing::Immediate || (publishing == Publishing::Manual && self.pins())
@@ -139,7 +135,6 @@ impl Edit<'_> {
             && was != publishing
             && !old.is_some_and(SharedTable::serves_reference)
             && !is_reference(&publishing)
-            && self.view.has_level(SHARE_HISTORY)?
         {
             modes.push(was);
         }

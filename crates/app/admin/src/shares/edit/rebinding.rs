@@ -100,9 +100,6 @@ impl Edit<'_> {
     /// Has sources remember the bindings of the tables that this edit removes from their schemas. A table that is
     /// discovered again must not be bound to columns that have swapped names meanwhile.
     pub(super) fn remember_removed(&mut self) -> Result<(), AdminError> {
-        if !lineage::is_stored(self.view)? {
-            return Ok(());
-        }
         let mut removed = BTreeMap::<String, Vec<String>>::new();
         for name in &self.command.remove_tables {
             let table = self.view.table(self.id, &name.schema, &name.table)?;

@@ -12,8 +12,7 @@ use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    BOUNDED_RETENTION, ControlView, OwnOptions, Publishing, Restrictions, SHARE_HISTORY, ShareRule,
-    basis_absent, fold_name,
+    ControlView, OwnOptions, Publishing, Restrictions, ShareRule, basis_absent, fold_name,
 };
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
 use lakeport_share_rewrite::{has_hash_mask, parameters};
@@ -123,17 +122,17 @@ impl Edit<'_> {
         if new != self.existing.clone().map(|share| share.publishing).unwrap_or_default() {
             self.may_read_all().await?;
             self.command.publishing = Some(new.clone().into());
-            self.explain_mode(&new)?;
+            self.explain_mode(&new);
         }
         Ok(new)
     }
 
     /// Says what another publishing mode means for the versions that recipients have.
-    fn explain_mode(&mut self, new: &Publishing) -> Result<(), AdminError> {
+    fn explain_mode(&mut self, new: &Publishing) {
         let Some(share) = &self.existing else {
-            return Ok(());
+            return;
         };
-        if self.freezes()? {
+        if self.freezes() {
             let note = match is_reference(&share.publishing) {
                 true => {
                     "recipients keep the snapshots that they read now. `share publish` moves them to the latest version of the main branch"
@@ -150,12 +149,10 @@ impl Edit<'_> {
         } else if matches!(new, Publishing::Delayed(_))
             && share.n_grants > 0
             && !is_reference(&share.publishing)
-            && self.view.has_level(SHARE_HISTORY)?
         {
             let note = "recipients keep the versions that they can read now, and the delay applies to later ones";
             self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
         }
-        Ok(())
     }
 
     /// Records the latest version that recipients have of each table before the mode changes.
@@ -181,7 +178,7 @@ impl Edit<'_> {
     /// Without a value, a new share prunes before it copies, and an existing one stays as it is.
     pub(crate) async fn set_pruning(&mut self, prunes: Option<bool>) -> Result<(), AdminError> {
         let old = self.existing.as_ref().map(|share| share.prunes_before_copy);
-        let new = prunes.or(old).unwrap_or(self.view.has_level(BOUNDED_RETENTION)?);
+        let new = prunes.or(old).unwrap_or(true);
         if new && old == Some(false) {
             self.may_read_all().await?;
             self.cautions.push("the duration of a query can now reveal the lowest and highest values of withheld rows in shared columns".to_owned());
@@ -223,7 +220,7 @@ impl Edit<'_> {
         if is_reference(&Publishing::from(self.command.publishing.clone())) {
             self.keep_open_at_reference(&after).await?;
         }
-        if self.freezes()? {
+        if self.freezes() {
             self.freeze().await?;
         } else if self.pins() && self.existing.is_some() {
             let after = self.add_successors(after).await?;
@@ -232,10 +229,7 @@ impl Edit<'_> {
         if self.options().any(has_hash_mask) && self.view.sealed_secret(MASK_KEY)?.is_none() {
             self.create_mask_key().await?;
         }
-        if self.command.publishing.is_some()
-            && !self.freezes()?
-            && self.view.has_level(SHARE_HISTORY)?
-        {
+        if self.command.publishing.is_some() && !self.freezes() {
             self.record_visible().await?;
         }
         Ok(())

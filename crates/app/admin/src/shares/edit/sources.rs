@@ -73,7 +73,7 @@ impl Edit<'_> {
             &OwnOptions::default(),
             source::is_delta(&new),
         )?;
-        new.options = Some(terms.clone().for_cluster(self.view)?.options);
+        new.options = Some(terms.options.clone());
         if source::is_delta(&new) {
             may_write(
                 self.caller,
@@ -108,7 +108,7 @@ impl Edit<'_> {
         )?;
         terms.allow_absent(change.absent_columns.as_deref());
         let terms = terms.derived(&no_source, &self.rule)?;
-        new.options = Some(terms.clone().for_cluster(self.view)?.options);
+        new.options = Some(terms.options.clone());
         let only_excludes =
             change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
         if !only_excludes {
@@ -139,7 +139,7 @@ impl Edit<'_> {
             } else if self.is_implicit(&table) && (!change.is_empty() || self.changes_rule()) {
                 match Box::pin(self.altered_through_source(&table, change, addressed)).await {
                     Ok(terms) => {
-                        self.push_alteration(&table, &terms)?;
+                        self.push_alteration(&table, &terms);
                         n_altered += 1;
                     }
                     // The next round of discovery lists it as skipped, with this reason.

@@ -9,7 +9,7 @@ use lakeport_access_model::sources::{
 use lakeport_access_model::withheld::{Rows, restricts_more, row_of};
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, SchemaSource, SharedTable, TableSource, WithheldTable, fold_name,
+    ControlView, SchemaSource, SharedTable, TableSource, WithheldTable, fold_name,
 };
 use lakeport_proto::control::WithheldRow;
 use prost::Message;
@@ -64,9 +64,7 @@ impl Edit<'_> {
     /// Call it after all steps.
     pub(super) fn update_withheld(&mut self) -> Result<(), AdminError> {
         let before = sources::of_share(self.view, self.id)?;
-        if !self.view.has_level(ACCESS_INTENT)?
-            || (before.is_empty() && self.command.set_sources.is_empty())
-        {
+        if before.is_empty() && self.command.set_sources.is_empty() {
             return Ok(());
         }
         let Some(state) = self.preview()? else {

@@ -190,12 +190,6 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             break page.tables_complete;
         }
     };
-    if !tables_complete {
-        context.out.warning(
-            "a node of version 0.1.0 ended the check before all tables were checked: \
-             repeat it with the address of an upgraded node",
-        );
-    }
     let totals = json!({ "checked": checked, "lost": lost, "unavailable": unavailable, "degraded": degraded, "withoutKey": without_key,
         "tables": tables, "invalidTables": invalid, "uncheckedTables": unchecked, "tablesComplete": tables_complete });
     context.out.result("ObjectCheck", &totals, || {

@@ -167,17 +167,7 @@ impl Target {
         path.extend(register_route(item.kind));
         path.push("dry-run");
         let query = [("pageToken", page)];
-        self.catalog.attempt(Method::POST, &path, &query, request).await.map_err(
-            |error| match error.code() {
-                "NoSuchEndpointException" => ClientError::refused(
-                    501,
-                    "NotImplemented",
-                    "the store's version can't check a migration",
-                )
-                .with_remedy("upgrade all its nodes"),
-                _ => harmless(error),
-            },
-        )
+        self.catalog.attempt(Method::POST, &path, &query, request).await.map_err(harmless)
     }
 
     /// Changes nothing.
