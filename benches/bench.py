@@ -38,7 +38,7 @@ def main():
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
                         "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio; "
                         "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put, speedtest, large; "
-                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers, idle, failover; "
+                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers, first-read, idle, failover; "
                         "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older` and `selective` to compare with")
     parser.add_argument("--default-geometry", action="store_true", help="keep 8+4 on four nodes, instead of MinIO's 12+4")
