@@ -84,7 +84,7 @@ def iceberg_lists(reader: Reader, name: str) -> dict[str, Any]:
 
 def stream_lists(store: Store, tokens: dict[str, str]) -> dict[str, Any]:
     """Lists the versions for every share, table and kind of client."""
-    found = {}
+    found: dict[str, Any] = {}
     for share, token in tokens.items():
         reader = Reader(store.endpoint, share, token, store.home)
         for table in TABLES:
