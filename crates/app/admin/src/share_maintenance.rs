@@ -71,6 +71,7 @@ async fn status(admin: &Admin, table: SharedTable) -> Result<TableMaintenance, A
         removed_files: run.removed_files,
         removed_bytes: run.removed_bytes,
         added_files: run.added_files,
+        repaired_files: run.repaired_files.filter(|n| *n > 0),
         checkpoint: run.checkpoint,
         message: run.error.or(run.warning),
     })

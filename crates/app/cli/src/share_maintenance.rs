@@ -31,8 +31,11 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
     }
     let headings = ["TABLE", "EVERY", "STATE", "STARTED", "COMPACTED", "CHECKPOINT"];
     context.out.list("TableMaintenance", &tables, &headings, |table| {
-        let compacted = (table.removed_files > 0)
-            .then(|| format!("{} files into {}", table.removed_files, table.added_files));
+        let compacted = (table.removed_files > 0).then(|| {
+            let repaired =
+                table.repaired_files.map(|n| format!(", {n} repaired")).unwrap_or_default();
+            format!("{} files into {}{repaired}", table.removed_files, table.added_files)
+        });
         let optional = [
             table.started_at.clone(),
             compacted,

@@ -40,6 +40,9 @@ pub struct TableMaintenance {
     pub removed_bytes: u64,
     /// Files in their place.
     pub added_files: u64,
+    /// Replaced files whose footer older Parquet readers reject, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired_files: Option<u64>,
     /// The version of the checkpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<u64>,

@@ -173,7 +173,8 @@ async fn maintain(
     }
     let is_idle = match api.reader().open(table, At::Latest).await {
         Ok(latest) => {
-            last.is_some_and(|last| last.complete && last.checkpoint == Some(latest.version))
+            let checked = last.filter(|last| last.repaired_files.is_some());
+            checked.is_some_and(|last| last.complete && last.checkpoint == Some(latest.version))
         }
         // A deleted table's folder must not get a new record.
         Err(Error::NotATable { .. }) => true,
@@ -239,18 +240,5 @@ async fn run(
             let source = SourceEncryption::default();
             run.write(&*store, &table, &source).await.map(|()| run)
         }
-    }
-}
-
-/// Removes the plaintext that a run of an earlier release left in the temporary folder when it was
-/// killed.
-pub(crate) fn remove_leftovers() {
-    let folder = std::env::temp_dir();
-    match lakeport_table_write::remove_leftovers(&folder) {
-        Ok(0) => {}
-        Ok(folders) => {
-            tracing::info!(folders, "removed temporary files of interrupted Delta maintenance")
-        }
-        Err(error) => tracing::debug!(%error, "can't search the temporary folder"),
     }
 }

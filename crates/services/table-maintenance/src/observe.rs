@@ -57,7 +57,7 @@ pub(crate) fn delta_run(
     match &run.error {
         Some(error) => tracing::warn!(error, %table, "maintenance of a Delta table failed"),
         None => {
-            tracing::info!(%table, files, new_files, checkpoint = run.checkpoint, "maintained a Delta table")
+            tracing::info!(%table, files, new_files, repaired = run.repaired_files, checkpoint = run.checkpoint, "maintained a Delta table")
         }
     }
     metrics::counter!("lakeport_delta_files_compacted_total").increment(files);

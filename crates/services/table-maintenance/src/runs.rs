@@ -25,6 +25,9 @@ pub(crate) struct Counts {
     /// The size of `files`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bytes: Option<u64>,
+    /// Those of `files` whose footer older readers reject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) repaired_files: Option<u64>,
     /// Files that compaction added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) new_files: Option<u64>,
@@ -54,6 +57,7 @@ impl Counts {
             (&mut self.snapshots, more.snapshots),
             (&mut self.files, more.files),
             (&mut self.bytes, more.bytes),
+            (&mut self.repaired_files, more.repaired_files),
             (&mut self.new_files, more.new_files),
             (&mut self.new_bytes, more.new_bytes),
             (&mut self.delete_files, more.delete_files),

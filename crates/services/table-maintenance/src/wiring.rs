@@ -48,7 +48,6 @@ impl MaintainedCatalog {
     /// The scheduler. `is_on_duty` returns whether this node should also do the work that is not for one table: one
     /// node of a cluster is enough, and two do no harm.
     pub fn scheduler(&self, is_on_duty: impl Fn() -> bool + Send + Sync + 'static) -> Maintenance {
-        crate::delta::remove_leftovers();
         Maintenance::new(Arc::clone(&self.api), Arc::clone(&self.board), Arc::new(is_on_duty))
     }
 }

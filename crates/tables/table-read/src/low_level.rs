@@ -1,11 +1,16 @@
 //! The building blocks of `lakeport-table-write`. Code that only reads tables needs none of them.
 //!
 //! They are the replayed Delta log ([`Log`]), reads confined to a table ([`Files`]), the deletes of an Iceberg snapshot
-//! ([`DeleteIndex`]), and the rules for names and timestamps that readers and writers must share.
+//! ([`DeleteIndex`]), the one writer of Parquet footers ([`write_footer`]), and the rules for names and timestamps that
+//! readers and writers must share.
 //!
 //! Most of them block, so they run inside [`TableReader::run_blocking`]. None exposes a type of `delta_kernel`.
 
 pub use crate::calendar::Calendar;
+pub use crate::footer::{
+    ChunkWriter, FinishedFile, RowWriter, has_new_column_order, has_portable_column_index,
+    without_bounds, write_footer,
+};
 pub use crate::iceberg::delete_reader::DeleteReader;
 pub use crate::iceberg::deletes::{
     Applicable, DeleteFile, DeleteIndex, DeleteTarget, Group, Scope,

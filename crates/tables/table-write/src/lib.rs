@@ -7,6 +7,7 @@
 //!   [`survey_deletes`] and [`convert_deletes`] do the same for its delete files.
 //! - [`restore`] returns a Delta table to an earlier version, and declares what the catalog does for an Iceberg table.
 //! - [`WriteSpec`] says how a table's data files are written, and [`FileWriter`] writes every one of them.
+//! - [`FooterCheck`] finds the data files of earlier releases that older readers reject, for both compactions.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
 //! - [`write_iceberg_metadata`] lets Iceberg engines read a Delta table.
 //!
@@ -24,6 +25,7 @@ mod delta_encryption;
 mod delta_features;
 mod delta_maintenance;
 mod file_io;
+mod footer_repair;
 mod iceberg_commit;
 mod iceberg_rewrite;
 pub mod import;
@@ -43,9 +45,10 @@ pub use delta_as_iceberg::{
 };
 pub use delta_maintenance::{
     COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, DeltaMaintenance, Garbage, GarbageFile,
-    GuardedClock, MaintenanceError, ScheduledRun, SkippedFile, remove_leftovers,
+    GuardedClock, MaintenanceError, ScheduledRun, SkippedFile,
 };
 pub use file_io::FileIo;
+pub use footer_repair::{FooterCheck, data_file_name};
 pub use iceberg_commit::{
     Folder, NewDeletes, PartitionTuple, SnapshotBuilder, SnapshotCommit, SnapshotError,
     SnapshotOperation, StagedSnapshot, current_manifests, with_scheme_of,

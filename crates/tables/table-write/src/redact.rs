@@ -7,7 +7,7 @@ use arrow::array::{Array, AsArray, BooleanArray, RecordBatch, StructArray};
 use arrow::compute::nullif;
 use arrow::datatypes::{DataType, Fields, Schema, TimeUnit};
 use bytes::Bytes;
-use parquet::arrow::ArrowWriter;
+use lakeport_table_read::low_level::RowWriter;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
 };
@@ -189,10 +189,8 @@ fn checkpoint(bytes: &Bytes, is_erased: IsErased<'_>) -> Result<Option<Vec<u8>>,
     let options = ArrowWriterOptions::new()
         .with_properties(properties.build())
         .with_skip_arrow_metadata(true);
-    let (mut writer, mut is_changed) = (
-        ArrowWriter::try_new_with_options(Vec::new(), Arc::clone(reader.schema()), options)?,
-        false,
-    );
+    let mut writer = RowWriter::new(Vec::new(), Arc::clone(reader.schema()), options)?;
+    let mut is_changed = false;
     for batch in reader.build()? {
         let (schema, mut columns, _) = batch?.into_parts();
         for (field, column) in schema.fields().iter().zip(&mut columns) {
@@ -204,7 +202,8 @@ fn checkpoint(bytes: &Bytes, is_erased: IsErased<'_>) -> Result<Option<Vec<u8>>,
         }
         writer.write(&RecordBatch::try_new(schema, columns)?)?;
     }
-    let mut new = writer.into_inner()?;
+    writer.finish()?;
+    let mut new = std::mem::take(writer.sink());
     // Nothing refers to the place of the footer, so the padding goes before it.
     let footer_len = u32::from_le_bytes(new[new.len() - 8..new.len() - 4].try_into()?) as usize + 8;
     let (at, padding) = (new.len() - footer_len, bytes.len().saturating_sub(new.len()));

@@ -186,6 +186,7 @@ pub(super) fn result(run: &Value) -> String {
         let parts = [
             (files > 0)
                 .then(|| format!("{files} files ({bytes}) became {new_files} ({new_bytes})")),
+            number("repairedFiles").map(|n| format!("{n} repaired for older Parquet readers")),
             number("deleteFiles").map(|n| format!("{n} delete files became {new_deletes}")),
             number("manifests").map(|n| format!("{n} manifests merged")),
         ];

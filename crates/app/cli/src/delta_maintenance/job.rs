@@ -94,8 +94,7 @@ impl Job {
     ) -> Result<Vec<String>, MaintenanceError> {
         let (mut left, verb) = (Vec::new(), if is_dry { "would be" } else { "are" });
         while maintenance.has_deletion_vectors().await? {
-            // With this target size, only a deletion vector makes a file worth rewriting.
-            let plan = maintenance.plan_compaction(0).await?;
+            let plan = maintenance.plan_erasure().await?;
             self.out.note(&format!(
                 "{} files ({}) {verb} rewritten without their deleted rows",
                 plan.n_files(),
@@ -152,10 +151,15 @@ impl Job {
         let (n_files, bytes) = (plan.n_files(), plan.bytes());
         if is_dry {
             let n_new = plan.n_new_files();
-            let object = json!({ "files": n_files, "bytes": bytes, "newFiles": n_new });
+            let n_repairs = plan.n_repairs();
+            let object = json!({ "files": n_files, "bytes": bytes, "newFiles": n_new, "repairedFiles": n_repairs });
             let size = human_bytes(bytes);
-            let text =
+            let mut text =
                 format!("Table '{}': {n_files} files ({size}) would become {n_new}.", self.name);
+            if n_repairs > 0 {
+                text +=
+                    &format!(" {n_repairs} of them would be repaired for older Parquet readers.");
+            }
             return self.say("OptimizePlan", object, &text);
         }
         let has_more = plan.is_partial;
@@ -172,7 +176,7 @@ impl Job {
         }
         self.warn_of_skipped(&done.skipped);
         if has_more {
-            self.out.note("there are more small files: run the command again");
+            self.out.note("there are more files to compact or check: run the command again");
         }
         let object = json!({
             "version": done.version,
@@ -180,10 +184,11 @@ impl Job {
             "removedBytes": done.removed_bytes,
             "addedFiles": done.n_added,
             "addedBytes": done.added_bytes,
+            "repairedFiles": done.n_repaired,
             "leftFiles": done.n_left,
             "skippedFiles": done.skipped.len(),
         });
-        let text = match done.version {
+        let mut text = match done.version {
             None if !done.skipped.is_empty() => format!("Table '{}' is unchanged.", self.name),
             None => format!("Table '{}' has no files to compact.", self.name),
             Some(version) => format!(
@@ -195,6 +200,9 @@ impl Job {
                 human_bytes(done.added_bytes),
             ),
         };
+        if done.n_repaired > 0 {
+            text += &format!(" {} files were repaired for older Parquet readers.", done.n_repaired);
+        }
         self.say("TableOptimized", object, &text)
     }
 

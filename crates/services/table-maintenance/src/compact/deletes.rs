@@ -7,7 +7,6 @@ use super::left::LeftFiles;
 use super::replace::Change;
 use super::{Compaction, PASS_TIME_MAX, RUN_TIME_MAX, Setup, amount};
 use lakeport_catalog::extension::Error;
-use lakeport_metadata::control::DELETES_CONVERTED;
 use lakeport_table_read::Error as TableError;
 use lakeport_table_write::{Converted, DeleteSurvey, FileIo, convert_deletes, survey_deletes};
 use lakeport_types::{ErrorClass, HasClass};
@@ -20,9 +19,6 @@ impl Compaction<'_> {
         run: &str,
         left: &mut LeftFiles,
     ) -> Result<(), Error> {
-        if !self.api.view().await?.has_level(DELETES_CONVERTED)? {
-            return Ok(());
-        }
         let began = Instant::now();
         while self.pass_over_deletes(run, left).await? && began.elapsed() < RUN_TIME_MAX {}
         Ok(())

@@ -146,6 +146,7 @@ mod tests {
             partition: PartitionKey::default(),
             manifest: "m".into(),
             is_due: false,
+            needs_repair: false,
             first_row_id: None,
             sort_order_id: None,
         }

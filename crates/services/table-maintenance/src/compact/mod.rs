@@ -31,8 +31,8 @@ use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Number;
 use lakeport_table_read::{EngineTableStore, TableRef};
 use lakeport_table_write::{
-    FileIo, Folder, RewriteMode, RewriteOptions, Rewritten, Selection, Survey, SurveyedFile,
-    rewrite_files, survey_files,
+    FileIo, Folder, FooterCheck, RewriteMode, RewriteOptions, Rewritten, Selection, Survey,
+    SurveyedFile, rewrite_files, survey_files,
 };
 use lakeport_types::{ErrorClass, HasClass};
 use left::LeftFiles;
@@ -167,6 +167,12 @@ impl Compaction<'_> {
         let (row, base) = self.state().await?;
         (left.table, left.n_overtaken) = (table_path(&row), 0);
         let setup = self.setup(run, (&row, &base.metadata), bytes_max)?;
+        let store = self.store();
+        let mut footers = None;
+        if self.config.erasure.is_none() {
+            let loaded = FooterCheck::load(&store, &setup.locations).await;
+            footers = Some(Arc::new(loaded.map_err(|error| left.explain(&error.into()))?));
+        }
         let selection = Selection {
             mode: self.mode,
             small_bytes: if self.config.erasure.is_some() {
@@ -175,6 +181,7 @@ impl Compaction<'_> {
                 small_bytes(setup.target_bytes)
             },
             takes_any_delete: self.config.erasure.is_some(),
+            footers: footers.clone(),
             run: run.to_owned(),
         };
         let table = Arc::new(base.metadata.clone());
@@ -182,6 +189,9 @@ impl Compaction<'_> {
         let Some(survey) = survey.await.map_err(|error| left.explain(&error))? else {
             return Ok(Pass::default());
         };
+        if let Some(footers) = footers {
+            footers.save(&store, &setup.locations).await;
+        }
         left.skipped.clone_from(&survey.skipped);
         let files = Arc::new(self.file_io());
         let written = self.write(&survey, &setup, &files, left).await;
@@ -212,9 +222,13 @@ impl Compaction<'_> {
         })
     }
 
-    fn file_io(&self) -> FileIo {
+    fn store(&self) -> EngineTableStore {
         let store = EngineTableStore::new(self.site.engine.clone());
-        FileIo::new(Arc::new(store.in_bucket(self.site.bucket.clone()).owned_by(self.site.owner)))
+        store.in_bucket(self.site.bucket.clone()).owned_by(self.site.owner)
+    }
+
+    fn file_io(&self) -> FileIo {
+        FileIo::new(Arc::new(self.store()))
     }
 
     fn options(&self, setup: &Setup<'_>, group_bytes: u64) -> RewriteOptions {
@@ -382,6 +396,7 @@ fn compacted(done: &Attempt) -> Counts {
         delete_files,
         new_delete_files,
         manifests: (done.n_manifests > 0).then_some(done.n_manifests),
+        repaired_files: (done.n_repaired > 0).then_some(done.n_repaired),
         files: Some(done.n_old),
         bytes: Some(done.bytes),
         new_files: Some(done.n_new),

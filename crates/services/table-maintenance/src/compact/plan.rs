@@ -103,6 +103,7 @@ mod tests {
                 partition: PartitionKey::from_bytes(due.unwrap_or(partition).as_bytes()),
                 manifest: "m".into(),
                 is_due: due.is_some(),
+                needs_repair: false,
                 first_row_id: None,
                 sort_order_id: None,
             }

@@ -71,6 +71,8 @@ pub(super) struct Attempt {
     /// The numbers of removed and added data files.
     pub(super) n_old: u64,
     pub(super) n_new: u64,
+    /// The number of removed files whose footer older readers reject.
+    pub(super) n_repaired: u64,
     /// The size of the removed files.
     pub(super) bytes: u64,
     /// The size of the added files.
@@ -349,6 +351,7 @@ impl Replace<'_> {
             gone.insert(&file.uri);
             concerned.insert(&file.manifest);
             effect.n_old += 1;
+            effect.n_repaired += u64::from(file.needs_repair);
             effect.bytes += file.size;
         }
         let removals = Removals {

@@ -1,20 +1,13 @@
 //! Conversion of deletes and merging of manifests, while others write.
 
 use crate::engine::Table;
-use crate::support::{World, text};
-use lakeport_env::SystemClock;
+use crate::support::text;
 use lakeport_iceberg_format::FileContent;
-use lakeport_metadata::control::DELETES_CONVERTED;
-use lakeport_proto::control::{RaiseFeatureLevel, command};
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 /// Returns a table with the ids from 0 to 39 in two files, neither of which counts as small.
 async fn two_large_files(format_version: &str) -> Table {
-    fill(Table::new(format_version).await).await
-}
-
-async fn fill(table: Table) -> Table {
+    let table = Table::new(format_version).await;
     let updates =
         json!({"write.target-file-size-bytes": "100", "commit.manifest.min-count-to-merge": "2"});
     let set = json!([{"action": "set-properties", "updates": updates}]);
@@ -46,19 +39,6 @@ async fn overtaken(table: &Table, write: impl AsyncFnOnce(&Table)) -> Value {
     assert_eq!(status["status"], "Successful", "{status}");
     assert_eq!(table.rows(&table.state().await).await, rows);
     status
-}
-
-#[tokio::test]
-async fn deletes_are_converted_only_once_every_node_refuses_stale_rewrites() {
-    let world = World::at_level(Arc::new(SystemClock::new()), DELETES_CONVERTED - 1).await;
-    let table = fill(Table::in_world(world, "2").await).await;
-    table.delete(&[1, 21]).await;
-    assert_eq!(table.compact().await["status"], "Successful");
-    assert_eq!(delete_files(&table).await, [0, 1]);
-    let raise = RaiseFeatureLevel { feature_level: DELETES_CONVERTED };
-    table.world.propose(command::Kind::RaiseFeatureLevel(raise)).await;
-    table.compacted().await;
-    assert_eq!(delete_files(&table).await, [2, 0]);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use parquet::file::metadata::ParquetMetaDataReader;
 const FIRST_DAY: i32 = -719_164;
 const DAY_MICROS: i64 = 86_400_000_000;
 
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn written(rows: &RecordBatch, marks: &[(&str, &str)]) -> (Arc<Bytes>, ParquetMetaData) {
     let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), None).unwrap();
     writer.write(rows).unwrap();

@@ -2,13 +2,13 @@ use super::KernelSnapshot;
 use super::clustering::{CLUSTERING, ClusteringColumn, clustering_columns};
 use super::error::explain;
 use crate::error::Error;
+use crate::footer::RowWriter;
 use crate::store::LocalFile;
 use delta_kernel::actions::{Metadata, Protocol};
 use delta_kernel::engine::arrow_data::ArrowEngineData;
 use delta_kernel::engine::writer_options;
 use delta_kernel::table_configuration::TableConfiguration;
 use delta_kernel::{Engine, KernelError, KernelResult, Snapshot};
-use parquet::arrow::ArrowWriter;
 use std::io;
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ pub(crate) fn write_checkpoint(
     let writer = writer.map_err(refused)?;
     let actions = writer.checkpoint_data(engine).map_err(refused)?;
     let state = actions.state();
-    let mut open: Option<ArrowWriter<LocalFile>> = None;
+    let mut open: Option<RowWriter<LocalFile>> = None;
     for batch in actions {
         let batch = batch.and_then(|batch| batch.apply_selection_vector());
         let batch = batch.and_then(ArrowEngineData::try_from_engine_data);
@@ -86,18 +86,16 @@ pub(crate) fn write_checkpoint(
         let mut writer = match open.take() {
             Some(writer) => writer,
             None => {
-                let file = file.clone();
-                let new = ArrowWriter::try_new_with_options(file, batch.schema(), writer_options());
-                new.map_err(local)?
+                RowWriter::new(file.clone(), batch.schema(), writer_options()).map_err(local)?
             }
         };
         let written = writer.write(batch);
         written.map_err(local)?;
         open = Some(writer);
     }
-    let writer = open.ok_or_else(|| Error::InvalidLog { what: "it has no entries".to_owned() })?;
-    let closed = writer.close();
-    closed.map_err(local)?;
+    let mut writer =
+        open.ok_or_else(|| Error::InvalidLog { what: "it has no entries".to_owned() })?;
+    writer.finish().map_err(local)?;
     Ok(CheckpointFile {
         n_actions: state.actions_count(),
         n_files: state.add_actions_count(),

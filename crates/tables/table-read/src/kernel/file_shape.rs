@@ -176,6 +176,7 @@ mod tests {
         }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     fn written(batch: &RecordBatch, notes: &[(&str, &str)]) -> File {
         let file = tempfile::tempfile().unwrap();
         let mut writer =
@@ -226,6 +227,7 @@ mod tests {
     /// Spark writes times of 96 bits unless told otherwise, and people take the last day of 9999 for
     /// "never": in nanoseconds that is a day of the nineteenth century.
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     fn times_of_96_bits_stay_what_they_are() {
         let message = "message m { optional int96 at; optional group s { optional int96 at; } }";
         let message = Arc::new(parse_message_type(message).unwrap());

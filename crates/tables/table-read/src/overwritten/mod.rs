@@ -164,6 +164,7 @@ mod tests {
     use parquet::arrow::ArrowWriter;
     use std::sync::Arc;
 
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     fn file_with(ids: &[i64]) -> Vec<u8> {
         let ids: ArrayRef = Arc::new(Int64Array::from(ids.to_vec()));
         let batch = RecordBatch::try_from_iter([("id", ids)]).unwrap();

@@ -2,6 +2,7 @@
 
 use super::spec::WriteSpec;
 use super::splice::is_consistent;
+use lakeport_table_read::low_level::without_bounds;
 use parquet::basic::{ColumnOrder, Encoding};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::statistics::Statistics;
@@ -79,6 +80,27 @@ pub(super) fn has_common_encodings(chunk: &ColumnChunkMetaData) -> bool {
     chunk.encodings().all(is_common)
 }
 
+/// Whether the bounds of a chunk, which were computed in `order`, also describe it as the column `target`.
+pub(super) fn has_usable_bounds(
+    chunk: &ColumnChunkMetaData,
+    order: ColumnOrder,
+    target: &ColumnDescPtr,
+) -> bool {
+    let own_order = ColumnOrder::column_order_for_type(
+        target.logical_type_ref(),
+        target.converted_type(),
+        target.physical_type(),
+    );
+    match (own_order, order) {
+        // A writer that does not count NaN may have let it distort the bounds.
+        (
+            ColumnOrder::IEEE_754_TOTAL_ORDER,
+            ColumnOrder::IEEE_754_TOTAL_ORDER | ColumnOrder::TYPE_DEFINED_ORDER(_),
+        ) => chunk.statistics().is_some_and(|stats| stats.nan_count_opt().is_some()),
+        _ => order == own_order,
+    }
+}
+
 fn describe(
     chunk: &ColumnChunkMetaData,
     order: ColumnOrder,
@@ -93,22 +115,11 @@ fn describe(
     {
         return None;
     }
-    let own_order = ColumnOrder::column_order_for_type(
-        target.logical_type_ref(),
-        target.converted_type(),
-        target.physical_type(),
-    );
-    let stats = chunk.statistics()?;
-    let n_nulls = Some(stats.null_count_opt()?);
+    let stats = chunk.statistics().filter(|stats| stats.null_count_opt().is_some())?;
+    let is_current = stats.min_bytes_opt().is_none() || !stats.is_min_max_deprecated();
     let stats = match stats {
-        _ if order == own_order
-            && (stats.min_bytes_opt().is_none() || !stats.is_min_max_deprecated()) =>
-        {
-            stats.clone()
-        }
-        // Writers order floats in two ways, and the bounds of one are not valid for the other.
-        Statistics::Float(_) => Statistics::float(None, None, None, n_nulls, false),
-        Statistics::Double(_) => Statistics::double(None, None, None, n_nulls, false),
+        _ if is_current && has_usable_bounds(chunk, order, target) => stats.clone(),
+        Statistics::Float(_) | Statistics::Double(_) => without_bounds(stats),
         _ => return None,
     };
     ColumnChunkMetaData::builder(target.clone())

@@ -7,7 +7,7 @@ use super::spec::WriteSpec;
 use super::stats::FileStats;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use parquet::arrow::ArrowWriter;
+use lakeport_table_read::low_level::{FinishedFile, RowWriter};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::column::writer::ColumnCloseResult;
 use parquet::file::metadata::KeyValue;
@@ -27,8 +27,10 @@ const PARTITIONS_MAX: usize = 10_000;
 
 /// One Parquet file. The same batches and specification give the same bytes.
 pub struct FileWriter<W: Write + Send> {
-    pub(super) inner: ArrowWriter<W>,
+    pub(super) inner: RowWriter<W>,
     row_group_bytes: usize,
+    /// The bytes of the file, once it is finished.
+    finished_size: Option<u64>,
 }
 
 impl<W: Write + Send> FileWriter<W> {
@@ -46,8 +48,9 @@ impl<W: Write + Send> FileWriter<W> {
             options = options.with_parquet_schema(descriptor.clone());
         }
         Ok(Self {
-            inner: ArrowWriter::try_new_with_options(sink, Arc::clone(schema), options)?,
+            inner: RowWriter::new(sink, Arc::clone(schema), options)?,
             row_group_bytes: spec.row_group_bytes.unwrap_or(usize::MAX),
+            finished_size: None,
         })
     }
 
@@ -70,7 +73,7 @@ impl<W: Write + Send> FileWriter<W> {
             self.inner.write(&rows.slice(start, end - start))?;
             if self.inner.bytes_written() + self.inner.in_progress_size() >= file_bytes {
                 // Open pages are not compressed yet, so the estimate can be far too high.
-                self.inner.flush()?;
+                self.inner.end_row_group()?;
                 if self.inner.bytes_written() >= file_bytes / 5 * 4 {
                     return Ok(Some(rows.slice(end, n_rows - end)));
                 }
@@ -80,17 +83,19 @@ impl<W: Write + Send> FileWriter<W> {
     }
 
     pub fn add_metadata(&mut self, pair: KeyValue) {
-        self.inner.append_key_value_metadata(pair);
+        self.inner.add_metadata(pair);
     }
 
     /// The bytes of the complete row groups; after [`Self::finish`], of the file.
     pub fn size(&self) -> u64 {
-        self.inner.bytes_written() as u64
+        self.finished_size.unwrap_or(self.inner.bytes_written() as u64)
     }
 
     /// Writes the footer, and flushes the sink.
     pub fn finish(&mut self) -> Result<FileStats, WriteError> {
-        Ok(FileStats::of(&self.inner.finish()?))
+        let FinishedFile { size, computed, .. } = self.inner.finish()?;
+        self.finished_size = Some(size);
+        Ok(FileStats::of(&computed))
     }
 
     /// Copies chunks of `source`, and finishes.
@@ -99,7 +104,7 @@ impl<W: Write + Send> FileWriter<W> {
         source: &impl ChunkReader,
         chunks: Chunks,
     ) -> Result<FileStats, WriteError> {
-        let (mut file, _) = self.inner.into_serialized_writer()?;
+        let mut file = self.inner.into_chunk_writer()?;
         for columns in chunks.0 {
             let mut group = file.next_row_group()?;
             for metadata in columns {
@@ -115,11 +120,11 @@ impl<W: Write + Send> FileWriter<W> {
             }
             group.close()?;
         }
-        Ok(FileStats::of(&file.finish()?))
+        Ok(FileStats::of(&file.finish()?.computed))
     }
 
     pub fn sink(&mut self) -> &mut W {
-        self.inner.inner_mut()
+        self.inner.sink()
     }
 }
 
@@ -218,7 +223,7 @@ impl<'a, W: Write + Send + Default> PartitionedWriter<'a, W> {
             self.n_buffered -= std::mem::take(&mut pending.n_bytes);
             self.files.drain(partition, pending)?;
             if let Some(file) = &mut pending.open {
-                file.inner.flush()?;
+                file.inner.end_row_group()?;
                 file.inner.sync()?;
             }
         }

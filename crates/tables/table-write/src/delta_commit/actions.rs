@@ -39,6 +39,8 @@ pub(crate) struct OldFile {
     pub(crate) base_row_id: Option<i64>,
     pub(crate) default_row_commit_version: Option<i64>,
     pub(crate) clustering_provider: Option<String>,
+    /// Whether compaction has found that older readers reject its footer.
+    pub(crate) needs_repair: bool,
 }
 
 /// Its deletion vector, as the log has it.
@@ -223,7 +225,13 @@ impl OldFile {
             base_row_id: row.base_row_id(),
             default_row_commit_version: row.default_row_commit_version(),
             clustering_provider: row.clustering_provider().map(str::to_owned),
+            needs_repair: false,
         }
+    }
+
+    /// Whether compaction rewrites the file even if it is large, or alone.
+    pub(crate) fn is_due(&self) -> bool {
+        self.vector.is_some() || self.needs_repair
     }
 
     /// Completes the `add` action of a file that has only rows of this one, in their order, and so is as clustered.

@@ -5,9 +5,12 @@ use super::plan::{CompactionPlan, FILES_MAX, Group, Planner};
 use super::refusals::check_rewritable;
 use super::rewrite::Rewrite;
 use super::{DeltaMaintenance, MaintenanceError, STEP_DEADLINE, new_id, temporary_file};
-use crate::WriteSpec;
-use crate::delta_commit::{AddFile, Change, Committed, Committer, Operation};
+use crate::delta_commit::{
+    AddFile, Change, Committed, Committer, OldFile, Operation, Partition, owned,
+};
 use crate::delta_encryption::{of_files, of_last_commit};
+use crate::footer_repair::Candidate;
+use crate::{FooterCheck, WriteSpec, data_file_name};
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_table_read::{At, Content, Error, SourceEncryption, TableSnapshot, commit_path};
 use std::sync::Arc;
@@ -24,6 +27,8 @@ pub struct Compacted {
     /// Files that the table no longer has.
     pub n_removed: u64,
     pub removed_bytes: u64,
+    /// Those of them whose footer older readers reject.
+    pub n_repaired: u64,
     /// Files in their place.
     pub n_added: u64,
     pub added_bytes: u64,
@@ -55,27 +60,72 @@ impl DeltaMaintenance {
         Ok(false)
     }
 
-    /// Looks for files to be put together up to this size, and for such with deleted rows. Fails
-    /// with [`MaintenanceError::Refused`] for a table that a rewrite would not preserve.
+    /// Looks for files to merge up to this size, files with deleted rows, and files whose footer needs repair. Writes
+    /// nothing. Fails with [`MaintenanceError::Refused`] for a table that a rewrite would not preserve.
     pub async fn plan_compaction(
         &self,
         target_bytes: u64,
+    ) -> Result<CompactionPlan, MaintenanceError> {
+        let footers = FooterCheck::load(&*self.store, &self.table).await?;
+        self.plan(target_bytes, Some(footers)).await
+    }
+
+    /// As [`Self::plan_compaction`], but looks only for files with deleted rows.
+    pub async fn plan_erasure(&self) -> Result<CompactionPlan, MaintenanceError> {
+        self.plan(0, None).await
+    }
+
+    async fn plan(
+        &self,
+        target_bytes: u64,
+        footers: Option<FooterCheck>,
     ) -> Result<CompactionPlan, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         check_rewritable(&snapshot)?;
         let columns = Columns::of(&snapshot)?;
         let mut planner = Planner::new(target_bytes);
+        let mut unchecked = Vec::new();
         let mut files = self.reader.files(&snapshot).await?;
-        let is_partial = loop {
-            match files.next().await {
-                Some(batch) => batch?.rows().for_each(|row| planner.add(&row)),
-                None => break false,
+        while planner.n_files < FILES_MAX
+            && let Some(batch) = files.next().await
+        {
+            for row in batch?.rows() {
+                let partition = row.partition_values().map(owned).collect();
+                if footers.as_ref().is_some_and(|footers| footers.admit(row.path())) {
+                    unchecked.push((partition, OldFile::of(&row)));
+                } else {
+                    planner.add(partition, OldFile::of(&row));
+                }
             }
-            if planner.n_files >= FILES_MAX {
-                break true;
-            }
-        };
-        Ok(CompactionPlan { groups: planner.groups(), snapshot, columns, target_bytes, is_partial })
+        }
+        drop(files);
+        let mut is_partial = planner.n_files >= FILES_MAX;
+        if let Some(footers) = &footers {
+            is_partial |= footers.has_more();
+            self.add_checked(footers, unchecked, &mut planner).await?;
+        }
+        let groups = planner.groups();
+        Ok(CompactionPlan { snapshot, columns, target_bytes, groups, footers, is_partial })
+    }
+
+    /// Reads the footers of files, and then adds the files to the plan.
+    async fn add_checked(
+        &self,
+        footers: &FooterCheck,
+        mut unchecked: Vec<(Partition, OldFile)>,
+        planner: &mut Planner,
+    ) -> Result<(), MaintenanceError> {
+        let mut candidates = Vec::new();
+        // A file outside the table's folder can't be rewritten.
+        unchecked.retain(|(_, file)| {
+            let key = self.table.resolve(&file.path);
+            key.map(|key| candidates.push(Candidate { key, size: file.size })).is_ok()
+        });
+        let verdicts = footers.read(&self.reader.files_in(self.table.clone()), candidates).await?;
+        for ((partition, file), needs_repair) in unchecked.into_iter().zip(verdicts) {
+            planner.add(partition, OldFile { needs_repair, ..file });
+        }
+        Ok(())
     }
 
     /// Does what was planned. The table has the same rows after each entry, and the files that were
@@ -87,6 +137,9 @@ impl DeltaMaintenance {
         plan: CompactionPlan,
         seen: impl Fn(u64),
     ) -> Result<Compacted, MaintenanceError> {
+        if let Some(footers) = &plan.footers {
+            footers.save(&*self.store, &self.table).await;
+        }
         let mut committer =
             Committer::new(&*self.store, &*self.clock, &self.reader, &plan.snapshot);
         let target_bytes = plan.target_bytes;
@@ -174,7 +227,7 @@ impl DeltaMaintenance {
         let size = local.size();
         let mut added = Vec::new();
         if let Some(stats) = outcome.stats {
-            let path = sibling_path(&group, &format!("part-00000-{id}.parquet"));
+            let path = sibling_path(&group, &data_file_name(format!("part-00000-{id}")));
             let content = Content::of_local(local);
             let files = [(content, self.table.resolve(&path)?)];
             self.store.upload(&self.table.bucket, &files, &source, &|_| ()).await?;
@@ -191,6 +244,7 @@ impl Compacted {
         for Change { removed, added, .. } in &done.applied {
             self.n_removed += removed.len() as u64;
             self.removed_bytes += removed.iter().map(|file| file.size).sum::<u64>();
+            self.n_repaired += removed.iter().filter(|file| file.needs_repair).count() as u64;
             self.n_added += added.len() as u64;
             self.added_bytes += added.iter().map(|file| file.size).sum::<u64>();
         }
@@ -229,7 +283,6 @@ fn sibling_path(group: &Group, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delta_commit::{OldFile, Partition};
 
     fn group(path: &str, size: u64) -> Group {
         let file = OldFile { path: path.to_owned(), size, ..OldFile::default() };

@@ -1,11 +1,12 @@
-//! Which files become one: small ones of the same partition, and those with deleted rows.
+//! Which files become one: small ones of the same partition, those with deleted rows, and those whose footer needs repair.
 //!
 //! A file that an engine has clustered is never merged with another, which would widen its bounds.
 
 use super::columns::Columns;
+use crate::FooterCheck;
 pub(super) use crate::delta_commit::OldFile;
-use crate::delta_commit::{Partition, owned};
-use lakeport_table_read::{FileRow, TableSnapshot};
+use crate::delta_commit::Partition;
+use lakeport_table_read::TableSnapshot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +27,8 @@ pub struct CompactionPlan {
     pub(super) columns: Columns,
     pub(super) target_bytes: u64,
     pub(super) groups: Vec<Group>,
+    /// The search for files that need repair, if the plan made one.
+    pub(super) footers: Option<FooterCheck>,
     /// Whether there are more, for another plan.
     pub is_partial: bool,
 }
@@ -55,6 +58,11 @@ impl CompactionPlan {
         self.groups.iter().map(|group| group.files.len()).sum()
     }
 
+    /// Those of them whose footer needs repair.
+    pub fn n_repairs(&self) -> usize {
+        self.groups.iter().flat_map(|group| &group.files).filter(|file| file.needs_repair).count()
+    }
+
     /// Files that they become, at most.
     pub fn n_new_files(&self) -> usize {
         self.groups.len()
@@ -78,10 +86,10 @@ impl Group {
         loop {
             let (total, n_files) = (self.bytes(), self.files.len());
             self.files.retain(|file| {
-                file.vector.is_some() || file.size < DOMINANT_BYTES_MIN || file.size <= total / 2
+                file.is_due() || file.size < DOMINANT_BYTES_MIN || file.size <= total / 2
             });
             if self.files.len() == n_files {
-                return n_files > 1 || self.files.iter().any(|file| file.vector.is_some());
+                return n_files > 1 || self.files.iter().any(OldFile::is_due);
             }
         }
     }
@@ -96,14 +104,12 @@ impl Planner {
         Self { target_bytes, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, row: &FileRow<'_>) {
-        let is_large = row.size() >= self.target_bytes / 100 * LARGE_PERCENT;
-        if (is_large || row.clustering_provider().is_some()) && row.deletion_vector().is_none() {
+    pub(super) fn add(&mut self, partition: Partition, file: OldFile) {
+        let is_large = file.size >= self.target_bytes / 100 * LARGE_PERCENT;
+        if (is_large || file.clustering_provider.is_some()) && !file.is_due() {
             return;
         }
-        let partition = row.partition_values().map(owned).collect();
-        let files: &mut Vec<OldFile> = self.partitions.entry(partition).or_default();
-        files.push(OldFile::of(row));
+        self.partitions.entry(partition).or_default().push(file);
         self.n_files += 1;
     }
 
@@ -139,7 +145,7 @@ fn pack(mut files: Vec<OldFile>, target_bytes: u64) -> Vec<Vec<OldFile>> {
             }
         }
     }
-    groups.retain(|files| files.len() > 1 || files.iter().any(|file| file.vector.is_some()));
+    groups.retain(|files| files.len() > 1 || files.iter().any(OldFile::is_due));
     groups
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Rewrite {
 }
 
 pub(super) struct Outcome {
-    /// Those whose rows are in the new file. Empty if a single file without deleted rows was left.
+    /// Those whose rows are in the new file. Empty if a single file that is not due was left.
     pub(super) rewritten: Vec<OldFile>,
     pub(super) skipped: Vec<SkippedFile>,
     /// Of the new file; `None` when it is not needed.
@@ -100,7 +100,7 @@ impl Rewrite {
             new.add_metadata(calendar);
         }
         let stats = new.finish().map_err(failed)?;
-        if matches!(&rewritten[..], [only] if only.vector.is_none()) {
+        if matches!(&rewritten[..], [only] if !only.is_due()) {
             rewritten.clear();
         }
         Ok(Outcome {

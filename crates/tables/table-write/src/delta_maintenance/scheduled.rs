@@ -32,6 +32,9 @@ pub struct ScheduledRun {
     pub removed_bytes: u64,
     /// Files in their place.
     pub added_files: u64,
+    /// Replaced files whose footer older readers reject. `None` if the run did not look for them, as in releases up to 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired_files: Option<u64>,
     /// The version of the checkpoint that it wrote or found.
     pub checkpoint: Option<u64>,
     /// Whether nothing is left to do while the table stays at that version.
@@ -110,6 +113,7 @@ impl DeltaMaintenance {
         run: &mut ScheduledRun,
     ) -> Result<Option<u64>, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
+        run.repaired_files = Some(0);
         let target = snapshot.property(TARGET_PROPERTY).and_then(target_size);
         let mut plan = match self.plan_compaction(target.unwrap_or(TARGET_BYTES)).await {
             Err(MaintenanceError::Refused { what }) => {
@@ -123,6 +127,7 @@ impl DeltaMaintenance {
         let done = self.compact(plan, |_| {}).await?;
         (run.removed_files, run.removed_bytes) = (done.n_removed, done.removed_bytes);
         run.added_files = done.n_added;
+        run.repaired_files = Some(done.n_repaired);
         run.warning = done.skipped.first().map(|file| {
             let (n, path, reason) = (done.skipped.len(), &file.path, &file.reason);
             shortened(&format!("{n} files were not compacted, such as '{path}': {reason}"))

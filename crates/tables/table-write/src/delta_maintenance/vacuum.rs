@@ -20,8 +20,8 @@ use super::needed::Needed;
 use super::refusals::check_sweepable;
 use super::{DeltaMaintenance, MaintenanceError, temporary_file};
 use lakeport_table_read::{
-    At, DELETE_KEYS_MAX, KEPT_FOR_PUBLISHING, ListFrom, LocalFile, ObjectFacts, StoreError,
-    TableKind, TableSnapshot, table_of_marker,
+    At, DELETE_KEYS_MAX, ListFrom, LocalFile, ObjectFacts, TableKind, TableSnapshot,
+    table_of_marker,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -233,12 +233,7 @@ impl DeltaMaintenance {
             part.retain(|file| !needed.has(&file.key));
             let keys: Vec<String> = part.iter().map(|file| file.key.clone()).collect();
             if !keys.is_empty() {
-                match self.store.delete_all(&self.table.bucket, &keys).await {
-                    Err(error) if error.to_string().contains(KEPT_FOR_PUBLISHING) => {
-                        part = self.deleted_among(part).await?
-                    }
-                    deleted => deleted?,
-                }
+                self.store.delete_all(&self.table.bucket, &keys).await?;
             }
             let gone: u64 = part.iter().map(|file| file.size).sum();
             seen(gone);
@@ -246,17 +241,6 @@ impl DeltaMaintenance {
             bytes += gone;
         }
         Ok((n_files, bytes))
-    }
-
-    async fn deleted_among(&self, files: Vec<GarbageFile>) -> Result<Vec<GarbageFile>, StoreError> {
-        let mut deleted = Vec::new();
-        for file in files {
-            match self.store.head(&self.table.bucket, &file.key).await {
-                Err(StoreError::NotFound { .. }) => deleted.push(file),
-                found => drop(found?),
-            }
-        }
-        Ok(deleted)
     }
 }
 

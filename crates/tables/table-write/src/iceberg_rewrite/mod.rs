@@ -100,7 +100,13 @@ pub(crate) fn read_rows(
     let (files, deletes) = (reader.files_in(locations), reader.delete_reader());
     let mode = RewriteMode::All { truncates_timestamps: false };
     // No file has such a name, so none is left out.
-    let all = Selection { mode, small_bytes: 0, takes_any_delete: false, run: "\0".to_owned() };
+    let all = Selection {
+        mode,
+        small_bytes: 0,
+        takes_any_delete: false,
+        footers: None,
+        run: "\0".to_owned(),
+    };
     let Some(mut survey) = survey::survey(&files, Arc::clone(table), &deletes, &all)? else {
         return Ok(());
     };

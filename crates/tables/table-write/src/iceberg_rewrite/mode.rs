@@ -1,5 +1,8 @@
 //! What a run is asked to rewrite.
 
+use crate::FooterCheck;
+use std::sync::Arc;
+
 /// Which files are rewritten, and what may be assumed about them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RewriteMode {
@@ -27,6 +30,8 @@ pub struct Selection {
     pub small_bytes: u64,
     /// Whether a single deleted row makes a file due.
     pub takes_any_delete: bool,
+    /// If present, the files whose footer needs repair are due.
+    pub footers: Option<Arc<FooterCheck>>,
     /// The start of the names of this run's own files, which [`RewriteMode::All`] does not rewrite again.
     pub run: String,
 }

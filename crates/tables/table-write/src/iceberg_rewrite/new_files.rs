@@ -8,7 +8,7 @@ use super::output::{self, Upload};
 use super::sort::{SortKeys, Sorter};
 use super::survey::SurveyedFile;
 use crate::data_file::partition_folder;
-use crate::{FileIo, FileWriter, WriteSpec};
+use crate::{FileIo, FileWriter, WriteSpec, data_file_name};
 use arrow::array::RecordBatch;
 use lakeport_iceberg_format::NewDataFile;
 use lakeport_table_read::Error;
@@ -138,7 +138,7 @@ impl<'a> NewFiles<'a> {
     }
 
     fn begin(&mut self) -> Result<(FileWriter<Upload>, String), Error> {
-        let name = format!("{}-{:05}.parquet", self.options.name, self.n_begun);
+        let name = data_file_name(format!("{}-{:05}", self.options.name, self.n_begun));
         self.n_begun += 1;
         let (folder, spec) = (&self.options.folder, &self.layout.spec);
         let path = spec.path_in(folder, &self.layout.partition, &name);

@@ -381,6 +381,7 @@ impl IcebergReader {
             partition,
             manifest: "".into(),
             is_due: true,
+            needs_repair: false,
             first_row_id: None,
             sort_order_id: None,
         };

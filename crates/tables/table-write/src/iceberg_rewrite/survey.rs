@@ -5,6 +5,7 @@ use super::fault::is_about_files;
 use super::input::Inputs;
 use super::mode::{RewriteMode, Selection};
 use super::suspects::Suspects;
+use crate::footer_repair::Candidate;
 use lakeport_iceberg_format::{
     DataFile, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey, TableMetadata,
 };
@@ -78,6 +79,8 @@ pub struct SurveyedFile {
     pub manifest: Arc<str>,
     /// Whether it should be rewritten even alone: much of it is deleted, it is outdated, or all files are rewritten.
     pub is_due: bool,
+    /// Whether older readers reject its footer. It is then due.
+    pub needs_repair: bool,
     /// The id of its first row, in tables that keep identities of rows.
     pub first_row_id: Option<i64>,
     /// The sort order that its rows have.
@@ -107,6 +110,8 @@ struct Look<'a> {
     suspects: Suspects,
     /// Positions of the survey's files whose footers are to be checked.
     doubtful: Vec<usize>,
+    /// Positions of those whose footers may need repair.
+    unchecked: Vec<usize>,
     survey: Survey,
     /// Of each of the survey's files.
     wear: Vec<Wear>,
@@ -167,6 +172,7 @@ pub(super) fn survey(
         selection,
         suspects: Suspects::new(&survey.table),
         doubtful: Vec::new(),
+        unchecked: Vec::new(),
         survey,
         wear: Vec::new(),
         rows: HashMap::new(),
@@ -176,6 +182,7 @@ pub(super) fn survey(
         look.manifest(manifest)?;
     }
     look.check_footers()?;
+    look.find_repairs()?;
     Ok(Some(look.finish()))
 }
 
@@ -215,9 +222,16 @@ impl Look<'_> {
             false => self.wear(entry, &scope)?,
         };
         let is_doubtful = !takes_all && self.suspects.admit(file, scope.0);
+        let footers = self.selection.footers.as_ref();
+        let is_unchecked = footers.is_some_and(|footers| footers.admit(file.path));
         let is_wanted = match takes_all {
             true => !file.path.contains(&self.selection.run),
-            false => file.size < self.selection.small_bytes || wear.is_any() || is_doubtful,
+            false => {
+                file.size < self.selection.small_bytes
+                    || wear.is_any()
+                    || is_doubtful
+                    || is_unchecked
+            }
         };
         if !is_wanted || self.survey.files.len() == FILES_MAX {
             self.survey.has_more |= is_wanted;
@@ -226,6 +240,9 @@ impl Look<'_> {
         }
         if is_doubtful {
             self.doubtful.push(self.survey.files.len());
+        }
+        if is_unchecked {
+            self.unchecked.push(self.survey.files.len());
         }
         self.wear.push(wear);
         self.survey.files.push(SurveyedFile::of(entry, scope, manifest, takes_all));
@@ -252,6 +269,26 @@ impl Look<'_> {
         for at in due {
             self.survey.files[at].is_due = true;
         }
+        Ok(())
+    }
+
+    /// Marks the files whose footer needs repair as due.
+    fn find_repairs(&mut self) -> Result<(), Error> {
+        let Some(footers) = &self.selection.footers else {
+            return Ok(());
+        };
+        let mut candidates = Vec::new();
+        for file in self.unchecked.iter().map(|at| &self.survey.files[*at]) {
+            candidates
+                .push(Candidate { key: self.files.key(&file.uri)?.to_owned(), size: file.size });
+        }
+        let verdicts = self.files.wait(footers.read(self.files, candidates))?;
+        for (at, needs_repair) in self.unchecked.iter().zip(verdicts) {
+            let file = &mut self.survey.files[*at];
+            file.needs_repair = needs_repair;
+            file.is_due |= needs_repair;
+        }
+        self.survey.has_more |= footers.has_more();
         Ok(())
     }
 
@@ -335,6 +372,7 @@ impl SurveyedFile {
             partition,
             manifest: Arc::clone(manifest),
             is_due,
+            needs_repair: false,
             first_row_id: file.first_row_id,
             sort_order_id: file.sort_order_id,
         }

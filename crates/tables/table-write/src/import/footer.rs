@@ -148,6 +148,7 @@ pub(super) mod tests {
     use std::sync::Arc;
 
     /// A file with these columns, in row groups of two rows.
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     pub(in crate::import) fn file(columns: Vec<(&str, ArrayRef)>) -> std::fs::File {
         let columns = columns.into_iter();
         let columns = columns.map(|(name, array)| (name, array, true));

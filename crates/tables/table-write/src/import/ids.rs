@@ -1,9 +1,8 @@
 //! Gives the columns of a Parquet file the ids that an Iceberg table knows them by, or takes those of another table away.
 //!
 //! Readers of Iceberg look for ids, not for names, also in a Delta table that is shared with them: its files must have
-//! none. They stand in the schema at the end of a file: so that end is written again, nothing in it is changed but the ids,
-//! and all that lies before it stays as it is. Only that a column holds UUIDs is added where it is missing: Arrow, which
-//! has written some of the files, can't say it.
+//! none. The ids are in the footer, so only that is written again. UUID columns also get their logical type, which Arrow's
+//! writer omits. A footer that older readers reject is written again in any case.
 //!
 //! The schemas that Arrow and pandas embed in the footer are removed. Clients built on Arrow would take ids from the first, and
 //! the second turns columns into an index, which Delta Sharing's Python client then returns as nulls.
@@ -13,35 +12,33 @@ use super::prepare::DataFile;
 use super::problem::Problem;
 use crate::import::ImportError;
 use bytes::Bytes;
-use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use lakeport_table_read::low_level::{has_new_column_order, write_footer};
+use parquet::basic::LogicalType;
+use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::{
+    FileMetaData, KeyValue, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
+};
 use parquet::file::reader::ChunkReader;
-use parquet::schema::types::Type;
+use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 use serde_json::Value;
+use std::sync::Arc;
 
 /// Files whose new ends are in memory at a time.
 pub(super) const FILES_AT_ONCE: usize = 256;
-const MAGIC: &[u8; 4] = b"PAR1";
-/// Length and magic.
-const END_BYTES: u64 = 8;
-/// The schema among the fields of the metadata, and the id and the logical type among those of a part of the schema.
-const SCHEMA: i16 = 2;
-const ID: i16 = 9;
-const LOGICAL_TYPE: i16 = 10;
-/// The logical type of UUIDs: the fourteenth, which has no fields.
-const UUID: [u8; 3] = [(14 << 4) | STRUCT, 0, 0];
-/// The key-value metadata among the fields of the footer, and the keys that are removed from it.
-const NOTES: i16 = 5;
+/// The keys that are removed from the key-value metadata.
 const EMBEDDED_SCHEMAS: [&str; 2] = ["ARROW:schema", "pandas"];
-/// Types of values in Thrift's compact protocol.
-const I32: u8 = 5;
-const STRUCT: u8 = 12;
-/// Real metadata are five deep.
-const DEPTH_MAX: usize = 32;
 
+/// What the table's schema adds to one node of a file's schema.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     id: Option<i32>,
     is_uuid: bool,
+}
+
+/// The footer of a file.
+struct Footer {
+    start: u64,
+    metadata: ParquetMetaData,
 }
 
 #[derive(Debug)]
@@ -65,62 +62,103 @@ pub(super) fn content(file: &DataFile, fields: Option<&Value>) -> Result<Content
 }
 
 /// The end of a file, with the ids of an Iceberg schema's `fields`.
-fn with_ids(file: &impl ChunkReader, size: u64, fields: &Value) -> Result<End, String> {
-    // The whole has no id.
+fn with_ids(file: &impl ChunkReader, size: u64, fields: &Value) -> Result<End> {
+    let footer = Footer::read(file, size)?;
+    // The root has no id.
     let mut marks = vec![Mark::default()];
     let fields = fields.as_array().map(Vec::as_slice).unwrap_or_default();
-    add_fields(read(file)?.file_metadata().schema(), fields, &mut marks)
-        .ok_or_else(|| "its columns are not those of the table".to_owned())?;
-    with_marks(file, size, &marks)
+    add_fields(footer.metadata.file_metadata().schema(), fields, &mut marks).ok_or_else(|| {
+        ParquetError::General("its columns are not those of the table".to_owned())
+    })?;
+    footer.with_marks(marks)
 }
 
-/// The end of a file without ids and embedded schemas: nothing new if it has none.
-fn without_ids(file: &impl ChunkReader, size: u64) -> Result<End, String> {
-    let metadata = read(file)?;
-    let metadata = metadata.file_metadata();
-    let (n_parts, has_ids) = count(metadata.schema());
-    let mut pairs = metadata.key_value_metadata().into_iter().flatten();
-    match has_ids || pairs.any(|pair| EMBEDDED_SCHEMAS.contains(&pair.key.as_str())) {
-        true => with_marks(file, size, &vec![Mark::default(); n_parts]),
-        false => Ok(End { start: size, bytes: Bytes::new() }),
+/// The end of a file without ids and embedded schemas. It is empty if the file can stay as it is.
+fn without_ids(file: &impl ChunkReader, size: u64) -> Result<End> {
+    let footer = Footer::read(file, size)?;
+    let head = footer.metadata.file_metadata();
+    let has_schema = head.key_value_metadata().into_iter().flatten().any(is_embedded_schema);
+    if has_schema || has_ids(head.schema()) || has_new_column_order(&footer.metadata) {
+        footer.with_marks(Vec::new())
+    } else {
+        Ok(End { start: size, bytes: Bytes::new() })
     }
 }
 
-fn read(file: &impl ChunkReader) -> Result<ParquetMetaData, String> {
-    let metadata = ParquetMetaDataReader::new().parse_and_finish(file);
-    metadata.map_err(|error| error.to_string())
+fn is_embedded_schema(pair: &KeyValue) -> bool {
+    EMBEDDED_SCHEMAS.contains(&pair.key.as_str())
 }
 
-/// How many parts a schema has, the whole among them, and whether any has an id.
-fn count(part: &Type) -> (usize, bool) {
-    let (mut n_parts, mut has_ids) = (1, part.get_basic_info().has_id());
-    if part.is_group() {
-        for (n_inner, have_ids) in part.get_fields().iter().map(|part| count(part)) {
-            n_parts += n_inner;
-            has_ids |= have_ids;
+fn has_ids(node: &Type) -> bool {
+    node.get_basic_info().has_id()
+        || node.is_group() && node.get_fields().iter().any(|field| has_ids(field))
+}
+
+impl Footer {
+    fn read(file: &impl ChunkReader, size: u64) -> Result<Self> {
+        if file.len() != size {
+            return Err(ParquetError::General("its size has changed".to_owned()));
         }
+        // A mask of the page encodings can't be written back.
+        let options = ParquetMetaDataOptions::new().with_encoding_stats_as_mask(false);
+        let mut reader = ParquetMetaDataReader::new().with_metadata_options(Some(options));
+        reader.try_parse(file)?;
+        let len = reader.metadata_size().unwrap_or_default() as u64;
+        Ok(Self { start: size - len, metadata: reader.finish()? })
     }
-    (n_parts, has_ids)
+
+    /// Writes the footer without embedded schemas. `marks` are in the order of the schema's nodes, and further nodes get no id.
+    fn with_marks(self, marks: Vec<Mark>) -> Result<End> {
+        let old = self.metadata.file_metadata();
+        let schema = marked(old.schema(), &mut marks.into_iter())?;
+        let mut pairs = old.key_value_metadata().cloned();
+        if let Some(pairs) = &mut pairs {
+            pairs.retain(|pair| !is_embedded_schema(pair));
+        }
+        let head = FileMetaData::new(
+            old.version(),
+            old.num_rows(),
+            old.created_by().map(str::to_owned),
+            pairs,
+            Arc::new(SchemaDescriptor::new(schema)),
+            old.column_orders().cloned(),
+        );
+        let metadata = ParquetMetaData::new(head, self.metadata.into_builder().take_row_groups());
+        Ok(End { start: self.start, bytes: write_footer(&metadata, self.start)?.into() })
+    }
 }
 
-/// The end of a file with one mark for each part of its schema.
-fn with_marks(file: &impl ChunkReader, size: u64, marks: &[Mark]) -> Result<End, String> {
-    let unreadable = |error: parquet::errors::ParquetError| error.to_string();
-    let damaged = || "its footer is damaged".to_owned();
-    let end_start = size.checked_sub(END_BYTES).ok_or_else(damaged)?;
-    let end = file.get_bytes(end_start, 8).map_err(unreadable)?;
-    let end = <[u8; 8]>::try_from(&end[..]).map_err(|_| damaged())?;
-    let [a, b, c, d, magic @ ..] = end;
-    let len = u64::from(u32::from_le_bytes([a, b, c, d]));
-    let start = end_start.checked_sub(len).filter(|_| magic == *MAGIC);
-    let start = start.ok_or_else(damaged)?;
-    let metadata = file.get_bytes(start, usize::try_from(len).map_err(|_| damaged())?);
-    let metadata = metadata.map_err(unreadable)?;
-    let mut bytes = rewrite(&metadata, marks).ok_or_else(damaged)?;
-    let len = u32::try_from(bytes.len()).map_err(|_| damaged())?;
-    bytes.extend_from_slice(&len.to_le_bytes());
-    bytes.extend_from_slice(MAGIC);
-    Ok(End { start, bytes: bytes.into() })
+/// Copies a node and its descendants, each with the next mark.
+fn marked(node: &Type, marks: &mut impl Iterator<Item = Mark>) -> Result<TypePtr> {
+    let mark = marks.next().unwrap_or_default();
+    let info = node.get_basic_info();
+    let logical = info.logical_type_ref().cloned();
+    let copy = match node {
+        Type::PrimitiveType { physical_type, type_length, scale, precision, .. } => {
+            Type::primitive_type_builder(info.name(), *physical_type)
+                .with_repetition(info.repetition())
+                .with_converted_type(info.converted_type())
+                .with_logical_type(logical.or(mark.is_uuid.then_some(LogicalType::Uuid)))
+                .with_length(*type_length)
+                .with_precision(*precision)
+                .with_scale(*scale)
+                .with_id(mark.id)
+                .build()
+        }
+        Type::GroupType { fields, .. } => {
+            let fields = fields.iter().map(|field| marked(field, marks));
+            let mut group = Type::group_type_builder(info.name())
+                .with_converted_type(info.converted_type())
+                .with_logical_type(logical)
+                .with_fields(fields.collect::<Result<_>>()?)
+                .with_id(mark.id);
+            if info.has_repetition() {
+                group = group.with_repetition(info.repetition());
+            }
+            group.build()
+        }
+    };
+    copy.map(Arc::new)
 }
 
 /// The marks of a group's parts, in the order in which the schema lists them.
@@ -158,236 +196,6 @@ fn add(part: &Type, id: &Value, kind: &Value, marks: &mut Vec<Mark>) -> Option<(
     }
 }
 
-/// Metadata with other marks, one for each part of the schema, and without embedded schemas.
-fn rewrite(metadata: &[u8], marks: &[Mark]) -> Option<Vec<u8>> {
-    let mut input = Input { rest: metadata };
-    let mut last = 0;
-    loop {
-        let (field, kind) = input.field(&mut last)??;
-        if field == SCHEMA {
-            break;
-        }
-        input.skip(kind, 0)?;
-    }
-    let (n_parts, kind) = input.list()?;
-    if kind != STRUCT || n_parts != marks.len() {
-        return None;
-    }
-    let mut out = metadata[..metadata.len() - input.rest.len()].to_vec();
-    for mark in marks {
-        rewrite_part(&mut input, *mark, &mut out)?;
-    }
-    copy_without_note(&mut input, &mut out)?;
-    Some(out)
-}
-
-/// Rewrites any bytes as a footer with a schema of up to seven parts, and returns whether they are one.
-///
-/// # Panics
-/// If a second rewrite changes the result of the first.
-pub fn fuzz_footer(metadata: &[u8]) -> bool {
-    let marks = (0..7).map(|n| Mark { id: (n % 3 > 0).then_some(n * 100), is_uuid: n == 2 });
-    let marks: Vec<Mark> = marks.collect();
-    (1..=marks.len()).any(|n| {
-        let Some(once) = rewrite(metadata, &marks[..n]) else {
-            return false;
-        };
-        assert_eq!(rewrite(&once, &marks[..n]).as_ref(), Some(&once));
-        true
-    })
-}
-
-/// Copies what stands behind the schema.
-fn copy_without_note(input: &mut Input<'_>, out: &mut Vec<u8>) -> Option<()> {
-    let behind = input.rest;
-    let mut last = SCHEMA;
-    while let Some((field, kind)) = input.field(&mut last)? {
-        if field != NOTES {
-            input.skip(kind, 0)?;
-            continue;
-        }
-        out.extend_from_slice(&behind[..behind.len() - input.rest.len()]);
-        let (count, kind) = input.list()?;
-        let mut kept = Vec::with_capacity(count.min(input.rest.len()));
-        for _ in 0..count {
-            let before = input.rest;
-            input.skip_item(kind, 1)?;
-            let note = &before[..before.len() - input.rest.len()];
-            if !is_embedded_schema(note) {
-                kept.push(note);
-            }
-        }
-        match u8::try_from(kept.len()).ok().filter(|n| *n < 15) {
-            Some(few) => out.push((few << 4) | kind),
-            None => {
-                out.push(0xf0 | kind);
-                write_varint(out, u32::try_from(kept.len()).ok()?);
-            }
-        }
-        out.extend(kept.concat());
-        out.extend_from_slice(input.rest);
-        return Some(());
-    }
-    out.extend_from_slice(behind);
-    Some(())
-}
-
-/// Whether an encoded key-value pair has one of the keys that are removed. Its first field is the key.
-fn is_embedded_schema(pair: &[u8]) -> bool {
-    let mut input = Input { rest: pair };
-    let key = input.field(&mut 0).and_then(|_| {
-        let len = input.length()?;
-        input.take(len)
-    });
-    EMBEDDED_SCHEMAS.iter().any(|name| key == Some(name.as_bytes()))
-}
-
-fn rewrite_part(input: &mut Input<'_>, mark: Mark, out: &mut Vec<u8>) -> Option<()> {
-    let mut fields = Vec::new();
-    let mut last = 0;
-    while let Some((field, kind)) = input.field(&mut last)? {
-        let before = input.rest;
-        input.skip(kind, 0)?;
-        let value = &before[..before.len() - input.rest.len()];
-        if field != ID {
-            fields.push((field, kind, value.to_vec()));
-        }
-    }
-    let has_type = fields.iter().any(|(field, ..)| *field == LOGICAL_TYPE);
-    if mark.is_uuid && !has_type {
-        fields.push((LOGICAL_TYPE, STRUCT, UUID.to_vec()));
-    }
-    if let Some(id) = mark.id {
-        let mut value = Vec::new();
-        write_varint(&mut value, ((id << 1) ^ (id >> 31)).cast_unsigned());
-        fields.push((ID, I32, value));
-    }
-    fields.sort_by_key(|(field, ..)| *field);
-    let mut last = 0;
-    for (field, kind, value) in fields {
-        // Fields further apart would be written in another way, and there are none.
-        let step = u8::try_from(field - last).ok().filter(|s| (1..=15).contains(s))?;
-        out.push((step << 4) | kind);
-        out.extend_from_slice(&value);
-        last = field;
-    }
-    out.push(0);
-    Some(())
-}
-
-fn write_varint(out: &mut Vec<u8>, mut number: u32) {
-    while number >= 0x80 {
-        let [low, ..] = number.to_le_bytes();
-        out.push(low | 0x80);
-        number >>= 7;
-    }
-    let [last, ..] = number.to_le_bytes();
-    out.push(last);
-}
-
-/// Bytes in Thrift's compact protocol. After a `None` the rest has no meaning.
-struct Input<'a> {
-    rest: &'a [u8],
-}
-
-impl<'a> Input<'a> {
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(len)?;
-        self.rest = rest;
-        Some(taken)
-    }
-
-    fn byte(&mut self) -> Option<u8> {
-        self.take(1)?.first().copied()
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Some(number);
-            }
-        }
-        None
-    }
-
-    fn length(&mut self) -> Option<usize> {
-        usize::try_from(self.varint()?).ok()
-    }
-
-    /// The number and type of the next field of a struct; the inner `None` at its end.
-    fn field(&mut self, last: &mut i16) -> Option<Option<(i16, u8)>> {
-        let head = self.byte()?;
-        if head == 0 {
-            return Some(None);
-        }
-        *last = match head >> 4 {
-            0 => {
-                let number = i64::try_from(self.varint()?).ok()?;
-                i16::try_from((number >> 1) ^ -(number & 1)).ok()?
-            }
-            step => last.checked_add(step.into())?,
-        };
-        Some(Some((*last, head & 0x0f)))
-    }
-
-    /// How many items a list has, and of which type.
-    fn list(&mut self) -> Option<(usize, u8)> {
-        let head = self.byte()?;
-        let count = match head >> 4 {
-            15 => self.length()?,
-            few => few.into(),
-        };
-        Some((count, head & 0x0f))
-    }
-
-    fn skip(&mut self, kind: u8, depth: usize) -> Option<()> {
-        if depth > DEPTH_MAX {
-            return None;
-        }
-        match kind {
-            // The type of a boolean field is its value.
-            1 | 2 => Some(()),
-            3 => self.byte().map(drop),
-            4..=6 => self.varint().map(drop),
-            7 => self.take(8).map(drop),
-            8 => {
-                let len = self.length()?;
-                self.take(len).map(drop)
-            }
-            9 | 10 => {
-                let (count, kind) = self.list()?;
-                (0..count).try_for_each(|_| self.skip_item(kind, depth + 1))
-            }
-            11 => {
-                let count = self.length()?;
-                let kinds = if count == 0 { 0 } else { self.byte()? };
-                (0..count).try_for_each(|_| {
-                    self.skip_item(kinds >> 4, depth + 1)?;
-                    self.skip_item(kinds & 0x0f, depth + 1)
-                })
-            }
-            STRUCT => {
-                let mut last = 0;
-                while let Some((_, kind)) = self.field(&mut last)? {
-                    self.skip(kind, depth + 1)?;
-                }
-                Some(())
-            }
-            _ => None,
-        }
-    }
-
-    fn skip_item(&mut self, kind: u8, depth: usize) -> Option<()> {
-        match kind {
-            1 | 2 => self.byte().map(drop),
-            kind => self.skip(kind, depth),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::columns::Kind;
@@ -400,12 +208,14 @@ mod tests {
     use arrow::datatypes::{DataType, Field, Int64Type, Schema};
     use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
     use parquet::arrow::{ArrowWriter, PARQUET_FIELD_ID_META_KEY};
-    use parquet::file::metadata::KeyValue;
     use serde_json::json;
     use std::collections::HashMap;
     use std::fs::File;
     use std::os::unix::fs::FileExt;
-    use std::sync::Arc;
+
+    fn read(file: &File) -> Result<ParquetMetaData> {
+        ParquetMetaDataReader::new().parse_and_finish(file)
+    }
 
     fn ids_in(part: &Type, found: &mut Vec<(String, i32)>) {
         let info = part.get_basic_info();
@@ -459,7 +269,13 @@ mod tests {
         let rows: usize = rows.build().unwrap().map(|b| b.unwrap().num_rows()).sum();
         assert_eq!(rows, 3);
         let plain = ParquetMetaDataReader::new().parse_and_finish(&file).unwrap();
-        assert_eq!(plain.row_groups().len(), metadata.row_groups().len());
+        for (old, new) in plain.row_group(0).columns().iter().zip(metadata.row_group(0).columns()) {
+            assert_eq!(old.statistics(), new.statistics());
+            assert_eq!(old.byte_range(), new.byte_range());
+            assert_eq!(old.column_index_range(), new.column_index_range());
+            assert_eq!(old.offset_index_range(), new.offset_index_range());
+            assert_eq!(old.page_encoding_stats_mask(), new.page_encoding_stats_mask());
+        }
         assert_eq!(footer(&file).n_rows, 3);
     }
 
@@ -484,6 +300,7 @@ mod tests {
 
     /// `PyIceberg` went by the ids in Arrow's note when the columns had none, and took one column for another.
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     fn ids_in_the_note_go() {
         let field = Field::new("n", DataType::Int64, true);
         let id = (PARQUET_FIELD_ID_META_KEY.to_owned(), "7".to_owned());

@@ -38,7 +38,6 @@ pub use delta::remove_delta;
 pub use error::{ImportError, RequestError};
 pub use iceberg::iceberg_version;
 #[doc(hidden)]
-pub use ids::fuzz_footer;
 pub use inputs::is_pattern;
 pub use lakeport_table_read::Content;
 pub use objects::ObjectInput;

@@ -39,6 +39,7 @@ fn field(name: &str, kind: impl Into<Value>) -> Value {
 }
 
 /// Writes a data file, and returns the line that adds it. Columns may have ids.
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn file(
     lake: &Lake,
     path: &str,
@@ -220,6 +221,7 @@ async fn what_would_be_read_wrongly_is_refused() {
 
 /// Clients that are built on Arrow go by the ids in its note of the schema, and took one column for another.
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 async fn ids_that_only_the_note_has_are_refused() {
     let lake = Lake::new();
     let numbered = |id: Option<i32>| {

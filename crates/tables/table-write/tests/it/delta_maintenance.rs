@@ -2,10 +2,11 @@
 
 use crate::faulty::{Fault, Faulty};
 use crate::support::{EPOCH, Lake, metadata, metadata_with, protocol, remove};
-use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, Float64Array, Int64Array, RecordBatch};
 use arrow::datatypes::Int64Type;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_iceberg_format::DeletedRows;
+use lakeport_table_read::low_level::has_new_column_order;
 use lakeport_table_read::{At, Sse, TableStore};
 use lakeport_table_write::{
     COMMIT_TIME, Compacted, DeltaMaintenance, Garbage, GuardedClock, MaintenanceError,
@@ -13,6 +14,7 @@ use lakeport_table_write::{
 use lakeport_types::TimestampMs;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::file::properties::WriterProperties;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -79,6 +81,7 @@ async fn compact(maintenance: &DeltaMaintenance) -> Result<Compacted, Maintenanc
 }
 
 /// Writes a data file with these numbers, and returns the line that adds it.
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn data(lake: &Lake, path: &str, numbers: Range<i64>, deleted: &[u64]) -> Value {
     let column: ArrayRef = Arc::new(Int64Array::from_iter_values(numbers.clone()));
     let batch = RecordBatch::try_from_iter([("n", column)]).unwrap();
@@ -663,4 +666,63 @@ async fn clustered_files_are_not_merged() {
         assert_eq!(maintenance.checkpoint().await.unwrap().version, 1);
         assert_eq!(maintenance.find_garbage(WEEK, COMMIT_TIME).await.unwrap().n_files, 0);
     }
+}
+
+/// Writes a file with the numbers 0 to 3 as releases up to 0.3.0 did, and returns the line that adds it.
+#[expect(clippy::disallowed_methods, reason = "imitates an earlier release")]
+fn file_to_repair(lake: &Lake, partition: &str, base_row_id: i64, deleted: &[u64]) -> Value {
+    let path = format!("p={partition}/part-00000-{}.parquet", uuid::Uuid::from_u128(7));
+    let mut line = data(lake, &path, 0..4, deleted);
+    let column: ArrayRef = Arc::new(Float64Array::from(vec![0.0, 1.0, 2.0, 3.0]));
+    let batch = RecordBatch::try_from_iter([("n", column)]).unwrap();
+    let properties = WriterProperties::builder().set_created_by("parquet-rs version 60.1.0".into());
+    let writer = ArrowWriter::try_new(Vec::new(), batch.schema(), Some(properties.build()));
+    let mut writer = writer.unwrap();
+    writer.write(&batch).unwrap();
+    let bytes = writer.into_inner().unwrap();
+    line["add"]["size"] = bytes.len().into();
+    line["add"]["baseRowId"] = base_row_id.into();
+    line["add"]["defaultRowCommitVersion"] = 0.into();
+    lake.put(&path, bytes);
+    line
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_of_large_files_keeps_deletes_row_ids_and_encryption() {
+    let lake = Lake::new();
+    let mut protocol = with_vectors();
+    protocol["protocol"]["writerFeatures"] =
+        json!(["deletionVectors", "rowTracking", "domainMetadata"]);
+    let properties = json!({
+        "delta.enableRowTracking": "true",
+        "delta.rowTracking.materializedRowIdColumnName": "row",
+        "delta.rowTracking.materializedRowCommitVersionColumnName": "version",
+    });
+    let mut metadata = metadata_with(&["p"], properties);
+    let schema = metadata["metaData"]["schemaString"].as_str().unwrap().replace("long", "double");
+    metadata["metaData"]["schemaString"] = schema.into();
+    let mark = json!({"domainMetadata": {"domain": "delta.rowTracking", "removed": false,
+        "configuration": r#"{"rowIdHighWaterMark":23}"#}});
+    let files = [file_to_repair(&lake, "a", 10, &[]), file_to_repair(&lake, "b", 20, &[1])];
+    lake.commit(0, &table(&[protocol, metadata, mark], &files));
+    let finance = Sse::Kms("finance".to_owned());
+    let first = lake.table.key(files[0]["add"]["path"].as_str().unwrap());
+    lake.store.encrypt("lake", &first, finance.clone());
+
+    let (maintenance, _scratch) = open(&lake);
+    assert_eq!(maintenance.plan_erasure().await.unwrap().n_files(), 1);
+    // With this target size, every file is large.
+    let plan = maintenance.plan_compaction(100).await.unwrap();
+    let done = maintenance.compact(plan, |_| ()).await.unwrap();
+    assert_eq!((done.n_repaired, done.n_added), (2, 2));
+    let paths = lake.paths(At::Latest).await.unwrap();
+    assert_eq!(lake.store.sse("lake", &lake.table.key(&paths[0])), Some(finance));
+    for (path, row_ids) in paths.iter().zip([&[10, 11, 12, 13][..], &[20, 22, 23]]) {
+        let bytes = lake.store.get("lake", &lake.table.key(path)).unwrap();
+        let reader = ParquetRecordBatchReaderBuilder::try_new(bytes).unwrap();
+        assert!(!has_new_column_order(reader.metadata()));
+        let rows = reader.build().unwrap().next().unwrap().unwrap();
+        assert_eq!(rows["row"].as_primitive::<Int64Type>().values(), row_ids);
+    }
+    assert_eq!(compact(&maintenance).await.unwrap(), Compacted::default());
 }

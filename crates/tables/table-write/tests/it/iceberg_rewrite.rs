@@ -48,6 +48,7 @@ async fn survey_with(lake: &Lake, name: &str, metadata: &[u8]) -> Arc<Survey> {
         mode: RewriteMode::Compact,
         small_bytes: u64::MAX,
         takes_any_delete: false,
+        footers: None,
         run: "new".to_owned(),
     };
     let survey = survey_files(&lake.reader, &folder(&location), table, selection).await;

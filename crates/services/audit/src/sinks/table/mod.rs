@@ -20,7 +20,7 @@ use lakeport_iceberg_format::{DataFile, TableMetadata};
 use lakeport_settings::audit::AuditTable;
 use lakeport_table_write::{
     COMMIT_TRIES, FileIo, Folder, SnapshotBuilder, SnapshotError, SnapshotOperation,
-    StagedSnapshot, WriteError, back_off, current_manifests,
+    StagedSnapshot, WriteError, back_off, current_manifests, data_file_name,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl TableSink {
         let mut files = Vec::new();
         for file in written {
             let id = Uuid::from_bytes(self.access.gateway.random().uuid_bytes());
-            let path = spec.path_in(&folder, &file.partition.folder, &format!("{id}.parquet"));
+            let path = spec.path_in(&folder, &file.partition.folder, &data_file_name(id));
             let entry = spec.iceberg_entry(format!("{folder}/{path}"), file.size, &file.stats);
             let stored = io.write(&entry.path, file.sink.into()).await;
             stored.map_err(failed)?;

@@ -37,6 +37,7 @@ impl Folder {
     }
 
     /// Writes a file without ids of columns, and returns its size.
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     fn write(&self, name: &str, columns: Vec<(&str, ArrayRef)>) -> u64 {
         let batch = RecordBatch::try_from_iter(columns).unwrap();
         let mut bytes = Vec::new();

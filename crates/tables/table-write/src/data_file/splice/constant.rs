@@ -1,7 +1,7 @@
 //! The chunk of a column that the stored file lacks: a partition value, or null. It is a few runs, so no row is encoded.
 
 use super::index::{ChunkIndex, write_varint};
-use super::{Chunk, Part, without_bounds};
+use super::{Chunk, Part};
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
@@ -59,6 +59,22 @@ fn statistics(value: &ArrayRef, column: &ColumnDescriptor) -> Option<Statistics>
     })
 }
 
+fn all_null(kind: Physical, n_rows: u32) -> Statistics {
+    let n_nulls = Some(n_rows.into());
+    match kind {
+        Physical::BOOLEAN => Statistics::boolean(None, None, None, n_nulls, false),
+        Physical::INT32 => Statistics::int32(None, None, None, n_nulls, false),
+        Physical::INT64 => Statistics::int64(None, None, None, n_nulls, false),
+        Physical::INT96 => Statistics::int96(None, None, None, n_nulls, false),
+        Physical::FLOAT => Statistics::float(None, None, None, n_nulls, false),
+        Physical::DOUBLE => Statistics::double(None, None, None, n_nulls, false),
+        Physical::BYTE_ARRAY => Statistics::byte_array(None, None, None, n_nulls, false),
+        Physical::FIXED_LEN_BYTE_ARRAY => {
+            Statistics::fixed_len_byte_array(None, None, None, n_nulls, false)
+        }
+    }
+}
+
 fn data_page(column: &ColumnDescriptor, value: Option<&[u8]>, n_rows: u32) -> Option<Page> {
     let mut bytes = Vec::new();
     if column.max_rep_level() > 0 {
@@ -104,7 +120,7 @@ pub(super) fn chunk(
     let (n_rows, kind) =
         (u32::try_from(n_rows).ok().filter(|n| *n <= ROWS_MAX)?, column.physical_type());
     let stats = match (value.is_null(0), column.max_def_level()) {
-        (true, 1..=255) => without_bounds(kind, Some(n_rows.into())),
+        (true, 1..=255) => all_null(kind, n_rows),
         (false, 1) => statistics(value, column)?,
         _ => return None,
     };

@@ -16,20 +16,21 @@ pub(crate) use index::{OffsetIndexes, read_offset_index};
 pub use patch::{PATCH_START, PatchWriter};
 pub use schema::ColumnSource;
 
-use super::chunks::has_common_encodings;
+use super::chunks::{has_common_encodings, has_usable_bounds};
 use super::spec::COPY_WRITER;
 use super::stats::FileStats;
 use arrow::array::new_null_array;
 use arrow::datatypes::DataType;
 use bytes::Bytes;
 use index::ChunkIndex;
-use lakeport_table_read::low_level::{Calendar, is_int96};
-use parquet::basic::{ColumnOrder, Compression, Type as Physical};
+use lakeport_table_read::low_level::{
+    Calendar, has_portable_column_index, is_int96, without_bounds, write_footer,
+};
+use parquet::basic::Compression;
 use parquet::file::metadata::{
-    ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataWriter, RowGroupMetaData,
+    ColumnChunkMetaData, FileMetaData, ParquetMetaData, RowGroupMetaData,
 };
 use parquet::file::page_index::offset_index::PageLocation;
-use parquet::file::statistics::Statistics;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescPtr, SchemaDescriptor};
 use schema::Leaf;
 use std::ops::Range;
@@ -114,8 +115,8 @@ impl Splice {
             schema,
             None,
         );
-        let (footer, mut bytes) = (ParquetMetaData::new(head, groups), Vec::new());
-        ParquetMetaDataWriter::new(&mut bytes, &footer).finish().ok()?;
+        let footer = ParquetMetaData::new(head, groups);
+        let bytes = write_footer(&footer, file.size).ok()?;
         file.push(Part::Generated(bytes.into_boxed_slice().into()))?;
         file.stats = FileStats::of(&footer);
         file.stored_leaves = leaves.iter().filter_map(Leaf::position).collect();
@@ -242,16 +243,9 @@ fn moved(
     column: &ColumnDescPtr,
     offset: i64,
 ) -> Option<Chunk> {
-    let (chunk, kind) =
-        (file.row_groups().get(group)?.columns().get(leaf)?, column.physical_type());
-    // Bounds hold only in the order that they were computed in. Writers have two for floats, and several for INT96.
-    let order = ColumnOrder::column_order_for_type(
-        column.logical_type_ref(),
-        column.converted_type(),
-        kind,
-    );
-    let keeps_bounds =
-        file.file_metadata().column_orders().and_then(|all| all.get(leaf)) == Some(&order);
+    let chunk = file.row_groups().get(group)?.columns().get(leaf)?;
+    let order = file.file_metadata().column_order(leaf);
+    let keeps_bounds = has_usable_bounds(chunk, order, column);
     let range = range_of(chunk)?;
     let mut builder = ColumnChunkMetaData::builder(column.clone())
         .set_compression(chunk.compression())
@@ -262,30 +256,17 @@ fn moved(
         .set_data_page_offset(chunk.data_page_offset() - range.start.cast_signed() + offset)
         .set_dictionary_page_offset(chunk.dictionary_page_offset().map(|_| offset));
     if let Some(stats) = chunk.statistics() {
-        builder = builder.set_statistics(match keeps_bounds && !stats.is_min_max_deprecated() {
-            true => stats.clone(),
-            false => without_bounds(kind, stats.null_count_opt()),
+        builder = builder.set_statistics(if keeps_bounds && !stats.is_min_max_deprecated() {
+            stats.clone()
+        } else {
+            without_bounds(stats)
         });
     }
     let from_base = |range: Range<u64>| base + range.start..base + range.end;
-    let bounds = chunk.column_index_range().filter(|_| keeps_bounds).map(from_base);
+    let keeps_index = keeps_bounds && has_portable_column_index(chunk, order);
+    let bounds = chunk.column_index_range().filter(|_| keeps_index).map(from_base);
     let index = pages
         .and_then(|pages| index::moved_pages(pages, &range, offset))
         .map(|pages| ChunkIndex { bounds, pages });
     Some((builder.build().ok()?, Part::Stored(from_base(range)), index))
-}
-
-fn without_bounds(kind: Physical, n_nulls: Option<u64>) -> Statistics {
-    match kind {
-        Physical::BOOLEAN => Statistics::boolean(None, None, None, n_nulls, false),
-        Physical::INT32 => Statistics::int32(None, None, None, n_nulls, false),
-        Physical::INT64 => Statistics::int64(None, None, None, n_nulls, false),
-        Physical::INT96 => Statistics::int96(None, None, None, n_nulls, false),
-        Physical::FLOAT => Statistics::float(None, None, None, n_nulls, false),
-        Physical::DOUBLE => Statistics::double(None, None, None, n_nulls, false),
-        Physical::BYTE_ARRAY => Statistics::byte_array(None, None, None, n_nulls, false),
-        Physical::FIXED_LEN_BYTE_ARRAY => {
-            Statistics::fixed_len_byte_array(None, None, None, n_nulls, false)
-        }
-    }
 }

@@ -73,18 +73,20 @@ impl<'a, W: Write + Send> PatchWriter<'a, W> {
             self.file.inner.write(&rows.slice(0, n_taken))?;
             rows = rows.slice(n_taken, rows.num_rows() - n_taken);
             if n_taken == room {
-                self.file.inner.flush()?;
+                self.file.inner.end_row_group()?;
                 self.groups = &self.groups[1..];
             }
         }
         Ok(())
     }
 
-    /// Returns its footer and its bytes.
+    /// Returns its footer with the offset indexes, and its size.
     pub fn finish(mut self) -> Result<(ParquetMetaData, u64), WriteError> {
         if !self.groups.is_empty() {
             return Err(wrong_count());
         }
-        Ok((self.file.inner.finish()?, self.file.size()))
+        let file = self.file.inner.finish()?;
+        let offsets = file.computed.page_index().cloned();
+        Ok((file.footer()?.into_builder().set_page_index(offsets).build(), file.size))
     }
 }

@@ -8,6 +8,7 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
+use lakeport_table_read::low_level::ChunkWriter;
 use parquet::basic::{Compression, Type};
 use parquet::column::page::PageReader;
 use parquet::column::reader::ColumnReaderImpl;
@@ -17,7 +18,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, RowGroupMeta
 use parquet::file::properties::{ReaderProperties, WriterProperties};
 use parquet::file::reader::ChunkReader;
 use parquet::file::serialized_reader::SerializedPageReader;
-use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use parquet::file::writer::SerializedColumnWriter;
 use std::io::Write;
 use std::sync::Arc;
 
@@ -123,7 +124,7 @@ pub(crate) fn copy_without(
         .set_key_value_metadata(Some(notes::of_calendar(head)))
         .set_created_by(super::spec::COPY_WRITER.to_owned());
     let schema = head.schema_descr().root_schema_ptr();
-    let mut writer = SerializedFileWriter::new(sink, schema, Arc::new(properties.build()))?;
+    let mut writer = ChunkWriter::new(sink, schema, properties.build())?;
     for group in footer.row_groups().iter().filter(|group| group.num_rows() > 0) {
         let mut columns = writer.next_row_group()?;
         for chunk in group.columns() {
@@ -134,10 +135,11 @@ pub(crate) fn copy_without(
         }
         columns.close()?;
     }
-    if writer.finish()?.file_metadata().num_rows() != head.num_rows() {
+    let copy = writer.finish()?;
+    if copy.computed.file_metadata().num_rows() != head.num_rows() {
         return Err(invalid("its pages do not have the number of rows that its footer states"));
     }
-    Ok(writer.bytes_written() as u64)
+    Ok(copy.size)
 }
 
 fn copy_chunk<T: DataType>(

@@ -9,6 +9,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use parquet::file::metadata::{KeyValue, ParquetMetaDataReader};
 use parquet::file::properties::{EnabledStatistics, WriterPropertiesBuilder};
 
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn write(columns: Vec<ArrayRef>, properties: WriterPropertiesBuilder) -> Bytes {
     let named = columns.into_iter().enumerate().map(|(n, column)| (format!("c{n}"), column));
     let rows = RecordBatch::try_from_iter(named).unwrap();

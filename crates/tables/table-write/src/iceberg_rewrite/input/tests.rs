@@ -32,6 +32,7 @@ fn deleted_by_a_column_that_was_dropped() {
         partition: PartitionKey::from_bytes(emea),
         manifest: "m".into(),
         is_due: false,
+        needs_repair: false,
         first_row_id: None,
         sort_order_id: None,
     };

@@ -32,6 +32,7 @@ impl RowFilter for Ids {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn parquet(group_rows: usize, statistics: EnabledStatistics) -> Vec<u8> {
     let lists = (0..N_ROWS).map(|n| (n % 7 > 0).then(|| (n..n + n % 3).map(Some)));
     let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(lists));

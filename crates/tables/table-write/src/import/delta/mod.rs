@@ -13,10 +13,10 @@ use super::partition_by::{PartitionBy, Term};
 use super::prepare::{DataFile, Preparation};
 use super::schema::Target;
 use super::{ImportError, Imported, Mode, Outcome, Phase, Progress, new_id, prepare};
-use crate::WriteSpec;
 use crate::data_file::Transform;
 use crate::delta_commit::{AddFile, Change, CommitError, Committer, Operation};
 use crate::delta_encryption::{of_log, of_newest_files};
+use crate::{WriteSpec, data_file_name};
 use lakeport_env::Clock;
 use lakeport_table_read::{
     At, Error, ListFrom, Settings, SourceEncryption, TableMetadata, TableReader, TableRef,
@@ -259,7 +259,7 @@ impl Table<'_> {
             let mut contents = Vec::with_capacity(files.len());
             for file in files {
                 let content = ids::content(file, None)?;
-                let name = format!("part-{:05}-{}.parquet", added.len(), new_id());
+                let name = data_file_name(format!("part-{:05}-{}", added.len(), new_id()));
                 let name = spec.path_in(&self.folder.prefix, &file.partition.folder, &name);
                 let key = self.folder.key(&name);
                 added.push(AddFile {

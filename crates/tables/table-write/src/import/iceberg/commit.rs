@@ -10,7 +10,7 @@ use super::layout::{Evolution, partitioning};
 use super::{Metadata, Table};
 use crate::retry::{COMMIT_TRIES, back_off};
 use crate::{FileIo, Folder, SnapshotBuilder, SnapshotError, SnapshotOperation};
-use crate::{OVERWRITE_FILES_MAX, StagedSnapshot, WriteSpec, current_manifests};
+use crate::{OVERWRITE_FILES_MAX, StagedSnapshot, WriteSpec, current_manifests, data_file_name};
 use lakeport_env::{Clock, SystemRandom};
 use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestFile, ManifestReader, NewDataFile, TableMetadata,
@@ -183,7 +183,7 @@ impl<'a> Append<'a> {
             let mut contents = Vec::with_capacity(files.len());
             for file in files {
                 let content = content(file, Some(&evolution.fields))?;
-                let name = format!("{}.parquet", new_id());
+                let name = data_file_name(new_id());
                 let name = spec.path_in(&url, &file.partition.folder, &name);
                 let (uri, size) = (format!("{url}/{name}"), content.size());
                 let entry = spec.iceberg_entry(uri, size, &file.stats);
