@@ -6,7 +6,6 @@ import shutil
 import subprocess
 
 import pytest
-from harness.last_release import RELEASE_4FED1F5, needs_4fed1f5
 from harness.store import BINARY, mount, remove, unmount, wait_all_ready, wait_for
 
 
@@ -250,22 +249,6 @@ def test_every_set_of_drives_within_can_lose_may_go(make_store, tmp_path):
                 subprocess.run(["cp", "-a", "--sparse=always", saved / drive.name, drive], check=True)
         check_objects(store.start(), objects)
         store.kill()
-
-
-@needs_4fed1f5
-@pytest.mark.long(15)
-def test_an_upgraded_cluster_gains_its_copies(make_cluster):
-    cluster = make_cluster(n_nodes=3, n_drives=4)
-    for node in cluster.nodes:
-        node.binary = RELEASE_4FED1F5
-    cluster.start()
-    objects = put_objects(cluster.nodes[0])
-    for node in cluster.nodes:
-        node.terminate(60)
-        node.binary = BINARY
-        wait_copies(node.start(), 3)
-    wait_can_lose(cluster.nodes[0], 4)
-    check_objects(cluster.nodes[0], objects)
 
 
 @pytest.mark.long(15)

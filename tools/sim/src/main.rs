@@ -31,7 +31,7 @@ struct Args {
     #[arg(long, default_value_t = 15)]
     steps: u32,
     /// Make a mistake on purpose: vote-not-flushed, flush-lies, ack-before-commit or old-read-index; with --sites,
-    /// trusting-replicas or unlisted-discard.
+    /// unlisted-discard.
     #[arg(long)]
     mutant: Option<Mutant>,
     /// Print the trace of one run.

@@ -12,20 +12,17 @@ pub enum Mutant {
     AckBeforeCommit,
     /// Copies answer by an old word of the leader about how far they must be.
     OldReadIndex,
-    /// The sites run at a feature level at which a replica follows a primary that has lost data, and grants overtake data.
-    TrustingReplicas,
     /// The list that precedes a discard is empty.
     UnlistedDiscard,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 5] = [
         Self::VoteNotFlushed,
         Self::FlushLies,
         Self::AckBeforeCommit,
         Self::OldReadIndex,
-        Self::TrustingReplicas,
         Self::UnlistedDiscard,
     ];
 }
@@ -37,7 +34,6 @@ impl fmt::Display for Mutant {
             Self::FlushLies => "flush-lies",
             Self::AckBeforeCommit => "ack-before-commit",
             Self::OldReadIndex => "old-read-index",
-            Self::TrustingReplicas => "trusting-replicas",
             Self::UnlistedDiscard => "unlisted-discard",
         })
     }

@@ -79,7 +79,6 @@ fn settings(world: &Arc<World>, me: NodeId) -> Settings {
     let seen = world.clone();
     let mut settings = Settings::new(move |report| fail(&seen, me, &report.to_string()));
     settings.cluster_address = world.plan.address(me);
-    settings.feature_level = lakeport_metadata::control::FEATURE_LEVEL;
     settings.kept_log = world.plan.kept_log;
     settings.renew_interval = Duration::from_secs(5);
     settings.simulated_drives = Some(Arc::new(MachineDrives {

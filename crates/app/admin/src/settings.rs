@@ -12,7 +12,6 @@ use lakeport_gateway::{Caller, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{SetSetting, command};
 use lakeport_settings::ENCRYPTION_DEFAULT;
-use lakeport_settings::changes::initial_values;
 use lakeport_types::ErrorClass;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -57,11 +56,7 @@ async fn put(
         )
         .with_remedy("`lakeport admin config list ALIAS` lists the settings"));
     };
-    let mut new = body.parse()?;
-    if new.value.is_none() {
-        let mut initial = initial_values(admin.map().await?.nodes.len()).into_iter();
-        new.value = initial.find(|(name, _)| *name == key).map(|(_, value)| value.to_owned());
-    }
+    let new = body.parse()?;
     let value = new.value.map(|text| declared.validate(&text)).transpose();
     let value = value.map_err(|e| AdminError::invalid(format!("{key}: {e}")))?;
     if let Some(value) = value.as_ref().filter(|_| key == ENCRYPTION_DEFAULT.name()) {

@@ -97,7 +97,6 @@ mod tests {
         ("table namespace", "create update remove"),
         ("table dropped", "release"),
         ("table encrypt", "set clear"),
-        ("table warehouse encrypt", "set clear"),
         ("table view", "create drop"),
         ("admin", "usage heal lb-config erase speedtest"),
         ("admin kms", "create rotate forget recover"),

@@ -103,7 +103,7 @@ pub struct ServerArgs {
     /// of the metadata is left
     #[arg(long)]
     pub(crate) accept_log_loss: bool,
-    /// Keep the store at this feature level, so that an upgrade can be rolled back. The hold is stored: release it
+    /// Keep the store at this feature level, 20 or higher, so that an upgrade can be rolled back. The hold is stored: release it
     /// with `lakeport admin config reset ALIAS feature_level.hold`
     #[arg(long, env = "LAKEPORT_HOLD_FEATURE_LEVEL", value_name = "LEVEL",
         value_parser = clap::value_parser!(u32).range(1..))]

@@ -1,33 +1,22 @@
 //! The console's port. Whatever goes wrong with it, the node starts.
-//!
-//! Earlier releases had no console, so a second node on the same machine may have been given 9001 for its APIs. A console
-//! therefore gives up its port when a node of the same user asks for it, through an abstract Unix socket.
 
 use crate::address;
 use crate::args::ServerArgs;
 use clap::Args;
 use futures::future::BoxFuture;
 use lakeport_console::{Console, ConsoleSettings};
-use lakeport_env::{Backoff, Randomness, retry};
+use lakeport_env::Randomness;
 use lakeport_gateway::{
     BucketHosts, Dispatch, Listener, ListenerKind, ListenerSettings, Shutdown, TlsReloader,
     request_host,
 };
 use lakeport_types::Secret;
-use std::io;
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net as unix;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-use tokio::net::UnixListener;
 
 const DEFAULT_PORT: u16 = 9001;
 /// A browser opens six.
 const CONNECTIONS_MAX: usize = 600;
-/// How long a node waits for a console to give up its port.
-const RELEASE_TIME: Duration = Duration::from_secs(5);
 const SECRET_PREFIX: &str = "LAKEPORT_CONSOLE_CLIENT_SECRET_";
 
 #[derive(Args, Clone, Debug, Default)]
@@ -79,7 +68,6 @@ impl ConsoleArgs {
 pub(crate) struct ConsolePort {
     pub(crate) address: SocketAddr,
     listener: Listener,
-    requests: Option<UnixListener>,
 }
 
 impl ConsolePort {
@@ -101,8 +89,6 @@ impl ConsolePort {
                 );
                 address.set_ip(api.ip());
             }
-            // First, so that a node which finds the port taken also finds whom to ask.
-            let requests = listen_for_requests(address.port()).ok();
             let settings = ListenerSettings {
                 connections_max: CONNECTIONS_MAX,
                 kind: ListenerKind::Console,
@@ -111,7 +97,7 @@ impl ConsolePort {
             let listener = Listener::bind(address, settings, tls, random);
             let listener =
                 listener.map_err(|error| anyhow::anyhow!("can't listen on {address}: {error}"))?;
-            anyhow::Ok(Some(Self { address: listener.address()?, listener, requests }))
+            anyhow::Ok(Some(Self { address: listener.address()?, listener }))
         };
         bind().unwrap_or_else(|error| {
             tracing::warn!("starting without the console: {error:#}; set --console-address to another port, or to off");
@@ -126,78 +112,24 @@ impl ConsolePort {
         apis: Dispatch,
         hosts: BucketHosts,
     ) -> (Dispatch, BoxFuture<'static, ()>) {
-        let (port, is_open) = (self.address.port(), Arc::new(AtomicBool::new(true)));
+        let port = self.address.port();
         let (stop, shutdown) = Shutdown::new();
         let serving =
             self.listener.serve(Arc::clone(&console).into_dispatch(Arc::clone(&apis)), shutdown);
-        let (was_open, requests) = (Arc::clone(&is_open), self.requests);
-        let releasing = async move {
-            next_request(requests).await;
-            tracing::warn!(
-                "closing the console: another node on this machine needs port {port}; set --console-address to another one"
-            );
-            was_open.store(false, Ordering::Relaxed);
-            let _ = stop.send(true);
-        };
         let main: Dispatch = Arc::new(move |request| {
             let redirect = console.redirect(&request, port).filter(|_| {
-                is_open.load(Ordering::Relaxed)
-                    && request_host(&request).is_some_and(|host| hosts.bucket(host).is_none())
+                request_host(&request).is_some_and(|host| hosts.bucket(host).is_none())
             });
             match redirect {
                 Some(response) => Box::pin(std::future::ready(response)),
                 None => apis(request),
             }
         });
-        (
-            main,
-            Box::pin(async move {
-                tokio::join!(serving, releasing);
-            }),
-        )
+        let task = async move {
+            // The listener ends with its task, and never by this signal.
+            let _stop = stop;
+            serving.await;
+        };
+        (main, Box::pin(task))
     }
-}
-
-fn socket_of(port: u16) -> io::Result<unix::SocketAddr> {
-    unix::SocketAddr::from_abstract_name(format!("lakeport-console-{port}"))
-}
-
-fn listen_for_requests(port: u16) -> io::Result<UnixListener> {
-    let listener = unix::UnixListener::bind_addr(&socket_of(port)?)?;
-    listener.set_nonblocking(true)?;
-    UnixListener::from_std(listener)
-}
-
-/// Waits until a process of this user, or of root, asks for the port.
-async fn next_request(requests: Option<UnixListener>) {
-    let own = rustix::process::geteuid().as_raw();
-    while let Some(listener) = &requests {
-        match listener.accept().await {
-            Ok((requester, _))
-                if requester.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid())) =>
-            {
-                return;
-            }
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
-    std::future::pending::<()>().await;
-}
-
-/// Binds a port that the node needs, and takes it from another node's console if necessary.
-pub(crate) async fn bind_before_consoles<T>(
-    port: u16,
-    bind: impl Fn() -> io::Result<T>,
-) -> io::Result<T> {
-    let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
-    let error = match bind() {
-        Err(error) if is_taken(&error) => error,
-        other => return other,
-    };
-    let requested = socket_of(port).and_then(|socket| unix::UnixStream::connect_addr(&socket));
-    let Ok(_request) = requested else {
-        return Err(error);
-    };
-    let backoff = Backoff::constant(Duration::from_millis(20)).within(RELEASE_TIME);
-    retry(backoff, || std::future::ready(bind()), is_taken).await
 }

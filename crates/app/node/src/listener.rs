@@ -45,16 +45,16 @@ pub(crate) fn peer_route(cluster_address: &str) -> Router {
 
 impl ApiListener {
     /// Binds the address. Connections wait in the kernel's backlog until [`ApiListener::open`].
-    pub(crate) async fn bind(
+    pub(crate) fn bind(
         address: SocketAddr,
         settings: &ListenerSettings,
         tls: Option<&Arc<TlsReloader>>,
         random: &Arc<dyn Randomness>,
     ) -> Result<Listener> {
-        let bind = || Listener::bind(address, settings.clone(), tls.cloned(), Arc::clone(random));
+        let bound = Listener::bind(address, settings.clone(), tls.cloned(), Arc::clone(random));
         let flag =
             if settings.kind == ListenerKind::Public { "--public-address" } else { "--address" };
-        crate::console::bind_before_consoles(address.port(), bind).await.map_err(|error| {
+        bound.map_err(|error| {
             anyhow!(
                 "can't listen on {address}: {error}\n  fix: stop the process that uses this port, or choose another \
                  {flag}"

@@ -16,7 +16,7 @@ use lakeport_placement::{
 };
 use lakeport_proto::control::{
     DriveRow, IndexGroupRow, IndexGroupState, Initialize, NodeRow, PlacementGroupRow,
-    PlacementGroupState, PoolRow, Position, RootKey, SealedSecretRow, SettingRow, SettingValue,
+    PlacementGroupState, PoolRow, Position, RootKey, SealedSecretRow,
 };
 use lakeport_rpc::Authority;
 use lakeport_types::{ClusterId, DriveId, NodeId, Secret, Zone};
@@ -118,7 +118,7 @@ pub(crate) fn plan(
         }],
         signing_key: Some(sealer.sealed(&signing_key_purpose(1), &signing_secret)),
         root_key,
-        settings: initial_settings(nodes.len()),
+        settings: Vec::new(),
     };
     Ok(NewStore {
         cluster,
@@ -137,26 +137,6 @@ fn size(node: &NewNode) -> (Zone, u16) {
 /// The pool for the drives of a node.
 pub(crate) fn pool_of(is_witness: bool) -> u32 {
     if is_witness { WITNESS_POOL.0 } else { POOL }
-}
-
-/// What is automatic in a new store, but not after an upgrade.
-fn initial_settings(n_nodes: usize) -> Vec<SettingRow> {
-    let values = lakeport_settings::changes::initial_values(n_nodes);
-    values.into_iter().map(|(name, value)| setting(name, value)).collect()
-}
-
-fn setting(name: &str, value: &str) -> SettingRow {
-    SettingRow {
-        key: name.to_owned(),
-        current: Some(SettingValue {
-            is_set: true,
-            value: value.to_owned(),
-            source: "bootstrap".to_owned(),
-            changed_by: "bootstrap".to_owned(),
-            ..SettingValue::default()
-        }),
-        ..SettingRow::default()
-    }
 }
 
 fn node_rows(nodes: &[NewNode]) -> Vec<NodeRow> {

@@ -48,7 +48,7 @@ pub(crate) struct PublicListener {
 
 impl PublicListener {
     /// Responds with 503 until [`Self::hand_over`]. `settings` and `api_tls` are those of the API listener.
-    pub(crate) async fn open(
+    pub(crate) fn open(
         args: &ServerArgs,
         settings: &ListenerSettings,
         api_tls: Option<&Arc<TlsReloader>>,
@@ -64,7 +64,7 @@ impl PublicListener {
         let tls = own_tls.as_ref().or(api_tls);
         let connections_max = args.budgets().public_connections;
         let settings = ListenerSettings { connections_max, kind, ..settings.clone() };
-        let listener = ApiListener::bind(address, &settings, tls, random).await?;
+        let listener = ApiListener::bind(address, &settings, tls, random)?;
         let listener = ApiListener::open(listener, None, runner)?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url: Url = format!("{scheme}://{}", listener.address).parse()?;

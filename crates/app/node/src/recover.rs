@@ -14,10 +14,6 @@ use lakeport_cluster::{
 use lakeport_env::{Clock, SystemClock, SystemRandom};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::replicated::PROMOTION_GAP;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView};
-use lakeport_metadata::index::ORDERS_PER_MS;
-use lakeport_metadata::ranges::raise_order;
 use lakeport_proto::control::{HistoryCommand, command, history_command, outcome};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -119,39 +115,19 @@ pub(crate) async fn report_recovery(node: &ClusterNode, kv: &dyn Kv) -> Result<(
     let failed =
         "could not record the recovery\n  fix: start all surviving nodes, and this one again";
     let view = node.client().control(Freshness::Linearizable).await.context(failed)?;
-    let has_effect = view.share_history().is_some() || view.has_level(BOUNDED_RETENTION)?;
-    if has_effect && !view.is_read_only() {
+    if !view.is_read_only() {
         let kind = Some(history_command::Kind::RecoveredMs(at_ms));
         let command = command::Kind::History(HistoryCommand { kind });
         let outcome = node.client().propose_control(command).await.context(failed)?;
         if let outcome::Kind::Refused(refused) = outcome {
             bail!("could not record the recovery: {}", refused.detail);
         }
-    }
-    skip_sequencers(node, &view, at_ms).await?;
-    Ok(RecoveryMark(None).write(kv)?)
-}
-
-/// Webhooks may have had events of the lost commits, so their sequencers get a new epoch. Below feature level 20 the commit orders
-/// jump ahead instead.
-async fn skip_sequencers(node: &ClusterNode, view: &ControlView, at_ms: u64) -> Result<()> {
-    let has_webhooks = view.has_event_targets()?;
-    let Some(map) = view.map()?.filter(|_| has_webhooks && !view.is_read_only()) else {
-        return Ok(());
-    };
-    if let Some(command) = view.raise_sequencer_epoch(1)? {
-        node.client().propose_control(command).await.context("could not record the recovery")?;
-        return Ok(());
-    }
-    let floor =
-        at_ms.saturating_mul(ORDERS_PER_MS).max(view.site()?.order_floor + PROMOTION_GAP / 2);
-    for &group in map.index_groups.keys() {
-        // A group that is lost must not keep the node from starting.
-        if let Err(error) = node.client().propose_index(group, raise_order(floor)).await {
-            tracing::warn!(group = group.0, %error, "events of this index group may repeat sequencers");
+        // Webhooks may have had events of the lost commits, so their sequencers get a new epoch.
+        if let Some(command) = view.raise_sequencer_epoch(1)? {
+            node.client().propose_control(command).await.context(failed)?;
         }
     }
-    Ok(())
+    Ok(RecoveryMark(None).write(kv)?)
 }
 
 impl Store {

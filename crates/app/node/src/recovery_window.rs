@@ -5,7 +5,6 @@ use crate::health::NodeHealth;
 use lakeport_jobs::{Failure, Job, JobSet};
 use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_object::Retained;
 use lakeport_proto::control::SiteRole;
 use lakeport_replication::Replication;
@@ -86,9 +85,6 @@ impl Windows {
         }
         let (engine, view) =
             (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
-        if !view.has_level(RECOVERY_WINDOW)? {
-            return Ok(());
-        }
         let site = view.site()?;
         let wanted = Some((REPLICA_RECOVERY_WINDOW.try_get(&view)?, site.revision));
         if site.role() == SiteRole::Standby && last.followed != wanted {

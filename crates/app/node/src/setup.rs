@@ -25,8 +25,7 @@ use lakeport_env::{Clock, Randomness, has_hung_drive};
 use lakeport_gateway::{RootCredentials, access_key_purpose};
 use lakeport_jobs::Runner;
 use lakeport_kv::MirroredKv;
-use lakeport_metadata::control::ControlView;
-use lakeport_metadata::control::FEATURE_LEVEL;
+use lakeport_metadata::control::{ControlView, OLDEST_FEATURE_LEVEL};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_placement::default_geometry;
 use lakeport_proto::control::Initialize;
@@ -91,7 +90,6 @@ impl Setup<'_> {
         settings.renew_interval /= self.args.timer_speedup;
         settings.accept_log_loss = self.args.accept_log_loss;
         settings.api_address = endpoint.to_owned();
-        settings.feature_level = FEATURE_LEVEL;
         settings.hold_feature_level = self.args.hold_feature_level;
         if let Some((_, links)) = self.cluster {
             settings.cluster_address.clone_from(&links.address);
@@ -299,6 +297,12 @@ impl Setup<'_> {
             links.be_node(&self.member(identity, &sealing_key), keyring)?;
         }
         announce(identity)?;
+        let map = stored.map().ok().flatten();
+        if let Some((nodes, links)) = self.cluster
+            && map.as_ref().is_some_and(|map| map.cluster.feature_level < OLDEST_FEATURE_LEVEL)
+        {
+            links.wait_for_full_stop(nodes).await?;
+        }
         let drives = self.drive_set(identity.cluster, &all);
         // Before this node takes part: with drives of another store it would do so there.
         tokio::try_join!(drives.open_all(present), self.look_at_others())?;
@@ -312,7 +316,6 @@ impl Setup<'_> {
                 kv: Arc::clone(&kv),
                 drives: Arc::clone(&drives),
             };
-            let map = stored.map().ok().flatten();
             check.before_start(map.as_deref(), &guard_dirs).await?;
         }
         let mut settings = self.cluster_settings(guard_dirs, endpoint);

@@ -234,10 +234,9 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         ..ListenerSettings::default()
     };
     // Before anything is formatted, so that a port in use leaves the drives untouched.
-    let listener = ApiListener::bind(choices.address, &settings, tls.as_ref(), &random).await?;
+    let listener = ApiListener::bind(choices.address, &settings, tls.as_ref(), &random)?;
     let api_address = listener.address()?;
-    let public =
-        PublicListener::open(args, &settings, tls.as_ref(), (&clock, &random), &runner).await?;
+    let public = PublicListener::open(args, &settings, tls.as_ref(), (&clock, &random), &runner)?;
     // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
     let api_listener = match &links {
         Some(links) => {

@@ -7,8 +7,8 @@ use crate::layout::Layout;
 use lakeport_metadata::control::{ClusterMap, ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
 use lakeport_settings::{
-    DEFAULT_RECOVERY_WINDOW, ICEBERG_UNDROP_PERIOD, RANGES_AUTO, REBALANCE, REBUILD_AFTER,
-    REBUILD_MAX_DRIVES, REBUILD_MAX_NODES, REPLICA_RECOVERY_WINDOW, SCRUB_EVERY,
+    ICEBERG_UNDROP_PERIOD, REBALANCE, REBUILD_AFTER, REBUILD_MAX_DRIVES, REBUILD_MAX_NODES,
+    REPLICA_RECOVERY_WINDOW, SCRUB_EVERY,
 };
 
 pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> {
@@ -17,44 +17,23 @@ pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> 
     };
     let has_data = |node: &&Node| node.state != NodeState::NodeRemoved && !map.is_witness(node.id);
     let nodes: Vec<&Node> = map.nodes.values().filter(has_data).collect();
-    let mut notices = never_enabled(view, nodes.len() > 1)?;
+    let mut notices = Vec::from_iter(undrop_never_enabled(view)?);
     notices.extend(disabled(view, nodes.len() > 1)?);
     notices.extend(metadata_on_data_drives(&map, &nodes));
     Ok(notices)
 }
 
-/// Settings that are off by default, and that nobody has decided on.
-fn never_enabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, ReadError> {
+/// Undrop is off by default. A store with a catalog gets this notice until somebody decides on it.
+fn undrop_never_enabled(view: &ControlView) -> Result<Option<String>, ReadError> {
     // A standby gets the catalog's settings from its primary.
     let has_catalog = !view.is_read_only() && !view.warehouses(None, 1)?.is_empty();
-    let mut notices = Vec::new();
-    for (applies, name, value, effect) in [
-        (
-            is_cluster,
-            RANGES_AUTO.name(),
-            "on-demand",
-            "large or busy buckets are not split over index groups",
-        ),
-        (
-            has_catalog || !view.is_read_only() && view.counters().n_shared_tables > 0,
-            DEFAULT_RECOVERY_WINDOW.name(),
-            "1d",
-            "warehouses and buckets with shared tables get no recovery window by default",
-        ),
-        (
-            has_catalog,
-            ICEBERG_UNDROP_PERIOD.name(),
-            "7d",
-            "dropped Iceberg tables can't be undropped",
-        ),
-    ] {
-        if applies && view.setting_value(name)?.is_none() {
-            notices.push(format!(
-                "{effect}: run `lakeport admin config set ALIAS {name} {value}`; the value `off` hides this notice"
-            ));
-        }
-    }
-    Ok(notices)
+    let name = ICEBERG_UNDROP_PERIOD.name();
+    Ok((has_catalog && view.setting_value(name)?.is_none()).then(|| {
+        format!(
+            "dropped Iceberg tables can't be undropped: run `lakeport admin config set ALIAS {name} 7d`; the value \
+             `off` hides this notice"
+        )
+    }))
 }
 
 /// Settings that are on by default, and that were turned off.

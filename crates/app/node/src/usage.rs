@@ -46,7 +46,7 @@ async fn count(
         if is_leader() { store.engine.retained_total().await? } else { Retained::default() };
     metrics::gauge!("lakeport_retained_bytes").set(retained.bytes as f64);
     metrics::gauge!("lakeport_retained_objects").set(retained.objects as f64);
-    if !is_leader() || !store.engine.has_change_log().await? {
+    if !is_leader() {
         return Ok(());
     }
     let buckets =

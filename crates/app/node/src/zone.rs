@@ -3,7 +3,6 @@
 use crate::setup::Store;
 use clap::Args;
 use lakeport_jobs::{Failure, JobSet, Runner};
-use lakeport_metadata::control::PROTECTION;
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{SetNodeZone, command, outcome};
 use lakeport_types::{NodeId, Zone};
@@ -31,7 +30,7 @@ impl ZoneArgs {
         self.zone.unwrap_or_default()
     }
 
-    /// Starts the job that stores the label, once the cluster's feature level allows it.
+    /// Starts the job that stores the label.
     pub(crate) fn start(&self, store: &Store, runner: &Runner) -> JobSet {
         let mut jobs = runner.job_set();
         if self.witness || !self.zone().is_none() {
@@ -66,7 +65,7 @@ impl Label {
             return Ok(());
         }
         let map = self.metadata.control(Freshness::Linearizable).await?.map()?;
-        let Some(map) = map.filter(|map| map.cluster.feature_level >= PROTECTION) else {
+        let Some(map) = map else {
             return Ok(());
         };
         let (zone, stored) = (self.args.zone(), map.zone_of(self.node));

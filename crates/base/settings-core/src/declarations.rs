@@ -15,8 +15,8 @@ settings! {
 
     DEFAULT_RECOVERY_WINDOW: Option<Duration> {
         name: "recovery_window.default",
-        default: "off",
-        help: "The recovery window of warehouses and of buckets with shared tables, unless they have had one set, 1s to 365d, or off; a new store sets 1d",
+        default: "1d",
+        help: "The recovery window of warehouses and of buckets with shared tables, unless they have had one set, 1s to 365d, or off",
         parse: |text| parse::duration_or_off(text, "1s", "365d"),
     }
 
@@ -45,8 +45,8 @@ settings! {
 
     RANGES_AUTO: RangeMode {
         name: "ranges.auto",
-        default: "off",
-        help: "Spreads buckets over index groups: on-demand (by size and load; set in a new cluster), on (also for every new table) or off",
+        default: "on-demand",
+        help: "Spreads buckets over index groups: on-demand (by size and load), on (also for every new table) or off. A single node does so only if this is set",
         parse: parse::range_mode,
     }
 
@@ -90,12 +90,8 @@ settings! {
         name: "feature_level.hold",
         default: "off",
         help: "Feature level above which the store does not rise, so that an upgrade can be rolled back, or off",
-        parse: |text| match text {
-            "off" => Ok(None),
-            _ => {
-                let level = text.parse().ok().filter(|level| *level > 0);
-                level.map(Some).ok_or_else(|| "write off, or a feature level such as 7".to_owned())
-            }
-        },
+        parse: parse::held_level,
+        // A hold from an earlier upgrade still holds the store, at the lowest level at which it can run.
+        former: |text| text.parse::<u32>().is_ok().then_some(Some(crate::OLDEST_FEATURE_LEVEL)),
     }
 }

@@ -11,3 +11,6 @@ mod setting;
 pub use declarations::*;
 pub use parse::{DefaultEncryption, RangeMode};
 pub use setting::{AnySetting, Setting, Source};
+
+/// The lowest feature level at which this version serves: that of the previous release.
+pub const OLDEST_FEATURE_LEVEL: u32 = 20;

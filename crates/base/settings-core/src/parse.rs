@@ -1,5 +1,6 @@
 //! Parsers for the values of the core's settings. Each error is a message for the operator.
 
+use crate::OLDEST_FEATURE_LEVEL;
 use lakeport_types::parse_duration;
 use std::time::Duration;
 
@@ -51,6 +52,20 @@ fn within(text: &str, min: &str, max: &str) -> Result<Option<Duration>, String> 
     let parse = |text| parse_duration(text).map_err(|error| error.to_string());
     let value = parse(text)?;
     Ok((parse(min)?..=parse(max)?).contains(&value).then_some(value))
+}
+
+/// A feature level at which this version can run, or `None` for `off`.
+pub(crate) fn held_level(text: &str) -> Result<Option<u32>, String> {
+    if text == "off" {
+        return Ok(None);
+    }
+    match text.parse() {
+        Ok(level) if level >= OLDEST_FEATURE_LEVEL => Ok(Some(level)),
+        _ => Err(format!(
+            "expected off, or feature level {OLDEST_FEATURE_LEVEL} or higher: only the previous release can be rolled \
+             back to"
+        )),
+    }
 }
 
 /// A limit on a number of things; `0` is unlimited.

@@ -20,6 +20,7 @@ pub struct Setting<T> {
     pub parse: fn(&str) -> Result<T, String>,
     pub unset: Option<fn() -> T>,
     pub stored: Option<Normalise<T>>,
+    pub former: Option<fn(&str) -> Option<T>>,
 }
 
 impl<T> Setting<T> {
@@ -36,7 +37,7 @@ impl<T> Setting<T> {
     /// As [`Self::get`], for callers that must not mistake an unreadable value for the default.
     pub fn try_get<S: Source>(&self, source: &S) -> Result<T, S::Error> {
         let text = source.setting_text(self.name)?;
-        let value = text.and_then(|text| self.parse(&text).ok());
+        let value = text.and_then(|text| self.parse(&text).ok().or_else(|| self.former?(&text)));
         Ok(value.unwrap_or_else(|| self.default_value()))
     }
 
@@ -100,6 +101,7 @@ impl<T> AnySetting for Setting<T> {
 /// - `default`: the default as an operator would write it. If no such text exists, it describes the default, and
 ///   `unset` is the value.
 /// - `stored` (optional): normalises a value before it is stored.
+/// - `former` (optional): reads a stored value that an earlier release accepted, and that `parse` refuses.
 #[macro_export]
 macro_rules! settings {
     (@optional) => { None };
@@ -111,6 +113,7 @@ macro_rules! settings {
         parse: $parse:expr,
         $(unset: $unset:expr,)?
         $(stored: $stored:expr,)?
+        $(former: $former:expr,)?
     })? $(,)?)*) => {
         $($(
             #[doc = concat!("`", $name, "`")]
@@ -121,6 +124,7 @@ macro_rules! settings {
                 parse: $parse,
                 unset: $crate::settings!(@optional $(|| $unset)?),
                 stored: $crate::settings!(@optional $($stored)?),
+                former: $crate::settings!(@optional $($former)?),
             };
         )?)*
 

@@ -1,22 +1,11 @@
 //! What the change of a setting means to an operator.
 
 use crate::{
-    AUDIT_MAX_SIZE, AUDIT_RETENTION, AUDIT_TABLE_RETENTION, DEFAULT_RECOVERY_WINDOW, RANGES_AUTO,
-    REBUILD_AFTER, REPLICA_RECOVERY_WINDOW, SHARING_HISTORY_WINDOW,
+    AUDIT_MAX_SIZE, AUDIT_RETENTION, AUDIT_TABLE_RETENTION, REPLICA_RECOVERY_WINDOW,
+    SHARING_HISTORY_WINDOW,
 };
 use lakeport_types::{parse_duration, parse_size};
 use std::time::Duration;
-
-/// The settings that a new store of this many nodes starts with, and that a reset restores. An upgrade doesn't set them.
-pub fn initial_values(n_nodes: usize) -> Vec<(&'static str, &'static str)> {
-    // Longer than a reboot takes.
-    let mut values = vec![(REBUILD_AFTER.name(), "30m"), (DEFAULT_RECOVERY_WINDOW.name(), "1d")];
-    // The groups of a single node share its drives and CPUs, so a split gains nothing there.
-    if n_nodes > 1 {
-        values.push((RANGES_AUTO.name(), "on-demand"));
-    }
-    values
-}
 
 /// The stored value of a setting, or else the default that its description ends with.
 pub fn effective_value(name: &str, stored: Option<&str>) -> String {

@@ -117,7 +117,6 @@ settings! {
             let size = Some(parse::size(text)?).filter(|size| *size >= 64 << 10);
             size.ok_or_else(|| "expected a size of at least 64KiB, such as 100GiB".to_owned())
         },
-        stored: parse::portable_size,
     }
 
     TOKEN_REQUESTS: u64 {
@@ -139,7 +138,6 @@ settings! {
         default: "0",
         help: "Response bytes per second of each token that has no limit of its own, per node, such as 100MB; 0 is unlimited",
         parse: parse::size,
-        stored: parse::portable_size,
     }
 
     RECIPIENT_REQUESTS: u64 {
@@ -161,7 +159,6 @@ settings! {
         default: "0",
         help: "Response bytes per second of each recipient that has no limit of its own, per node, such as 100MB; 0 is unlimited",
         parse: parse::size,
-        stored: parse::portable_size,
     }
 
     GLOBAL_REQUESTS: u64 {
@@ -183,7 +180,6 @@ settings! {
         default: "0",
         help: "Response bytes per second of all recipients together, per node, such as 100MB; 0 is unlimited",
         parse: parse::size,
-        stored: parse::portable_size,
     }
 
     SHARING_FAIR_SCHEDULING: bool {
@@ -317,17 +313,14 @@ settings! {
         help: "Bytes per second that each node may write for heal and rebalance, and read for scrub, verify and manual \
                heal, such as 100MB; 0 is unlimited",
         parse: parse::speed,
-        stored: parse::portable_size,
     }
 
     REBALANCE,
 
-    // The default is what stores from before this setting have. The bootstrap of a new store sets it.
     REBUILD_AFTER: Option<Duration> {
         name: "rebuild.after",
-        default: "off",
-        help: "How long a drive or node may be down before its shards are rebuilt on the others, 5s to 30d, or off. A new \
-               store and a reset set it to 30m; the default applies only to older stores that never set it",
+        default: "30m",
+        help: "How long a drive or node may be down before its shards are rebuilt on the others, 5s to 30d, or off",
         parse: |text| parse::duration_or_off(text, "5s", "30d"),
     }
 
@@ -461,7 +454,6 @@ settings! {
         default: "1GiB",
         help: "Disk space for each node's audit records, which are also the queue of the sinks, 64KiB to 256GiB",
         parse: audit::max_size,
-        stored: parse::portable_size,
     }
 
     AUDIT_FILE: Option<String> {

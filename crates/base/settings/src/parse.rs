@@ -101,19 +101,6 @@ pub fn size(text: &str) -> Result<u64, String> {
     parse_size(text).map_err(|error| error.to_string())
 }
 
-/// Another spelling of a size that releases up to 566f0a91 can't parse, such as `1024GiB` for
-/// `1TiB`. During a rolling upgrade or after a rollback they would use the default instead.
-pub(crate) fn portable_size(bytes: u64, text: &str) -> Option<String> {
-    let unit = text.trim().trim_start_matches(|c: char| c.is_ascii_digit()).trim();
-    if ["", "B", "kB", "KB", "MB", "GB", "KiB", "MiB", "GiB"].contains(&unit) {
-        return None;
-    }
-    let units = [(1_000_000_000, "GB"), (1 << 30, "GiB")];
-    let exact = units.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit));
-    let (unit, name) = exact.unwrap_or((1, ""));
-    Some(format!("{}{name}", bytes / unit))
-}
-
 /// Bytes per second; `0` is unlimited.
 pub fn speed(text: &str) -> Result<u64, String> {
     if text.trim() == "0" {

@@ -1,4 +1,4 @@
-use crate::{ALL, AnySetting, GARBAGE_GRACE, STORAGE_STANDARD, Source, find};
+use crate::{ALL, GARBAGE_GRACE, STORAGE_STANDARD, Source, find};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,26 +66,6 @@ fn values_are_validated() {
 }
 
 #[test]
-fn every_size_is_stored_in_units_that_earlier_releases_parse() {
-    let is_size = |setting: &&&dyn AnySetting| {
-        setting.validate("1GiB").is_ok() && setting.validate("1XiB").is_err()
-    };
-    let mut sizes: Vec<_> = ALL.iter().filter(is_size).collect();
-    // Every release that has this setting parses all units.
-    sizes.retain(|setting| setting.name() != "local_copies.size");
-    assert!(sizes.len() >= 6);
-    for setting in sizes {
-        let stored = |text| setting.validate(text).unwrap();
-        assert_eq!(stored("1024 MiB"), "1024 MiB", "{}", setting.name());
-        assert_eq!(stored("+5MB"), "5000000", "{}", setting.name());
-        if setting.name() != "audit.max_size" {
-            let large = ["1TiB", "2 TB", "1PiB", "1PB"].map(stored);
-            assert_eq!(large, ["1024GiB", "2000GB", "1048576GiB", "1000000GB"]);
-        }
-    }
-}
-
-#[test]
 fn some_values_are_stored_normalised() {
     let stored = |name, text| find(name).unwrap().validate(text).unwrap();
     let endpoint = stored("delta_sharing.endpoint", "https://Lake.example.net:443/");
@@ -100,4 +80,11 @@ fn every_setting_of_the_core_is_listed() {
     for setting in lakeport_settings_core::ALL {
         assert!(find(setting.name()).is_some(), "{}", setting.name());
     }
+}
+
+#[test]
+fn a_hold_below_the_oldest_level_is_refused() {
+    let hold = find("feature_level.hold").unwrap();
+    assert!(hold.validate("19").unwrap_err().contains("feature level 20 or higher"));
+    assert_eq!(hold.validate("20").as_deref(), Ok("20"));
 }

@@ -13,6 +13,7 @@ use lakeport_env::SystemClock;
 use lakeport_kv::{Durability, Kv, WriteBatch};
 use lakeport_kv_rocksdb::{RocksKv, RocksOptions};
 use lakeport_metadata::MetadataClient;
+use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_proto::control::{IndexGroupRow, Initialize, NodeRow, PoolRow};
 use lakeport_proto::index::{
     BucketSettings, CommitVersion, CreateBucket, ListObjects, Lookup, ObjectVersion,
@@ -34,7 +35,7 @@ fn bootstrap() -> Bootstrap {
         node_id: 1,
         cluster_address: "127.0.0.1:9010".into(),
         api_address: "127.0.0.1:9000".into(),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         ..NodeRow::default()
     };
     let pool = PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() };
@@ -44,7 +45,7 @@ fn bootstrap() -> Bootstrap {
         node: NodeId(1),
         command: Initialize {
             cluster_id: bytes::Bytes::from_static(b"sixteen bytes id"),
-            feature_level: 1,
+            feature_level: FEATURE_LEVEL,
             nodes: vec![node],
             pools: vec![pool],
             index_groups: (1..=8).map(group).collect(),

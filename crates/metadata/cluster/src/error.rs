@@ -14,6 +14,13 @@ pub enum Error {
     /// The cluster does not let this node begin an incarnation: it was removed, or is too old.
     #[error("the cluster rejected this node: {reason}")]
     NotWanted { reason: String },
+    /// The store's level can't be raised, because nodes of an older version are running.
+    #[error(
+        "the store is at feature level {level}, and these nodes still run an older version: {nodes}\n  fix: stop \
+         all nodes, and start them all on this version; or go back to 0.3.0 on this node, and finish a rolling upgrade to \
+         that release first"
+    )]
+    NeedsFullStop { level: u32, nodes: String },
     #[error("metadata store: {0}")]
     Kv(#[from] lakeport_kv::Error),
     /// A row of the Raft log or its marks is damaged.
@@ -74,7 +81,7 @@ impl HasClass for Error {
             Self::NotBootstrapped => ErrorClass::NotFound,
             Self::AlreadyBootstrapped { .. } => ErrorClass::AlreadyExists,
             Self::BootstrapRefused { .. } | Self::TooManyGroups { .. } => ErrorClass::InvalidInput,
-            Self::NotWanted { .. } => ErrorClass::PreconditionFailed,
+            Self::NotWanted { .. } | Self::NeedsFullStop { .. } => ErrorClass::PreconditionFailed,
             Self::Kv(e) => e.class(),
             Self::Damaged { .. }
             | Self::IdentityDamaged(_)

@@ -1,6 +1,7 @@
 use crate::fatal::{FatalReport, OnFatal};
 use crate::one_thread::SimulatedDrives;
 use lakeport_jobs::Runner;
+use lakeport_metadata::control::FEATURE_LEVEL;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +111,7 @@ impl Settings {
             accept_log_loss: false,
             cluster_address: String::new(),
             api_address: String::new(),
-            feature_level: 1,
+            feature_level: FEATURE_LEVEL,
             hold_feature_level: None,
             propose_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(5),

@@ -7,7 +7,6 @@
 
 mod access_snapshot;
 mod archive;
-mod consistency;
 mod error;
 mod key;
 mod location;
@@ -17,7 +16,6 @@ pub mod restore;
 
 pub use access_snapshot::{AccessSnapshot, NewestAccess};
 pub use archive::{Files, Reader, Writer, verify};
-pub use consistency::{Changes, Probe};
 pub use error::Error;
 pub use key::{BackupKey, Recipient};
 pub use location::{Location, S3Options};

@@ -3,13 +3,12 @@
 use super::link::Uplink;
 use super::metadata::SiteMetadata;
 use super::world::World;
-use crate::mutant::Mutant;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use lakeport_env::SeededRandom;
 use lakeport_gateway::{Gateway, GatewaySettings, RootCredentials, Sealer};
 use lakeport_jobs::{JobSet, Runner};
-use lakeport_metadata::control::{FEATURE_LEVEL, RECOVERY_WINDOW};
+use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_metadata::{MemoryMetadata, MetadataClient, WriteIds};
 use lakeport_object::Engine;
 use lakeport_proto::control::{self, command, outcome};
@@ -68,10 +67,6 @@ pub(super) fn setting(key: &str, value: Option<&str>) -> command::Kind {
 }
 
 pub(super) async fn bootstrap(world: &Arc<World>, site: SiteId) -> Result<()> {
-    let feature_level = match world.options.mutant {
-        Some(Mutant::TrustingReplicas) => RECOVERY_WINDOW - 1,
-        _ => FEATURE_LEVEL,
-    };
     let drive_id = Bytes::copy_from_slice(DRIVE.as_bytes());
     let index_group = |index_group| control::IndexGroupRow {
         index_group,
@@ -80,8 +75,12 @@ pub(super) async fn bootstrap(world: &Arc<World>, site: SiteId) -> Result<()> {
     };
     let initialize = control::Initialize {
         cluster_id: Bytes::copy_from_slice(&blake3::hash(site.as_bytes()).as_bytes()[..16]),
-        feature_level,
-        nodes: vec![control::NodeRow { node_id: NODE.0, feature_level, ..Default::default() }],
+        feature_level: FEATURE_LEVEL,
+        nodes: vec![control::NodeRow {
+            node_id: NODE.0,
+            feature_level: FEATURE_LEVEL,
+            ..Default::default()
+        }],
         pools: vec![control::PoolRow { pool_id: 1, name: "default".into(), ..Default::default() }],
         drives: vec![control::DriveRow {
             drive_id: drive_id.clone(),

@@ -56,16 +56,10 @@ fn sites_keep_the_last_copy_and_converge() {
 
 #[test]
 fn mistakes_of_sites_are_found() {
-    for (mutant, invariant) in [
-        ("trusting-replicas", "last copy"),
-        ("trusting-replicas", "grants wait"),
-        ("unlisted-discard", "last copy"),
-    ] {
-        let finds = |seed: u32| {
-            simulate(&["--sites", "--seed", &seed.to_string(), "--mutant", mutant])
-                .1
-                .contains(invariant)
-        };
-        assert!((1..200).any(finds), "no seed of {mutant} breaks '{invariant}'");
-    }
+    let finds = |seed: u32| {
+        simulate(&["--sites", "--seed", &seed.to_string(), "--mutant", "unlisted-discard"])
+            .1
+            .contains("last copy")
+    };
+    assert!((1..200).any(finds), "no seed of unlisted-discard breaks 'last copy'");
 }

@@ -9,7 +9,7 @@ use lakeport_admin::AdminError;
 use lakeport_admin_api::{ObjectCheckPage, UnreadableObject};
 use lakeport_env::Backoff;
 use lakeport_kms::Presence;
-use lakeport_metadata::control::{Bucket, ControlView, RETIRED_LAYOUTS};
+use lakeport_metadata::control::{Bucket, ControlView};
 use lakeport_metadata::ranges;
 use lakeport_object::maintenance::{Depth, ShardFinding};
 use lakeport_proto::index::{BodyPage, ListBodies, Reason, StoredBody, Striped, answer};
@@ -62,7 +62,6 @@ impl Backups {
                 continue;
             }
             let bucket_key_ids = self.unusable_keys(current).await?;
-            let asks_for_keys = !bucket_key_ids.is_empty();
             let ask = ListBodies {
                 bucket_id: current.id.0,
                 placement_groups: placement_groups.clone(),
@@ -72,16 +71,6 @@ impl Backups {
                 with_pending: false,
             };
             after = match self.list_bodies(&view, current, ask).await? {
-                answer::Kind::Bodies(bodies) if asks_for_keys && !bodies.has_searched_keys => {
-                    return Err(AdminError::new(
-                        ErrorClass::Unavailable,
-                        "Unavailable",
-                        format!(
-                            "a master key of bucket {} is missing; upgrade all nodes to list its objects",
-                            current.name
-                        ),
-                    ));
-                }
                 answer::Kind::Bodies(mut bodies) => {
                     // A retained object is deleted already, and its key and version ID may be those of a healthy one.
                     let retained = BodyPage {
@@ -111,7 +100,7 @@ impl Backups {
         Ok(page)
     }
 
-    /// A bucket whose check began below feature level 17 is read one group after the other, and a move can hide objects.
+    /// Lists a page of a bucket's bodies, and follows key ranges that move meanwhile.
     async fn list_bodies(
         &self,
         view: &ControlView,
@@ -120,13 +109,9 @@ impl Backups {
     ) -> Result<answer::Kind, AdminError> {
         let mut map = view.range_map(bucket)?;
         let tag = [&[SCAN_CURSOR][..], &bucket.id.0.to_be_bytes()].concat();
-        let can_scan =
-            view.cluster()?.is_some_and(|cluster| cluster.feature_level >= RETIRED_LAYOUTS);
-        if can_scan && ask.after.starts_with(&tag) {
-            ask.after = ask.after.slice(tag.len()..);
-        } else if !can_scan || !ask.after.is_empty() {
-            return Ok(self.engine.list_bodies(&map, ask).await?);
-        }
+        // A position without the tag is not one of this bucket, whose check then begins anew.
+        ask.after =
+            if ask.after.starts_with(&tag) { ask.after.slice(tag.len()..) } else { Bytes::new() };
         let (client, mut retries) = (self.node.client(), HANDOVER.start());
         loop {
             match ranges::scan_bodies(&*client, &map, ask.clone()).await? {

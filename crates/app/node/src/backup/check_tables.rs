@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Begins the cursors of this part of a check. It sorts after all bucket names, so an earlier release ends there.
+/// Begins the cursors of this part of a check. No bucket name begins with it.
 pub(super) const TABLES_CURSOR: &str = "~tables/";
 
 /// A page ends after the step that reaches this, which is well within the timeouts of load balancers.

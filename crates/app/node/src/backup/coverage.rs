@@ -5,7 +5,7 @@ use super::state::{Config, Run, Status};
 use lakeport_admin::AdminError;
 use lakeport_admin_api::BackupCoverage;
 use lakeport_backup::print_time;
-use lakeport_metadata::control::{ControlView, PROTECTION};
+use lakeport_metadata::control::ControlView;
 use lakeport_settings::GARBAGE_GRACE;
 use lakeport_types::{TimestampMs, parse_duration};
 use std::time::Duration;
@@ -25,13 +25,11 @@ struct Retention {
     /// The grace while a drive is nearly full.
     shortened: Option<Duration>,
     every: Option<Duration>,
-    /// Whether all nodes keep garbage for backups.
-    has_hold: bool,
 }
 
 impl Retention {
     fn hold(&self) -> Duration {
-        let every = self.every.filter(|_| self.has_hold).unwrap_or_default();
+        let every = self.every.unwrap_or_default();
         every.saturating_mul(HOLD_INTERVALS).min(HOLD_MAX)
     }
 
@@ -137,12 +135,7 @@ impl Backups {
         let (grace, map) = (GARBAGE_GRACE.try_get(view)?, view.map()?);
         let free = map.as_ref().and_then(|map| self.engine.least_free_percent(map));
         let every = config.and_then(|config| parse_duration(config.every.as_deref()?).ok());
-        Ok(Retention {
-            grace,
-            shortened: lakeport_heal::shortened_grace(free, grace),
-            every,
-            has_hold: map.is_some_and(|map| map.cluster.feature_level >= PROTECTION),
-        })
+        Ok(Retention { grace, shortened: lakeport_heal::shortened_grace(free, grace), every })
     }
 
     /// `None` if backups are not configured.
@@ -214,7 +207,6 @@ mod tests {
             grace: Duration::from_hours(1),
             shortened: None,
             every: hours.map(Duration::from_hours),
-            has_hold: true,
         }
     }
 
@@ -240,7 +232,7 @@ mod tests {
     fn coverage_is_never_longer_than_garbage_is_kept() {
         let (mut retention, mut newest) = (every(Some(24)), run(0));
         assert_eq!(retention.shards_until(&newest).0, 48 * HOUR);
-        retention.has_hold = false;
+        retention.every = None;
         assert_eq!(retention.shards_until(&newest).0, HOUR);
         retention.shortened = Some(Duration::from_mins(5));
         assert_eq!(retention.shards_until(&newest).0, 300_000);

@@ -11,13 +11,12 @@ use crate::sealing::SealingKeys;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
-use lakeport_backup::{Changes, Probe, Recipient, Repository, Summary, Writer};
+use lakeport_backup::{Recipient, Repository, Summary, Writer};
 use lakeport_cluster::{ExportReader, GroupExport};
 use lakeport_env::{Backoff, retry};
 use lakeport_metadata::Plane;
-use lakeport_metadata::control::{ClusterMap, ControlView, IndexGroup, RETIRED_LAYOUTS};
+use lakeport_metadata::control::{ClusterMap, ControlView, IndexGroup};
 use lakeport_metadata::index::IndexMachine;
-use lakeport_metadata::ranges::backup_stamp;
 use lakeport_proto::control::NodeState;
 use lakeport_proto::index::{GroupStatus, ListBodies, answer, query};
 use lakeport_rpc::{Frame, Lane};
@@ -34,10 +33,6 @@ const PAUSE_LIMITS: Backoff = Backoff::doubling(Duration::from_secs(1), Duration
 /// Between attempts, elections finish and the queues drain.
 const CUT_RETRIES: Backoff =
     Backoff::doubling(Duration::from_secs(1), Duration::from_secs(10)).attempts(12);
-/// Beside nodes that can't pause: attempts that accept no change of a bucket or table, and all attempts.
-const QUIET_ATTEMPTS: u32 = 5;
-const ATTEMPTS: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_RETRIES: Backoff = Backoff::constant(Duration::from_secs(1)).attempts(3);
 
@@ -164,8 +159,7 @@ impl<'a> Job<'a> {
         let mut retries = CUT_RETRIES.start();
         loop {
             let error = match self.try_cut(PAUSE_LIMITS.pause(retries.n_failed())).await {
-                Ok(Some(frozen)) => return Ok(frozen),
-                Ok(None) => return self.freeze_without_pause().await,
+                Ok(frozen) => return Ok(frozen),
                 Err(error) => error,
             };
             tracing::info!(
@@ -180,22 +174,15 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// One attempt at snapshots of one instant. `None` if a node's release is too old for that.
-    async fn try_cut(&self, limit: Duration) -> Result<Option<Frozen>> {
+    /// One attempt at snapshots of one instant.
+    async fn try_cut(&self, limit: Duration) -> Result<Frozen> {
         let map = self.backups.view().await?.map()?.context("the store is not initialised")?;
-        let mut nodes = Vec::new();
-        for node in map.nodes.values() {
-            match (node.feature_level >= RETIRED_LAYOUTS, node.state) {
-                // One that is recorded as down may still lead a group.
-                (true, _) => nodes.push(node.id),
-                (false, NodeState::NodeUp) => return Ok(None),
-                (false, _) => {}
-            }
-        }
+        // A node that is recorded as down may still lead a group.
+        let nodes: Vec<NodeId> = map.nodes.keys().copied().collect();
         // An idle store needs no pause. In a busy one, this finds the nodes that answer before any client waits for them.
         let trial = self.freeze_all(&BTreeMap::new()).await?;
         if self.is_unchanged(&trial).await? {
-            return Ok(Some(trial));
+            return Ok(trial);
         }
         let nodes = self.broadcast(&nodes, Request::Renew, limit).await;
         let started = Instant::now();
@@ -214,7 +201,7 @@ impl<'a> Job<'a> {
             seconds = started.elapsed().as_secs_f64(),
             "writes were paused for a backup"
         );
-        frozen.map_err(|_| anyhow!("the groups did not answer within {limit:?}"))?.map(Some)
+        frozen.map_err(|_| anyhow!("the groups did not answer within {limit:?}"))?
     }
 
     /// Returns the nodes that answered in time.
@@ -264,43 +251,6 @@ impl<'a> Job<'a> {
             audit_archive: view.bucket(BucketName::AUDIT_ARCHIVE)?.map(|bucket| bucket.id),
             sealing_keys: Secret::new(keys.encode()),
         })
-    }
-
-    /// During a rolling upgrade: snapshots of slightly different times, between which no step across groups fell.
-    async fn freeze_without_pause(&self) -> Result<Frozen> {
-        let _paused = self.backups.engine.pause_range_moves().await;
-        for attempt in 0..ATTEMPTS {
-            if let Some(frozen) = self.try_freeze(attempt < QUIET_ATTEMPTS).await? {
-                return Ok(frozen);
-            }
-            tokio::time::sleep(PAUSE * (1 + attempt / QUIET_ATTEMPTS)).await;
-        }
-        bail!(
-            "objects were copied or moved between key ranges, or buckets or table files deleted, during each of {ATTEMPTS} attempts at a consistent snapshot: finish the upgrade of all nodes"
-        )
-    }
-
-    async fn try_freeze(&self, must_be_quiet: bool) -> Result<Option<Frozen>> {
-        let backups = self.backups;
-        let client = backups.node.client();
-        let stamp = backup_stamp(&*client).await?;
-        let frozen = self.freeze_all(&BTreeMap::new()).await?;
-        let view = ControlView::new(frozen.control.rows(), 0)?;
-        // Otherwise a key range, or a reference across groups, may be in two snapshots or in none.
-        if backup_stamp(&*client).await? != stamp {
-            return Ok(None);
-        }
-        let later = backups.view().await?;
-        let probes = match tokio::task::block_in_place(|| Changes::between(&view, &later))? {
-            Changes::Rows(probes) if probes.is_empty() || !must_be_quiet => probes,
-            _ => return Ok(None),
-        };
-        for probe in probes {
-            if !Probe::succeeded(&self.query(&frozen, probe.group, probe.query).await?) {
-                return Ok(None);
-            }
-        }
-        Ok(Some(frozen))
     }
 
     /// Freezes a group on `first` if it can, else on another voter.

@@ -16,12 +16,12 @@ use super::join::{
     START, Welcome, Wish, encode,
 };
 use super::links::Links;
-use super::neighbours::{ASK_TIMEOUT, ProbeResult, is_other};
+use super::neighbours::{ASK_TIMEOUT, ProbeResult};
 use super::node_list::Others;
 use anyhow::{Context, Result, bail};
 use futures::future::join_all;
 use lakeport_env::Backoff;
-use lakeport_metadata::control::{FEATURE_LEVEL, PROTECTION};
+use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_types::{ClusterId, DriveId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -250,10 +250,7 @@ impl Forming<'_> {
         let wish = encode(&Wish { offer, drives });
         for member in members {
             let address = &member.cluster_address;
-            // It would take the witness for a node with data drives.
-            if self.setup.args.zones.witness && member.feature_level < PROTECTION {
-                bail!("{address} runs a version without witnesses\n  fix: upgrade all nodes first");
-            }
+            member.check_version()?;
             let requested = self.links.ask(address, JOIN, wish.clone(), JOIN_TIMEOUT);
             let welcome = requested.await.and_then(|frame| {
                 serde_json::from_slice::<Welcome>(&frame.head).map_err(|e| e.to_string())
@@ -386,7 +383,7 @@ fn difference(other: &Offer, own: &Offer) -> Option<String> {
                 .to_owned(),
         );
     }
-    let has_other_root = is_other(&other.root_mark, &own.root_mark);
+    let has_other_root = other.root_mark != own.root_mark;
     has_other_root.then(|| "has other root credentials".to_owned())
 }
 

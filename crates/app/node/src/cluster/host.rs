@@ -7,7 +7,7 @@ use super::keyring::AUTHORITIES;
 use crate::sealing::SealingKeys;
 use async_trait::async_trait;
 use bytes::Bytes;
-use lakeport_metadata::control::{ClusterMap, PROTECTION};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError};
 use lakeport_proto::control::{
     AddNode, DriveRow, Initialize, NodeRow, NodeState, Reason, Sealed, SealedSecretRow, command,
@@ -31,14 +31,6 @@ impl Admission {
     }
 
     async fn add(&self, wish: &Wish) -> Result<Result<NodeId, String>, MetadataError> {
-        if wish.offer.is_witness {
-            let map = self.metadata.control(Freshness::Linearizable).await?.map()?;
-            if map.is_none_or(|map| map.cluster.feature_level < PROTECTION) {
-                return Ok(Err(format!(
-                    "a witness needs feature level {PROTECTION}\n  fix: upgrade all nodes, and release feature_level.hold"
-                )));
-            }
-        }
         let offers = wish.offer.drives.iter().zip(&wish.drives);
         let drives = offers.map(|(offer, drive)| {
             let label = offer.path.display().to_string();

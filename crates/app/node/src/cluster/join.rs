@@ -1,6 +1,7 @@
 //! What nodes say to each other before they are a cluster.
 
 use super::super::new_store::DriveOffer;
+use lakeport_metadata::control::OLDEST_FEATURE_LEVEL;
 use lakeport_rpc::{Caller, Frame, Refusal, Service};
 use lakeport_types::{ClusterId, DriveId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub(crate) struct Offer {
     /// How long that list is, for people.
     #[serde(default)]
     pub(crate) listed: String,
-    /// Tells nodes apart that were given other root credentials. Empty of an older version.
+    /// Tells nodes apart that were given other root credentials.
     #[serde(default)]
     pub(crate) root_mark: String,
     pub(crate) cluster_address: String,
@@ -62,6 +63,25 @@ pub(crate) struct Offer {
     /// it any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) removed: Vec<NodeId>,
+}
+
+impl Offer {
+    /// Whether the node runs a version that can't be in one cluster with this one.
+    pub(super) fn is_too_old(&self) -> bool {
+        self.feature_level < OLDEST_FEATURE_LEVEL
+    }
+
+    /// Fails if this member is too old to admit a node of this version.
+    pub(super) fn check_version(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            !self.is_too_old(),
+            "{} runs a version of feature level {}, and this one needs {OLDEST_FEATURE_LEVEL} or higher\n  fix: stop \
+             all nodes, and start them all on this version; or upgrade them to 0.3.0 first, one at a time",
+            self.api_address,
+            self.feature_level
+        );
+        Ok(())
+    }
 }
 
 /// What a node needs to take part: sent over a connection that proved the join secret on both sides.

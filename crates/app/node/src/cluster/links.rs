@@ -68,20 +68,8 @@ impl Links {
         tls.allow_joining(&secret, clock.wall())?;
         let services = Services::default();
         let map: Arc<ArcSwapOption<ClusterMap>> = Arc::default();
-        let framed_max = crate::budgets::framed_connections(
-            crate::machine::Machine::detect(),
-            nodes.nodes.len(),
-        );
-        let settings = ServerSettings {
-            framed_max,
-            bulk: Some(Handle::current()),
-            ..ServerSettings::default()
-        };
-        // If this fails, so does the real attempt.
-        let _ = crate::console::bind_before_consoles(address.port(), || {
-            std::net::TcpListener::bind(address)
-        })
-        .await;
+        let settings =
+            ServerSettings { bulk: Some(Handle::current()), ..ServerSettings::default() };
         let server =
             Server::bind(address, settings, Arc::clone(&tls), services.clone(), admit(&map));
         let server = server.await.map_err(|error| {
@@ -111,7 +99,7 @@ impl Links {
         });
         drop(on_quick);
         Ok(Arc::new(Self {
-            peers: Peers::with_quick(Arc::clone(&tls), quick.clone(), framed_max),
+            peers: Peers::with_quick(Arc::clone(&tls), quick.clone()),
             quick: quick.clone(),
             services,
             raft,

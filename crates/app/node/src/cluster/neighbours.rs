@@ -51,6 +51,8 @@ pub(crate) struct PeerProblems {
     pub(crate) missing: Vec<String>,
     /// Nodes that were given other root credentials.
     pub(crate) other_root: Vec<String>,
+    /// Members that run a version below the oldest supported feature level.
+    pub(crate) too_old: Vec<String>,
 }
 
 impl Links {
@@ -144,6 +146,28 @@ impl Links {
         });
     }
 
+    /// Waits until no member runs a version that is too old for this one. Until then this node stays out of
+    /// their Raft groups, so they keep serving, and it can go back to their version.
+    pub(crate) async fn wait_for_full_stop(&self, nodes: &Others) -> Result<()> {
+        let mut logged = Vec::new();
+        loop {
+            let too_old = self.look_for_members(nodes).await?.too_old;
+            if too_old.is_empty() {
+                return Ok(());
+            }
+            if too_old != logged {
+                tracing::error!(
+                    "waiting to start: these nodes run a version older than 0.3.0: {}\n  fix: stop all nodes, and \
+                     start them all on this version; or install 0.3.0 on this node, and finish a rolling upgrade to that \
+                     release first",
+                    too_old.join(", ")
+                );
+                logged = too_old;
+            }
+            tokio::time::sleep(FIND_EVERY).await;
+        }
+    }
+
     /// Ends the process when this node does not belong to the others.
     async fn probe_or_leave(&self, nodes: &Others) -> PeerProblems {
         match self.look_for_members(nodes).await {
@@ -172,12 +196,17 @@ impl Links {
                     continue;
                 }
             };
-            if is_other(&offer.root_mark, &self.root_mark) {
+            if offer.root_mark != self.root_mark {
                 problems.other_root.push(name.clone());
             }
             match offer.status {
                 JoinStatus::Member { cluster, node } if cluster == me.cluster => {
                     self.peers.discover(node, &offer.cluster_address);
+                    if offer.is_too_old() {
+                        problems
+                            .too_old
+                            .push(format!("{name} (feature level {})", offer.feature_level));
+                    }
                     if offer.removed.contains(&me.node) {
                         return Err(TakenOut.into());
                     }
@@ -196,11 +225,6 @@ impl Links {
         problems.missing.extend(strangers);
         Ok(problems)
     }
-}
-
-/// Whether two nodes were given different root credentials; an older version does not say.
-pub(super) fn is_other(theirs: &str, ours: &str) -> bool {
-    !theirs.is_empty() && theirs != ours
 }
 
 /// Refuses drives that were put into the wrong machine, or come back from an earlier store. The few may be wrong and not

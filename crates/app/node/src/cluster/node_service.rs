@@ -114,7 +114,7 @@ impl NodeService {
     }
 }
 
-/// Sends batches of a verify or heal to other nodes. An older release refuses the call.
+/// Sends batches of a verify or heal to other nodes.
 pub(crate) struct BatchClient(pub(crate) Arc<Peers>);
 
 impl BatchPeers for BatchClient {
@@ -172,12 +172,12 @@ pub(super) async fn jobs_on(peers: &Peers, node: NodeId) -> Result<Vec<Value>, S
     call(peers, node, JOBS, &(), JOBS_TIMEOUT).await
 }
 
-/// The version and commit of another node. Version 0.1.0 refuses the call.
+/// The version and commit of another node.
 pub(crate) async fn build_of(peers: &Peers, node: NodeId) -> Result<Build, String> {
     call(peers, node, BUILD, &(), READY_TIMEOUT).await
 }
 
-/// The background jobs of another node. An older release refuses the call.
+/// The background jobs of another node.
 pub(crate) async fn background_jobs_on(
     peers: &Peers,
     node: NodeId,
@@ -257,9 +257,8 @@ pub(crate) async fn not_ready(peers: &Peers, nodes: impl Iterator<Item = NodeId>
         let answer = IS_READY.call(peers, node, &(), READY_TIMEOUT);
         match answer.await {
             Ok(true) => None,
-            Ok(false) => Some(format!("node {node} is not ready")),
-            // One of an older version, which answers all the same.
-            Err(Error::Refused { .. }) => None,
+            // A node refuses the call until it has started.
+            Ok(false) | Err(Error::Refused { .. }) => Some(format!("node {node} is not ready")),
             Err(error) => Some(format!("node {node} does not respond: {error}")),
         }
     });

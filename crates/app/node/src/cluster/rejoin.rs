@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures::future::join_all;
 use lakeport_kv::MirroredKv;
-use lakeport_metadata::control::{ClusterMap, Drive, NODES_REJOIN, basis_revision};
+use lakeport_metadata::control::{ClusterMap, Drive, basis_revision};
 use lakeport_metadata::{Freshness, MetadataClient, MetadataError};
 use lakeport_proto::control::{DriveRow, NodeRow, RejoinNode, command, outcome};
 use lakeport_proto::index::{GroupStatus, query};
@@ -101,13 +101,15 @@ impl Forming<'_> {
         let mut members = others.iter().filter_map(|(_, offer)| {
             let offer = offer.as_ref().ok()?;
             match offer.status {
-                JoinStatus::Member { cluster, .. } => Some((cluster, &offer.cluster_address)),
+                JoinStatus::Member { cluster, .. } => Some((cluster, offer)),
                 _ => None,
             }
         });
         let (cluster, wish) = self.wish(present).await?;
         let mut failure = "no other node of this store is running".to_owned();
-        while let Some((_, address)) = members.find(|(theirs, _)| *theirs == cluster) {
+        while let Some((_, member)) = members.find(|(theirs, _)| *theirs == cluster) {
+            member.check_version()?;
+            let address = &member.cluster_address;
             let requested = self.links.ask(address, REJOIN, encode(&wish), JOIN_TIMEOUT);
             match requested.await.map(|frame| serde_json::from_slice(&frame.head)) {
                 Ok(Ok(Welcome::Taken(package))) => return Ok(*package),
@@ -174,13 +176,6 @@ impl Admission {
             let (path, other, first) = (drive.path.display(), row.node, former.id);
             return Ok(Err(format!(
                 "{path} belongs to node {other}, and another drive to node {first}\n  fix: return each to its machine"
-            )));
-        }
-        if map.cluster.feature_level < NODES_REJOIN {
-            return Ok(Err(format!(
-                "rejoining needs feature level {NODES_REJOIN}\n  fix: upgrade all nodes and release any hold on the level; \
-                 if node {0} last ran an older version, also run `lakeport admin node lost ALIAS {0}`",
-                former.id
             )));
         }
         if let Some(groups) = groups_that_need(&*self.metadata, &map, former.id).await {

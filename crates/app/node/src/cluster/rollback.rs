@@ -17,9 +17,9 @@ use lakeport_env::Mutant;
 use lakeport_jobs::JobSet;
 use lakeport_kv::{Kv, MirrorReport, MirroredKv};
 use lakeport_metadata::Plane;
-use lakeport_metadata::control::{ClusterMap, PROTECTION};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::NodeState;
-use lakeport_rpc::{Error, Method, Refusal, Router, Services};
+use lakeport_rpc::{Method, Refusal, Router, Services};
 use lakeport_types::{IndexGroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ impl Position {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Evidence {
-    /// Its last incarnation; 0 if that was of a release which keeps no [`StartRecord`].
+    /// Its last incarnation; 0 if none is known.
     incarnation: u64,
     /// For each group led here (`None` is the control group), the last committed entry that it has acknowledged.
     acknowledged: Vec<(Option<u32>, u64)>,
@@ -111,7 +111,6 @@ impl EvidenceService {
     ) -> Result<Evidence, Refusal> {
         let map = self.map.load_full();
         let row = map.as_ref().and_then(|map| map.nodes.get(&node));
-        let row = row.filter(|row| row.feature_level >= PROTECTION);
         let acknowledged = self.raft.acknowledged_by(node).into_iter();
         Ok(Evidence {
             incarnation: row.map_or(0, |row| row.incarnation),
@@ -225,12 +224,8 @@ impl RollbackCheck {
         let peers = &self.links.peers;
         let others = peers.nodes().into_iter().filter(|node| *node != self.node);
         let calls = others.map(|node| async move {
-            let evidence = match EVIDENCE.call(peers, node, &flushed.cloned(), CALL_TIMEOUT).await {
-                Ok(evidence) => evidence,
-                // A node of an earlier release.
-                Err(Error::Refused { .. }) => Evidence::default(),
-                Err(_) => return None,
-            };
+            let evidence =
+                EVIDENCE.call(peers, node, &flushed.cloned(), CALL_TIMEOUT).await.ok()?;
             Some((node, evidence))
         });
         join_all(calls).await.into_iter().flatten().collect()

@@ -14,7 +14,7 @@ use lakeport_drive::DriveState;
 use lakeport_jobs::{Failure, JobSet, Runner};
 use lakeport_kv::{CopyReport, CopyState, MirrorReport, MirroredKv};
 use lakeport_kv_rocksdb::RocksKv;
-use lakeport_metadata::control::{ClusterMap, MetadataCopies, NODES_REJOIN};
+use lakeport_metadata::control::{ClusterMap, MetadataCopies};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{self, SetMetadataCopies, command, outcome};
 use lakeport_shard::ShardStore;
@@ -276,7 +276,7 @@ impl MetaReconciler {
         };
         let node = map.nodes.get(&self.node);
         let reported = node.and_then(|node| node.metadata_copies.as_ref());
-        if map.cluster.feature_level < NODES_REJOIN || reported == Some(&copies) {
+        if reported == Some(&copies) {
             return true;
         }
         let bytes = |drive: &DriveId| Bytes::copy_from_slice(drive.0.as_bytes());

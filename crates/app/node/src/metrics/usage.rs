@@ -1,12 +1,11 @@
-//! Objects and bytes of each bucket, from the counters that the index keeps with every write. A store below feature
-//! level 12 has no counters, and its buckets are listed.
+//! Objects and bytes of each bucket, from the counters that the index keeps with every write.
 //!
 //! A node reports the buckets of the index groups that it leads, and only when it is scraped. The series are rendered
 //! here and not by the recorder, because they must disappear with their bucket.
 
 use futures::future::join_all;
 use lakeport_heal::Duties;
-use lakeport_object::{BucketHandle, Engine, Error, ListVersions};
+use lakeport_object::{BucketHandle, Engine, Error};
 use lakeport_types::{BucketId, BucketName, IndexGroupId};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -44,14 +43,6 @@ struct Counted {
     group: IndexGroupId,
     /// The latest complete counts.
     counts: Option<Counts>,
-    listing: Listing,
-}
-
-/// How far a bucket without counters has been listed. After an error the count continues there.
-#[derive(Clone, Default)]
-struct Listing {
-    markers: (String, String),
-    counts: Counts,
 }
 
 pub(super) struct Usage {
@@ -118,38 +109,24 @@ impl Usage {
     }
 
     async fn count_all(&self, began: Instant) -> Result<Vec<Counted>, Error> {
-        let has_counters = self.engine.has_change_log().await?;
         let buckets = self.engine.list_buckets("", None, usize::MAX, |_| true).await?.buckets;
         let mut previous: HashMap<String, Counted> =
             self.last.lock().0.iter().map(|bucket| (bucket.name.clone(), bucket.clone())).collect();
         let mut counted = Vec::new();
-        for chunk in buckets.chunks(if has_counters { CONCURRENCY } else { 1 }) {
+        for chunk in buckets.chunks(CONCURRENCY) {
             let (requested, mut reads) = (Instant::now(), Vec::new());
             for entry in chunk {
-                reads.push(self.count(
-                    &entry.name,
-                    previous.remove(&entry.name),
-                    has_counters,
-                    began,
-                ));
+                reads.push(self.count(&entry.name, previous.remove(&entry.name)));
             }
             counted.extend(join_all(reads).await.into_iter().flatten());
-            if has_counters {
-                rest(began, requested).await;
-            }
+            rest(began, requested).await;
         }
         counted.sort_by_key(|bucket| Reverse(bucket.counts.map(|counts| counts.bytes)));
         Ok(counted)
     }
 
     /// `None` if this node does not report the bucket. One that can't be counted now keeps its `previous` counts.
-    async fn count(
-        &self,
-        name: &str,
-        previous: Option<Counted>,
-        has_counters: bool,
-        began: Instant,
-    ) -> Option<Counted> {
+    async fn count(&self, name: &str, previous: Option<Counted>) -> Option<Counted> {
         // The store's own buckets have names that users can't give.
         let name = BucketName::new(name).ok()?;
         let Ok(bucket) = self.engine.bucket(&name).await else {
@@ -163,13 +140,8 @@ impl Usage {
             id: bucket.id,
             group: bucket.group,
             counts: None,
-            listing: Listing::default(),
         });
-        let counts = match has_counters {
-            true => self.read_counters(&bucket).await,
-            false => self.list(&bucket, &mut counted.listing, began).await,
-        };
-        match counts {
+        match self.read_counters(&bucket).await {
             Ok(counts) => counted.counts = counts.or(counted.counts),
             Err(error) => {
                 tracing::debug!(bucket = %name, %error, "failed to read a bucket's usage")
@@ -184,39 +156,6 @@ impl Usage {
         let counts =
             Counts { objects: usage.objects, versions: usage.versions, bytes: usage.bytes };
         Ok(usage.is_complete.then_some(counts))
-    }
-
-    async fn list(
-        &self,
-        bucket: &BucketHandle,
-        listing: &mut Listing,
-        began: Instant,
-    ) -> Result<Option<Counts>, Error> {
-        // A large bucket takes hours, and the upgrade may finish meanwhile.
-        while !self.engine.has_change_log().await? {
-            let requested = Instant::now();
-            let (key_marker, version_marker) = listing.markers.clone();
-            let request = ListVersions {
-                bucket,
-                prefix: String::new(),
-                delimiter: String::new(),
-                key_marker,
-                version_marker,
-                max_keys: 1_000,
-            };
-            let page = self.engine.list_versions(&request).await?;
-            for version in page.versions.iter().filter(|version| !version.delete_marker) {
-                listing.counts.objects += u64::from(version.is_latest);
-                listing.counts.versions += 1;
-                listing.counts.bytes += version.size;
-            }
-            rest(began, requested).await;
-            match page.next {
-                Some(markers) => listing.markers = markers,
-                None => return Ok(Some(std::mem::take(listing).counts)),
-            }
-        }
-        self.read_counters(bucket).await
     }
 }
 

@@ -5,7 +5,7 @@ use lakeport_admin_api::Holder;
 use lakeport_jobs::{Failure, Job};
 use lakeport_kv::{Headroom, Kv};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ClusterMap, RECOVERY_WINDOW};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_object::Retained;
 use lakeport_proto::index::{MeasureWindows, answer, query};
 use lakeport_settings::RECOVERY_MIN_FREE_PERCENT;
@@ -116,7 +116,7 @@ impl Space {
 
     /// `u64::MAX` stands for an unknown amount.
     async fn waiting_bytes(&self, map: &ClusterMap) -> Result<u64, Failure> {
-        let groups = self.groups(GARBAGE_SAMPLE_ROWS).await?;
+        let groups = self.engine.space_of_groups(GARBAGE_SAMPLE_ROWS).await?;
         let mut is_unknown = groups.iter().any(|group| group.is_releasing);
         if groups.is_empty() {
             for group in map.index_groups.keys() {
@@ -151,8 +151,7 @@ impl Space {
     async fn held(&self) -> Result<Retained, Failure> {
         let (metadata, mut held) = (&self.metadata, self.engine.retained_total().await?);
         let view = metadata.control(Freshness::Confirmed).await?;
-        let has_level = view.has_level(RECOVERY_WINDOW)?;
-        let Some(map) = view.map()?.filter(|_| has_level) else { return Ok(held) };
+        let Some(map) = view.map()? else { return Ok(held) };
         for group in map.index_groups.keys() {
             let ask = query::Kind::MeasureWindows(MeasureWindows::default());
             if let answer::Kind::Windows(usage) = metadata.query_index(*group, ask).await? {
@@ -210,7 +209,13 @@ impl Space {
     }
 
     async fn only_in_windows(&self) -> Result<u64, Failure> {
-        Ok(self.groups(super::SAMPLED_ROWS).await?.iter().map(|group| group.window_bytes).sum())
+        Ok(self
+            .engine
+            .space_of_groups(super::SAMPLED_ROWS)
+            .await?
+            .iter()
+            .map(|group| group.window_bytes)
+            .sum())
     }
 
     async fn shorten_windows(&self, bytes: u64) -> Result<u64, Failure> {

@@ -8,12 +8,10 @@ mod usage;
 use crate::drive_set::DriveSet;
 use crate::health::NodeHealth;
 use lakeport_cluster::ClusterNode;
-use lakeport_jobs::{Failure, JobSet};
+use lakeport_jobs::JobSet;
 use lakeport_kv::MirroredKv;
-use lakeport_metadata::control::BOUNDED_RETENTION;
 use lakeport_metadata::{MetadataClient, Plane};
 use lakeport_object::Engine;
-use lakeport_proto::index::GroupSpace;
 use lakeport_rpc::Peers;
 use lakeport_share_rewrite::Rewriter;
 use std::sync::Arc;
@@ -44,13 +42,5 @@ impl Space {
 
     fn is_leader(&self) -> bool {
         self.node.runs_jobs_of(Plane::Control)
-    }
-
-    /// Empty below feature level 20.
-    async fn groups(&self, rows_max: u32) -> Result<Vec<GroupSpace>, Failure> {
-        match self.engine.has_level(BOUNDED_RETENTION).await? {
-            true => Ok(self.engine.space_of_groups(rows_max).await?),
-            false => Ok(Vec::new()),
-        }
     }
 }

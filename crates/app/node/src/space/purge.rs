@@ -10,7 +10,7 @@ use super::Space;
 use lakeport_jobs::{Failure, Job};
 use lakeport_kv::Kv;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ClusterMap};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::{ErasureRow, NodeState, Purge};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Space {
     /// `seen` has the erasures of the round before. A newer one may still be deleting copies in its request.
     async fn purge_round(&self, seen: &mut Vec<u64>) -> Result<(), Failure> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
-        let (Some(map), true) = (view.map()?, view.has_level(BOUNDED_RETENTION)?) else {
+        let Some(map) = view.map()? else {
             return Ok(());
         };
         let (mut rows, is_standby) = (view.erasures(0)?, view.is_read_only());
@@ -79,7 +79,7 @@ impl Space {
         for row in rows.iter().filter(|row| is_standby && row.purge.is_none()) {
             self.rewriter.erase_copies_under(&row.bucket, &row.prefix).await?;
         }
-        let groups = self.groups(1).await?;
+        let groups = self.engine.space_of_groups(1).await?;
         let now_ms = groups.iter().map(|group| group.last_stamp_ms).max().unwrap_or(0).max(1);
         for row in rows {
             let (mut purge, applied_ms) =

@@ -7,7 +7,6 @@ use futures::future::join_all;
 use lakeport_admin_api::{HeldSpace, Holder, SpaceUsage};
 use lakeport_jobs::{Failure, Job};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::BOUNDED_RETENTION;
 use lakeport_proto::control::NodeState;
 use lakeport_proto::index::GroupSpace;
 use lakeport_rpc::{Method, Refusal, Router, Services};
@@ -120,7 +119,7 @@ impl Space {
         let nodes = join_all(asked).await;
         let (cached, published) =
             (self.cached_bytes().await?, self.rewriter.retained_bytes(None).await?.published);
-        let groups = self.groups(SAMPLED_ROWS).await?;
+        let groups = self.engine.space_of_groups(SAMPLED_ROWS).await?;
         let on_nodes = |of: fn(&NodeSpace) -> u64| nodes.iter().flatten().map(of).sum::<u64>();
         let in_groups = |of: fn(&GroupSpace) -> u64| groups.iter().map(of).sum::<u64>();
         // Small objects are in the metadata, so the holders of objects may claim more than all shards take.
@@ -191,7 +190,7 @@ impl Space {
         let (least, is_leader) = (RECOVERY_MIN_FREE_PERCENT.get(&view), self.is_leader());
         let free = view.map()?.and_then(|map| self.engine.least_free_percent(&map));
         let short = free.filter(|free| *free < least + WARNING_MARGIN_PERCENT);
-        let is_wanted = (is_leader || short.is_some()) && view.has_level(BOUNDED_RETENTION)?;
+        let is_wanted = is_leader || short.is_some();
         drop(view);
         let usage = if is_wanted { self.clone().usage().await? } else { SpaceUsage::default() };
         // Only the leader reports them, so that a sum over the nodes is right.

@@ -1725,7 +1725,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
+        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1741,6 +1741,10 @@ pub mod command {
         SetNodeState(super::SetNodeState),
         #[prost(message, tag = "13")]
         RaiseFeatureLevel(super::RaiseFeatureLevel),
+        /// Raises a store to at most feature level 20 without waiting for nodes that last ran an older version.
+        /// Releases up to 0.3.0 halt at this command.
+        #[prost(message, tag = "540")]
+        ForceFeatureLevel(super::RaiseFeatureLevel),
         #[prost(message, tag = "14")]
         AddDrive(super::AddDrive),
         #[prost(message, tag = "15")]

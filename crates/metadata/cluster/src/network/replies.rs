@@ -22,7 +22,6 @@ pub(super) fn encode_question(plane: Plane, question: Question) -> (Vec<u8>, Byt
         Question::Propose(command) => (0, command),
         Question::Query(query) => (1, query),
         Question::ReadIndex => (2, Bytes::new()),
-        // Earlier releases ignore the body, and send a heartbeat.
         Question::ReadIndexAtHeartbeat => (2, Bytes::from_static(&[1])),
         Question::Wall => (3, Bytes::new()),
         Question::Capacity => (4, Bytes::new()),

@@ -1,12 +1,12 @@
 use super::calls::Calls;
 use super::replies::{decode_reply, encode_question};
-use super::service::{ASK, SERVICE};
-use super::snapshot_parts;
+use super::service::{ASK, CURRENT_ONLY, SERVICE};
+use super::snapshot_parts::{self, Receiver};
 use super::transport::{Peer, PeerError, PeerTransport, Question, Reply};
 use crate::blocking::has_threads;
 use crate::format::{
-    FormatError, decode_appended, decode_installed, decode_transferred, decode_vote_response,
-    encode_append, encode_snapshot_head, encode_transfer, encode_vote_request,
+    FormatError, decode_appended, decode_transferred, decode_vote_response, encode_append,
+    encode_snapshot_head, encode_transfer, encode_vote_request,
 };
 use crate::state::SnapshotData;
 use crate::types::{TypeConfig, Vote};
@@ -21,7 +21,9 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use std::collections::BTreeMap;
+use parking_lot::RwLock;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,19 +32,28 @@ use tokio::sync::mpsc;
 /// Frames of a snapshot that are read ahead of the network.
 const FRAMES_AHEAD: usize = 8;
 
-/// How long a peer may take to tell whether it takes a snapshot in parts.
+/// How long a peer may take to answer a call that does nothing.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for a snapshot in one request, to a node of an earlier release: the most that it allows.
-const WHOLE_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// Reaches peers over the cluster's calls.
 pub struct RpcTransport<C = Peers> {
     peers: Arc<C>,
+    /// See [`PeerTransport::set_outdated`].
+    outdated: RwLock<BTreeSet<NodeId>>,
 }
 
 impl<C: Calls> RpcTransport<C> {
     pub fn new(peers: Arc<C>) -> Arc<Self> {
-        Arc::new(Self { peers })
+        Arc::new(Self { peers, outdated: RwLock::default() })
+    }
+
+    /// Returns the name under which a node's method is called.
+    fn method_for<'a>(&self, node: NodeId, method: &'a str) -> Cow<'a, str> {
+        if self.outdated.read().contains(&node) {
+            Cow::Owned(format!("{CURRENT_ONLY}{method}"))
+        } else {
+            Cow::Borrowed(method)
+        }
     }
 
     async fn call(
@@ -53,7 +64,8 @@ impl<C: Calls> RpcTransport<C> {
         allowed: Duration,
     ) -> Result<Frame, PeerError> {
         self.peers.learn(to.node, &to.address);
-        let answer = self.peers.call(to.node, lane, (SERVICE, method), request, allowed);
+        let method = self.method_for(to.node, method);
+        let answer = self.peers.call(to.node, lane, (SERVICE, &method), request, allowed);
         answer.await.map_err(|e| failed(to, &e))
     }
 }
@@ -144,30 +156,18 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
     ) -> Result<SnapshotResponse<TypeConfig>, PeerError> {
         self.peers.learn(to.node, &to.address);
         let head = encode_snapshot_head(to.plane, &vote, &snapshot.meta);
-        let method = (SERVICE, snapshot_parts::METHOD);
+        // The probe fails at once if the peer is down, whereas a part is sent again and again.
         let probe = Frame::of(Vec::new());
-        match self.peers.call(to.node, Lane::Calls, method, probe, PROBE_TIMEOUT).await {
-            Ok(_) => {
-                let frames = snapshot_frames(snapshot.snapshot);
-                let sent =
-                    snapshot_parts::send(&*self.peers, to.node, head.into(), frames, allowed);
-                return sent.await.map(SnapshotResponse::new).map_err(|reason| PeerError {
-                    node: to.node,
-                    reason,
-                    undone: false,
-                });
-            }
-            // A node of an earlier release.
-            Err(lakeport_rpc::Error::Refused { .. }) => {}
-            Err(error) => return Err(failed(to, &error)),
-        }
-        let frames = stream::iter([Frame::of(head)]).chain(snapshot_frames(snapshot.snapshot));
-        // Beside the shards, so that heartbeats don't wait behind it.
-        let method = (SERVICE, "snapshot");
-        let answer = self.peers.send(to.node, Lane::Bulk, method, frames, WHOLE_SNAPSHOT_TIMEOUT);
-        let answer = answer.await.map_err(|e| failed(to, &e))?;
-        let vote = decode_installed(&answer.head).map_err(|e| garbled(to, &e))?;
-        Ok(SnapshotResponse::new(vote))
+        self.call(to, (Lane::Calls, snapshot_parts::METHOD), probe, PROBE_TIMEOUT).await?;
+        let method = self.method_for(to.node, snapshot_parts::METHOD);
+        let receiver = Receiver { node: to.node, method: &method };
+        let frames = snapshot_frames(snapshot.snapshot);
+        let sent = snapshot_parts::send(&*self.peers, receiver, head.into(), frames, allowed).await;
+        sent.map(SnapshotResponse::new).map_err(|reason| PeerError {
+            node: to.node,
+            reason,
+            undone: false,
+        })
     }
 
     async fn transfer_leader(
@@ -204,6 +204,17 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
 
     async fn until_gone(&self, node: NodeId) {
         self.peers.until_gone(node).await;
+    }
+
+    async fn runs_older_version(&self, node: NodeId) -> bool {
+        let method = format!("{CURRENT_ONLY}{}", snapshot_parts::METHOD);
+        let probe = Frame::of(Vec::new());
+        let answer = self.peers.call(node, Lane::Calls, (SERVICE, &method), probe, PROBE_TIMEOUT);
+        matches!(answer.await, Err(lakeport_rpc::Error::Refused { .. }))
+    }
+
+    fn set_outdated(&self, nodes: BTreeSet<NodeId>) {
+        *self.outdated.write() = nodes;
     }
 
     fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {

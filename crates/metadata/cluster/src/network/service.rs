@@ -1,33 +1,27 @@
 use super::replies::{decode_question, encode_reply};
 use super::snapshot_parts;
 use super::transport::{Question, Reply};
-use crate::blocking::has_threads;
 use crate::format::{
     FormatError, decode_append, decode_snapshot_head, decode_transfer, decode_vote_request,
-    encode_appended, encode_installed, encode_transferred, encode_vote_response,
+    encode_appended, encode_transferred, encode_vote_response,
 };
 use crate::group::{RaftGroup, RaftHandle, metrics_of};
-use crate::state::SnapshotData;
-use crate::types::{SnapshotMeta, TypeConfig};
+use crate::types::TypeConfig;
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_metadata::{MetadataError, Plane};
 use lakeport_rpc::{Caller, Frame, Frames, Refusal, Service};
 use lakeport_types::NodeId;
 use openraft::raft::VoteRequest;
-use openraft::type_config::alias::SnapshotOf;
 use parking_lot::RwLock;
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
 
 pub(super) const SERVICE: &str = "raft";
 pub(super) const ASK: &str = "ask";
-
-/// Frames of a snapshot that wait for being installed.
-const FRAMES_AHEAD: usize = 4;
+/// An optional prefix of every method. Versions below feature level 21 don't know it, and so refuse the call.
+pub(super) const CURRENT_ONLY: &str = "level21_";
 
 /// Answers peers for the groups of this node. It is registered before they start: they need each other
 /// to begin.
@@ -135,6 +129,10 @@ async fn answer(group: &RaftGroup, question: Question, allowed: Duration) -> Rep
     }
 }
 
+fn without_prefix(method: &str) -> &str {
+    method.strip_prefix(CURRENT_ONLY).unwrap_or(method)
+}
+
 fn unread(error: FormatError) -> Refusal {
     Refusal::NotUnderstood(error.to_string())
 }
@@ -153,7 +151,7 @@ impl Service for PeerService {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Refusal> {
-        let answer = match method {
+        let answer = match without_prefix(method) {
             "append" => {
                 let (plane, request) =
                     decode_append(&request.head, &request.body).map_err(unread)?;
@@ -186,7 +184,7 @@ impl Service for PeerService {
         Ok(Frame::of(answer))
     }
 
-    /// Takes a part of a snapshot, or a whole one from a node of an earlier release.
+    /// Takes a part of a snapshot.
     async fn take(
         &self,
         _: Caller,
@@ -194,72 +192,13 @@ impl Service for PeerService {
         mut frames: Frames,
         _: Duration,
     ) -> Result<Frame, Refusal> {
-        let is_part = method == snapshot_parts::METHOD;
-        if !is_part && method != "snapshot" {
+        if without_prefix(method) != snapshot_parts::METHOD {
             return Err(Refusal::unknown_method(method));
         }
         let first = frames.next().await.map_err(Refusal::NotNow)?;
         let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;
         let (plane, vote, meta) = decode_snapshot_head(&first.head).map_err(unread)?;
         let group = self.replica(plane)?;
-        if is_part {
-            return snapshot_parts::receive(&group, (vote, meta), &first.body, frames).await;
-        }
-        // Whole and checked before openraft hears of it: to it a snapshot that breaks off is a store that
-        // fails, and the end of the node.
-        let snapshot = stage(group.clone(), meta.clone(), frames).await;
-        let snapshot =
-            snapshot.map_err(|e| Refusal::NotNow(format!("incomplete snapshot: {e}")))?;
-        let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
-        let installed = group.raft().install_full_snapshot(vote, snapshot).await;
-        let installed = installed.map_err(|e| stopped(&e))?;
-        Ok(Frame::of(encode_installed(&installed.vote)))
-    }
-}
-
-/// Takes the frames of a snapshot in as they arrive.
-async fn stage(
-    group: Arc<RaftGroup>,
-    meta: SnapshotMeta,
-    mut frames: Frames,
-) -> io::Result<SnapshotData> {
-    if !has_threads() {
-        // Nobody could bring a frame while another one is waited for.
-        let mut all = Vec::new();
-        while let Some(frame) = frames.next().await.map_err(io::Error::other)? {
-            all.push(Ok(frame.body));
-        }
-        return group.state().stage(&meta, Box::new(all.into_iter()));
-    }
-    let (arrived, waiting) = mpsc::channel(FRAMES_AHEAD);
-    let feed = tokio::spawn(async move {
-        loop {
-            let (frame, is_last) = match frames.next().await {
-                Ok(Some(frame)) => (Ok(frame.body), false),
-                Ok(None) => return,
-                Err(reason) => (Err(io::Error::other(reason)), true),
-            };
-            if arrived.send(frame).await.is_err() || is_last {
-                return;
-            }
-        }
-    });
-    let staged = tokio::task::spawn_blocking(move || {
-        let frames = Box::new(Arriving(waiting));
-        group.state().stage(&meta, frames)
-    });
-    let staged = staged.await;
-    feed.abort();
-    staged.map_err(io::Error::other)?
-}
-
-/// Frames as they arrive, for who waits for them on a thread that may block.
-struct Arriving(mpsc::Receiver<io::Result<Bytes>>);
-
-impl Iterator for Arriving {
-    type Item = io::Result<Bytes>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.0.blocking_recv()
+        snapshot_parts::receive(&group, (vote, meta), &first.body, frames).await
     }
 }

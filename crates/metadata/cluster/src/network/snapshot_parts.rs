@@ -16,7 +16,7 @@ use lakeport_types::NodeId;
 use openraft::type_config::alias::SnapshotOf;
 use std::time::Duration;
 
-/// The method that takes a part. Called without a stream it does nothing, which tells that it exists.
+/// The method that takes a part. Called without a stream it does nothing, which tells that the peer is up.
 pub(super) const METHOD: &str = "snapshot_part";
 
 const VERSION: u8 = 1;
@@ -33,6 +33,13 @@ const STORED: u8 = 0;
 const INSTALLED: u8 = 1;
 const LATER: u8 = 2;
 const UNKNOWN: u8 = 3;
+
+/// The node that gets a snapshot, and the name under which its [`METHOD`] is called.
+#[derive(Clone, Copy)]
+pub(super) struct Receiver<'a> {
+    pub(super) node: NodeId,
+    pub(super) method: &'a str,
+}
 
 fn encode_part(first: u64, n_frames: u64) -> Vec<u8> {
     let mut out = Encoder::new(PART, VERSION, 16);
@@ -64,7 +71,7 @@ fn decode_ack(record: &[u8]) -> Result<u8, FormatError> {
 /// is installed. Fails if the receiver has lost the transfer, or took no part for `stall_timeout`.
 pub(super) async fn send(
     calls: &impl Calls,
-    to: NodeId,
+    to: Receiver<'_>,
     head: Bytes,
     mut frames: BoxStream<'static, Frame>,
     stall_timeout: Duration,
@@ -93,7 +100,7 @@ pub(super) async fn send(
 /// Repeats a part until there is a response other than "later".
 async fn send_part(
     calls: &impl Calls,
-    to: NodeId,
+    to: Receiver<'_>,
     (head, first): (&Bytes, u64),
     part: &[Bytes],
     stall_timeout: Duration,
@@ -106,8 +113,13 @@ async fn send_part(
             let (head, body) = (Bytes::new(), body.clone());
             frames.push(Frame { head, body });
         }
-        let sent =
-            calls.send(to, Lane::Bulk, (SERVICE, METHOD), stream::iter(frames), PART_TIMEOUT);
+        let sent = calls.send(
+            to.node,
+            Lane::Bulk,
+            (SERVICE, to.method),
+            stream::iter(frames),
+            PART_TIMEOUT,
+        );
         let error = match sent.await {
             Ok(ack) if decode_ack(&ack.head) != Ok(LATER) => return Ok(ack),
             Ok(_) => "the receiver is busy or has no room".to_owned(),
@@ -119,7 +131,7 @@ async fn send_part(
         };
         if retries.n_failed() == 1 {
             metrics::counter!("lakeport_raft_snapshot_interruptions_total").increment(1);
-            tracing::info!(%to, frame = first, %error, "snapshot transfer interrupted; will resume");
+            tracing::info!(to = %to.node, frame = first, %error, "snapshot transfer interrupted; will resume");
         }
         tokio::time::sleep(pause).await;
     }

@@ -10,7 +10,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A member of a group, as a caller names it.
@@ -129,6 +129,15 @@ pub trait PeerTransport: Send + Sync + 'static {
     async fn until_gone(&self, _node: NodeId) {
         std::future::pending().await
     }
+
+    /// Whether a node is running, on a version below feature level 21. By default none is.
+    async fn runs_older_version(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// Names the nodes whose last start was on a version that would misread this one's entries.
+    /// Requests to them must fail unless they run feature level 21 or higher now.
+    fn set_outdated(&self, _nodes: BTreeSet<NodeId>) {}
 
     /// Says where the nodes of the cluster are, as control state has it: `host:port` of their cluster
     /// listeners. What it says goes before [`Peer::address`].

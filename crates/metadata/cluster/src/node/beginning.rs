@@ -16,7 +16,7 @@ use lakeport_proto::control::{
     Initialize, Reason, SetSetting, StartIncarnation, command::Kind as Command,
     outcome::Kind as Outcome,
 };
-use lakeport_settings_core::FEATURE_LEVEL_HOLD;
+use lakeport_settings_core::{FEATURE_LEVEL_HOLD, OLDEST_FEATURE_LEVEL};
 use lakeport_types::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) const RETRY: Backoff = Backoff::constant(Duration::from_millis(100));
 /// How often a start logs that it is waiting for other nodes.
 const LOG_EVERY: Duration = Duration::from_secs(15);
 
-fn start_timeout(started: Instant, source: MetadataError) -> Error {
+pub(super) fn start_timeout(started: Instant, source: MetadataError) -> Error {
     let waited_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     Error::StartTimeout { waited_ms, source }
 }
@@ -95,6 +95,13 @@ impl Groups {
         let Some((level, current)) = settings.hold_feature_level.zip(current) else {
             return Ok(());
         };
+        if level < OLDEST_FEATURE_LEVEL {
+            tracing::warn!(
+                "--hold-feature-level {level} is ignored: this version needs level {OLDEST_FEATURE_LEVEL} or higher; \
+                 remove the flag or LAKEPORT_HOLD_FEATURE_LEVEL"
+            );
+            return Ok(());
+        }
         if current > level {
             tracing::warn!(
                 "--hold-feature-level {level} is ignored: the store is at level {current} already"
@@ -171,6 +178,7 @@ impl Groups {
                 logged_at = Instant::now();
                 tracing::info!("waiting for a majority of the control plane's voters");
             }
+            self.control.publish_outdated();
             match self.propose_control(command()).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(MetadataError::Fatal { plane, reason }) => {

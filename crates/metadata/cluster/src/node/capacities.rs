@@ -32,7 +32,7 @@ const TRANSFER_BACKOFF: Backoff =
 /// A transfer has succeeded if another node leads the group this much later.
 const TRANSFER_SETTLED: Duration = Duration::from_secs(10);
 
-/// The capacity that each node last reported. Nodes of earlier releases report nothing.
+/// The capacity that each node last reported.
 #[derive(Default)]
 pub(super) struct Capacities(Mutex<Known>);
 

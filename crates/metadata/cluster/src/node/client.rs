@@ -4,8 +4,7 @@ use crate::blocking::blocking;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
-use lakeport_diagnostics::Code;
-use lakeport_metadata::control::{ControlMachine, ControlView, RECOVERY_WINDOW, level_of};
+use lakeport_metadata::control::{ControlMachine, ControlView};
 use lakeport_metadata::index::{IndexMachine, request};
 use lakeport_metadata::{ApplyError, Freshness, MetadataClient, MetadataError, Plane};
 use lakeport_proto::{control, index};
@@ -42,10 +41,8 @@ impl MetadataClient for Groups {
         {
             return Ok(refused);
         }
-        // Commands carry the time only from the feature level at which every node can read it.
         let time = status.is_recorded.then(|| guard.command_time());
-        let source = request::source_of(&command, self.node)
-            .filter(|_| self.control.is_known_to_have(RECOVERY_WINDOW));
+        let source = request::source_of(&command, self.node);
         let command = Bytes::from(IndexMachine::encode_sourced(command, time, source));
         let outcome = self.propose(plane, command).await?;
         IndexMachine::decode_outcome(&outcome).map_err(|e| corrupt(plane, &e))
@@ -68,9 +65,6 @@ impl MetadataClient for Groups {
         command: control::command::Kind,
     ) -> Result<control::outcome::Kind, MetadataError> {
         let plane = Plane::Control;
-        if let Some(refused) = self.check_level(&command).await? {
-            return Ok(refused);
-        }
         if let Some(refused) = self.check_confirmation(&command).await {
             return Ok(refused);
         }
@@ -160,30 +154,6 @@ impl Groups {
             Err(MetadataError::Unavailable { .. }) if !group.is_alone() => Ok(None),
             answer => answer.map(Some),
         }
-    }
-
-    /// Refuses a command above the cluster's feature level, since it would halt a node that runs an
-    /// older version.
-    async fn check_level(
-        &self,
-        command: &control::command::Kind,
-    ) -> Result<Option<control::outcome::Kind>, MetadataError> {
-        let needed = level_of(command);
-        if needed <= 1 {
-            return Ok(None);
-        }
-        // The level never falls, so a slightly stale view is safe.
-        let cluster = self.control(Freshness::Confirmed).await?.cluster()?;
-        if cluster.is_some_and(|cluster| cluster.feature_level >= needed) {
-            return Ok(None);
-        }
-        Ok(Some(control::outcome::Kind::Refused(control::Refused {
-            reason: control::Reason::WrongState.into(),
-            detail: format!(
-                "this needs feature level {needed}, which the cluster has not reached: {}",
-                Code::FeatureLevelTooLow.advice()
-            ),
-        })))
     }
 }
 

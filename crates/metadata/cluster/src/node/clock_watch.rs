@@ -7,7 +7,7 @@
 use super::groups::Groups;
 use crate::group::RaftGroup;
 use lakeport_jobs::{Failure, Job};
-use lakeport_metadata::control::{ControlView, PROTECTION};
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{
     ClockPaused, Freshness, MetadataClient, MetadataError, Plane, STEP_MAX, is_future,
 };
@@ -104,7 +104,7 @@ impl Groups {
             let downtime = row.downtime.filter(|_| !is_vouched_for);
             guard.assume(ClockRow { downtime, ..row });
         }
-        if !control.leads() || view.cluster()?.is_none_or(|c| c.feature_level < PROTECTION) {
+        if !control.leads() {
             return Ok(());
         }
         let row = settlement.unwrap_or_else(|| guard.checkpoint());

@@ -4,6 +4,7 @@ use super::bootstrap::{addresses, dry_run, first_members, identity_of, joined};
 use super::capacities::{self, Capacities};
 use super::clock_watch::{self, ClockError};
 use super::export::GroupExport;
+use super::floor::outdated_nodes;
 use super::freshness::ControlFreshness;
 use super::groups::Groups;
 use super::identity::{Beginning, IdentityRow, NodeIdentity};
@@ -127,7 +128,8 @@ impl ClusterNode {
     }
 
     /// Starts the node that owns the metadata store. This opens and checks its groups, waits until
-    /// they are usable, and starts a new incarnation.
+    /// they are usable, starts a new incarnation, and raises an older store to the oldest supported
+    /// feature level.
     ///
     /// # Errors
     /// [`Error::NotBootstrapped`] for an empty store, and [`Error::StartTimeout`]. After
@@ -174,6 +176,9 @@ impl ClusterNode {
             for (log, state) in opened.groups {
                 if log.plane() == Plane::Control {
                     map = local_map(&state).inspect(|map| group_deps.witnesses.update(map));
+                    // This must precede the start of the groups, which send entries at once.
+                    deps.transport
+                        .set_outdated(map.as_deref().map(outdated_nodes).unwrap_or_default());
                 }
                 let bootstrap = beginning.as_ref().filter(|_| is_bootstrapper);
                 let members =
@@ -221,6 +226,7 @@ impl ClusterNode {
                 groups.get_control_state(&settings).await?;
                 end_beginning(&row, &*deps.kv)?;
             }
+            groups.reach_oldest_level(&settings).await?;
             tracing::debug!(
                 cluster = %identity.cluster, node = %identity.node, incarnation, "node started"
             );
@@ -408,7 +414,7 @@ fn members_to_begin(
 }
 
 /// Returns the cluster map of the local replica, which may be stale.
-fn local_map(control: &GroupState) -> Option<Arc<ClusterMap>> {
+pub(super) fn local_map(control: &GroupState) -> Option<Arc<ClusterMap>> {
     let (rows, index) = control.indexed_view().ok()?;
     ControlView::new(rows, index).ok()?.map().ok()?
 }

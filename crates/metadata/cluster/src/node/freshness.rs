@@ -1,3 +1,5 @@
+use super::cluster_node::local_map;
+use super::floor::outdated_nodes;
 use crate::group::{GroupDeps, RaftGroup};
 use crate::network::PeerTransport;
 use lakeport_env::{Clock, Mutant};
@@ -59,7 +61,10 @@ impl ControlFreshness {
     /// Confirms control state in a loop. Each round replaces the cached view, because an old one
     /// would pin old versions of every row in the store.
     pub(crate) async fn run(self: Arc<Self>, job: Job) {
+        // Once the store serves, no further node becomes outdated.
+        let mut has_outdated = true;
         loop {
+            has_outdated = has_outdated && self.publish_outdated();
             let is_rare = Mutant::RareConfirmation.is_on();
             let next = job.pause(if is_rare { ROUND * 8 } else { ROUND });
             job.round(async {
@@ -96,6 +101,18 @@ impl ControlFreshness {
         Ok(now)
     }
 
+    /// Tells the transport which nodes are outdated, and returns whether any may be. This uses the
+    /// unconfirmed local replica, because the leader may be one that has been upgraded since.
+    pub(super) fn publish_outdated(&self) -> bool {
+        let Some(map) = local_map(self.group.state()) else {
+            return true;
+        };
+        let outdated = outdated_nodes(&map);
+        let has_outdated = !outdated.is_empty();
+        self.transport.set_outdated(outdated);
+        has_outdated
+    }
+
     fn publish_addresses(&self, view: &ControlView) {
         let Ok(Some(map)) = view.map() else { return };
         if self.published_revision.swap(map.revision, Ordering::Relaxed) == map.revision {
@@ -105,12 +122,6 @@ impl ControlFreshness {
         let nodes = nodes.filter(|node| node.state != NodeState::NodeRemoved);
         let addresses = nodes.map(|node| (node.id, node.cluster_address.clone()));
         self.transport.set_addresses(addresses.collect());
-    }
-
-    /// Whether the last confirmed view, however old, has this feature level. The level never falls.
-    pub(crate) fn is_known_to_have(&self, level: u32) -> bool {
-        let map = self.confirmed.borrow().as_ref().and_then(|c| c.view.map().ok()?);
-        map.is_some_and(|map| map.cluster.feature_level >= level)
     }
 
     pub(crate) fn age(&self) -> Option<Duration> {

@@ -218,9 +218,6 @@ fn voting_nodes(map: &ClusterMap) -> Vec<VotingNode> {
 /// Assigns new voters to index groups whose voters are leaving, or to spread the groups over nodes
 /// that joined.
 async fn reconcile_index_voters(groups: &Groups, map: &ClusterMap, rebalance: bool) {
-    if map.cluster.feature_level < 2 {
-        return;
-    }
     let nodes = voting_nodes(map);
     let index_groups = map.index_groups.values();
     let now: Vec<_> = index_groups.map(|group| (group.id, group.voters.clone())).collect();

@@ -10,6 +10,7 @@ mod clock_watch;
 mod cluster_node;
 mod copies;
 mod export;
+mod floor;
 mod freshness;
 mod given_up;
 mod groups;

@@ -48,9 +48,8 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
                 return Ok(());
             };
             members.reconcile(&groups, &control, &view, &map).await;
-            let has_unbound = view.has_unbound_tables().unwrap_or_default();
             if let Ok(hold) = FEATURE_LEVEL_HOLD.try_get(&view) {
-                raise_level(&groups, &map, hold, has_unbound).await;
+                raise_level(&groups, &map, hold).await;
             }
             // Until then, nodes may not have had time to respond to this leader.
             let knows_all = led_for > DOWN_AFTER;
@@ -63,23 +62,18 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
 }
 
 /// Raises the feature level to the highest one that all nodes support, as after a rolling upgrade.
-/// That rules out a downgrade, so the level stops at the operator's `hold`. A level's migration may
-/// take several commands, so the command is repeated while `has_pending_work` is set.
-async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>, has_pending_work: bool) {
+/// That rules out a downgrade, so the level stops at the operator's `hold`.
+async fn raise_level(groups: &Groups, map: &ClusterMap, hold: Option<u32>) {
     let nodes = map.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::NodeRemoved && !node.lost);
     let common = nodes.map(|node| node.feature_level).min();
     let common = common.map(|common| hold.map_or(common, |hold| common.min(hold)));
-    let now = map.cluster.feature_level;
-    let Some(level) = common.filter(|level| *level > now || has_pending_work) else {
+    let Some(level) = common.filter(|level| *level > map.cluster.feature_level) else {
         return;
     };
     let raise = RaiseFeatureLevel { feature_level: level };
     match groups.propose_control(Command::RaiseFeatureLevel(raise)).await {
-        Ok(_) if level > now => {
-            tracing::info!(level, "all nodes support a newer feature level; raised it")
-        }
-        Ok(_) => {}
+        Ok(_) => tracing::info!(level, "all nodes support a newer feature level; raised it"),
         Err(error) => tracing::warn!(level, %error, "failed to raise the feature level"),
     }
 }

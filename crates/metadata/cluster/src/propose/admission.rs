@@ -6,6 +6,7 @@
 use crate::state::GroupState;
 use bytes::Bytes;
 use lakeport_metadata::{MetadataError, Plane};
+use lakeport_proto::control::command::Kind;
 use lakeport_proto::{control, index};
 
 /// Refuses a command that the store has no space for, before it is proposed. Does not wait for a
@@ -85,8 +86,7 @@ pub(crate) fn index_command_grows(command: &index::command::Kind) -> bool {
 
 /// As [`index_command_grows`], of a command to the control plane. What takes rights away must always
 /// be possible, and adding drives is a way out.
-pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
-    use control::command::Kind;
+pub(crate) fn control_command_grows(command: &Kind) -> bool {
     match command {
         Kind::BeginCreateBucket(_)
         | Kind::CreateShare(_)
@@ -109,6 +109,7 @@ pub(crate) fn control_command_grows(command: &control::command::Kind) -> bool {
         | Kind::StartIncarnation(_)
         | Kind::SetNodeState(_)
         | Kind::RaiseFeatureLevel(_)
+        | Kind::ForceFeatureLevel(_)
         | Kind::SetClock(_)
         | Kind::Site(_)
         | Kind::ChangeRanges(_)

@@ -43,15 +43,8 @@ pub(crate) enum Received {
 }
 
 impl GroupState {
-    /// Takes the frames of a snapshot in and checks them, beside the rows in use. What comes of it
-    /// can be installed; otherwise it is overwritten by the next one, or removed by the next start.
-    /// Blocks. Fails without a change if a frame is missing or damaged, or another snapshot is on
-    /// its way.
-    pub(crate) fn stage(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<SnapshotData> {
-        let staged = self.receive(meta, frames)?;
-        Ok(SnapshotData(Source::Staged(staged)))
-    }
-
+    /// Takes the frames of a snapshot in and checks them, beside the rows in use. Blocks. Fails
+    /// without a change if a frame is missing or damaged, or another snapshot is on its way.
     pub(super) fn receive(&self, meta: &SnapshotMeta, frames: Frames) -> io::Result<Staged> {
         // An interrupted transfer gives way.
         drop(self.transfer.try_lock().and_then(|mut slot| slot.take()));

@@ -7,6 +7,7 @@ use crate::types::Vote;
 use crate::{Bootstrap, ClusterNode, Deps};
 use lakeport_env::SystemClock;
 use lakeport_kv::{Durability, Kv, MemKv, WriteBatch};
+use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_metadata::{Freshness, Plane};
 use lakeport_proto::control::{IndexGroupRow, Initialize, NodeRow, NodeState, PoolRow};
 use lakeport_types::{IndexGroupId, NodeId};
@@ -17,10 +18,10 @@ use std::time::Duration;
 fn bootstrap(state: NodeState) -> Bootstrap {
     let command = Initialize {
         cluster_id: bytes::Bytes::from_static(b"sixteen bytes id"),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         nodes: vec![NodeRow {
             node_id: 1,
-            feature_level: 1,
+            feature_level: FEATURE_LEVEL,
             state: state.into(),
             ..NodeRow::default()
         }],

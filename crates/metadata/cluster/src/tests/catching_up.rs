@@ -16,14 +16,11 @@ use std::time::Duration;
 /// What happens to the requests that carry snapshots.
 #[derive(Default)]
 pub(super) struct Script {
-    /// The receiver knows no parts, like a node of an earlier release.
-    is_old: bool,
     /// After so many parts have arrived, all are lost.
     lost_after: Option<usize>,
     /// Parts that arrived, and requests of any kind that did not.
     parts: Vec<Bytes>,
     n_lost: usize,
-    n_whole: usize,
 }
 
 /// Carries snapshots through the real transport and service.
@@ -61,9 +58,6 @@ impl Calls for Wire {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
-        if self.net.script.lock().is_old {
-            return Err(refused("not understood"));
-        }
         let service = self.service(to);
         service.call(CALLER, method, request, allowed).await.map_err(refused)
     }
@@ -77,7 +71,7 @@ impl Calls for Wire {
         allowed: Duration,
     ) -> Result<Frame, Error> {
         let frames: Vec<Frame> = frames.collect().await;
-        let loses_response = arrive(&self.net.script, method, &frames)?;
+        let loses_response = arrive(&self.net.script, &frames)?;
         let (service, frames) = (self.service(to), Frames::here(stream::iter(frames)));
         let response = service.take(CALLER, method, frames, allowed).await;
         if loses_response { Err(lost()) } else { response.map_err(refused) }
@@ -97,12 +91,8 @@ impl Calls for Wire {
 }
 
 /// Counts a request, and tells whether its response is lost.
-fn arrive(script: &Mutex<Script>, method: &str, frames: &[Frame]) -> Result<bool, Error> {
+fn arrive(script: &Mutex<Script>, frames: &[Frame]) -> Result<bool, Error> {
     let mut script = script.lock();
-    if method == "snapshot" {
-        script.n_whole += 1;
-        return Ok(false);
-    }
     if script.lost_after == Some(script.parts.len()) {
         script.n_lost += 1;
         return Err(lost());
@@ -171,16 +161,5 @@ async fn an_interrupted_snapshot_resumes_and_the_log_after_it_is_kept() {
     // Only the part whose response was lost came twice.
     assert_eq!(parts.len(), 4);
     assert!(parts[0] != parts[1] && parts[1] == parts[2] && parts[2] != parts[3]);
-    cluster.check_alive();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_an_earlier_release_gets_the_snapshot_in_one_request() {
-    let (cluster, _) = with_a_member_behind().await;
-    cluster.net.script.lock().is_old = true;
-    cluster.heal();
-    cluster.settle(161).await;
-    let script = cluster.net.script.lock();
-    assert!(script.n_whole > 0 && script.parts.is_empty());
     cluster.check_alive();
 }

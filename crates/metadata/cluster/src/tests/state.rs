@@ -120,8 +120,9 @@ async fn a_store_that_fails_under_a_snapshot_ends_the_node() {
     let (fatal, reports) = hook();
     let target = GroupState::open(PLANE, Arc::new(mem.clone()), Arc::new(Journal), fatal).unwrap();
     mem.fail();
-    let frames = snapshot.snapshot.into_frames();
-    assert!(target.stage(&snapshot.meta, frames).is_err());
+    let frames: Vec<_> = snapshot.snapshot.into_frames().map(Result::unwrap).collect();
+    let of = (crate::types::Vote::new(1, 1), snapshot.meta);
+    assert!(target.receive_part(of, 0, &frames).is_err());
     assert_eq!(reports.lock().len(), 1);
 }
 

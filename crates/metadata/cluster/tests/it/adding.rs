@@ -1,9 +1,8 @@
 //! Index groups that come after the bootstrap.
 
 use crate::support::{bootstrap, create, deps, settings};
-use lakeport_cluster::{ClusterNode, Settings};
+use lakeport_cluster::ClusterNode;
 use lakeport_kv::{Kv, MemKv};
-use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{
     AddIndexGroups, IndexGroupRow, command::Kind as Command, outcome::Kind as Outcome,
@@ -14,10 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const NEW: IndexGroupId = IndexGroupId(7);
-
-fn newest() -> Settings {
-    Settings { feature_level: FEATURE_LEVEL, ..settings().0 }
-}
 
 async fn has_begun(client: &dyn MetadataClient) {
     let begins = async {
@@ -35,10 +30,7 @@ async fn has_begun(client: &dyn MetadataClient) {
 #[tokio::test]
 async fn a_group_that_is_added_takes_buckets_and_stays() {
     let kv: Arc<dyn Kv> = Arc::new(MemKv::with_crashes());
-    let mut bootstrap = bootstrap(3);
-    bootstrap.command.feature_level = FEATURE_LEVEL;
-    bootstrap.command.nodes[0].feature_level = FEATURE_LEVEL;
-    let node = ClusterNode::initialize(bootstrap, newest(), deps(&kv)).await.unwrap();
+    let node = ClusterNode::initialize(bootstrap(3), settings().0, deps(&kv)).await.unwrap();
     let group = IndexGroupRow { index_group: NEW.0, voters: vec![1], ..IndexGroupRow::default() };
     let add = Command::AddIndexGroups(AddIndexGroups { groups: vec![group] });
     let added = node.client().propose_control(add).await.unwrap();
@@ -50,7 +42,7 @@ async fn a_group_that_is_added_takes_buckets_and_stays() {
     node.shutdown().await;
     drop(node);
 
-    let node = ClusterNode::start(newest(), deps(&kv)).await.unwrap();
+    let node = ClusterNode::start(settings().0, deps(&kv)).await.unwrap();
     let ask = query::Kind::GetBucket(GetBucket { bucket_id: 1 });
     let found = node.client().query_index(NEW, ask).await.unwrap();
     assert!(matches!(found, answer::Kind::Bucket(_)), "{found:?}");

@@ -10,6 +10,7 @@ mod adding;
 mod beginning;
 mod bootstrap;
 mod crash;
+mod floor;
 mod freshness;
 mod guard;
 mod proposals;

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use lakeport_cluster::{Bootstrap, ClusterNode, Deps, Error, FAMILIES, Settings};
 use lakeport_env::{Clock, ManualClock, SystemClock};
 use lakeport_kv::{Durability, Error as KvError, Family, Kv, MemKv, Rows, WriteBatch};
+use lakeport_metadata::control::FEATURE_LEVEL;
 use lakeport_metadata::{MetadataClient, MetadataError};
 use lakeport_proto::control::{IndexGroupRow, Initialize, NodeRow, PoolRow};
 use lakeport_proto::index::{
@@ -24,13 +25,13 @@ pub fn bootstrap(n: u32) -> Bootstrap {
         node_id: 1,
         cluster_address: "127.0.0.1:9010".into(),
         api_address: "127.0.0.1:9000".into(),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         ..NodeRow::default()
     };
     let pool = PoolRow { pool_id: 1, name: "default".into(), ..PoolRow::default() };
     let command = Initialize {
         cluster_id: Bytes::from_static(b"sixteen bytes id"),
-        feature_level: 1,
+        feature_level: FEATURE_LEVEL,
         nodes: vec![node],
         pools: vec![pool],
         index_groups: (1..=n).map(index_group).collect(),

@@ -31,7 +31,7 @@ pub struct ClockStatus {
     /// The cluster time. It keeps running during a pause.
     pub trusted: TimestampMs,
     pub paused: Option<ClockPaused>,
-    /// Whether the control plane has recorded the cluster time, which it does from feature level 11 on.
+    /// Whether the control plane has recorded the cluster time, which its leader does soon after a bootstrap or an upgrade.
     pub is_recorded: bool,
     /// How much later than their date compliance retentions from before a jump or a downtime end, at most.
     pub compliance_delay: Duration,

@@ -7,7 +7,6 @@ use uuid::Uuid;
 
 pub(crate) const CLUSTER: u8 = 0x01;
 pub(crate) const COUNTERS: u8 = 0x02;
-pub(crate) const UNBOUND_TABLES: u8 = 0x03;
 pub(crate) const SITE: u8 = 0x04;
 pub(crate) const NODE: u8 = 0x10;
 pub(crate) const DRIVE: u8 = 0x11;

@@ -97,10 +97,6 @@ pub const TABLE_OPTIONS_BYTES_MAX: usize = 128 * 1024;
 pub const SCHEMA_SOURCE_BYTES_MAX: usize = 256 * 1024;
 /// Shared tables and volumes of the whole cluster.
 pub const SHARED_TABLES_MAX: u64 = 2_000_000;
-/// Bytes of shared tables that one command binds to the tables of the catalog that are meant. A row has some 170 bytes
-/// with short names, and up to 64 KiB more with a description: 100,000 of them are 17 MB, or 6 GB. What a command changes is
-/// one batch of the store, which takes no more than 64 MiB, and a node that can't apply a command stops.
-pub const BOUND_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Recipients, those made for one token of one share included.
 pub const RECIPIENTS_MAX: u64 = 200_000;
 /// Recipients granted one share: removing the share removes the grants in one entry.

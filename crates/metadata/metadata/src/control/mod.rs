@@ -44,14 +44,7 @@ pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
 pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
-pub use level::{
-    ACCESS_INTENT, BOUNDED_RETENTION, BUCKET_GOVERNANCE, CLOSED_GROUPS_COLOCATED, CONTENT_HISTORY,
-    DELETES_CONVERTED, FEATURE_LEVEL, INDEX_GROUPS_ADDED, KAFKA_TARGETS, LDAP_SIGN_IN,
-    NODES_REJOIN, OBJECTS_RESTRIPED, PLACEMENT_FENCES, PROTECTION, REBUILD_BY_LOCALITY,
-    RECIPIENT_SETTINGS, RECOVERY_WINDOW, REPLICATION, RETIRED_LAYOUTS, SEALING_KEY_ROTATED,
-    SHARE_HISTORY, SHARE_RULE, SHARED_BY_UUID, SHARED_VIEWS, SHARES_END_WITH_TABLE,
-    SHARING_OPTIONS, SHARING_RULES, SMALL_CELLS, TABLE_LOCATIONS, level_of,
-};
+pub use level::{FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS};
 pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;

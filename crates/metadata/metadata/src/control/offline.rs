@@ -2,7 +2,7 @@
 
 use super::keys as key;
 use super::rows::lookup;
-use super::{ControlMachine, ControlView, ReadError};
+use super::{ControlMachine, ControlView, OLDEST_FEATURE_LEVEL, ReadError};
 use crate::machine::{ApplyContext, ApplyError, Overlay, StateMachine};
 use bytes::Bytes;
 use lakeport_kv::{Durability, Family, Kv, MemKv, WriteBatch};
@@ -42,12 +42,12 @@ impl OfflineControl {
 
     /// Applies a command at the backup's time, so that every node gets the same rows. Returns a refusal.
     ///
-    /// A restriction is repeated even if it needs a higher feature level than the backup has.
+    /// The command follows the rules of the level at which the restored store will serve.
     pub fn apply(&mut self, command: command::Kind) -> Result<Option<Refused>, ApplyError> {
         let cluster_key = key::single(key::CLUSTER);
         let cluster = lookup::<ClusterRow>(&*self.kv.rows(ROWS), "cluster", &cluster_key)?
             .unwrap_or_default();
-        let feature_level = cluster.feature_level.max(super::level_of(&command));
+        let feature_level = cluster.feature_level.max(OLDEST_FEATURE_LEVEL);
         self.load(&cluster_key, &ClusterRow { feature_level, ..cluster.clone() }.encode_to_vec())?;
         let context = ApplyContext { index: 0, term: 0, stamp: self.view()?.committed_time() };
         let rows = self.kv.rows(ROWS);

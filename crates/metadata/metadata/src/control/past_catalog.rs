@@ -20,7 +20,7 @@ const TAGS: [u8; 4] = [key::WAREHOUSE, key::NAMESPACE, key::ENTRY, key::PAST_CAT
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_ROWS: usize = 1_000;
 
-/// Whether a row belongs to the undo log, which stores below [`super::RECOVERY_WINDOW`] don't know.
+/// Whether a row belongs to the undo log, which stores below feature level 16 don't know.
 pub fn is_history(row_key: &[u8]) -> bool {
     row_key.first() == Some(&key::PAST_CATALOG)
 }

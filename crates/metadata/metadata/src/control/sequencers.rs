@@ -2,7 +2,7 @@
 //! event looks like a repeat of theirs, whatever the clocks say.
 
 use super::replicated::EVENT_TARGET_PREFIX;
-use super::{BOUNDED_RETENTION, ControlView, ReadError};
+use super::{ControlView, ReadError};
 use lakeport_proto::control::{SetSetting, command};
 
 /// As a setting, it reaches replicas and access snapshots. It can't be changed with `admin config`.
@@ -29,11 +29,10 @@ impl ControlView {
         Ok(self.sealed_secrets()?.iter().any(|row| row.name.starts_with(EVENT_TARGET_PREFIX)))
     }
 
-    /// The command that raises the epoch; `None` if nobody gets events, or if some nodes would ignore it.
+    /// The command that raises the epoch; `None` if nobody gets events.
     pub fn raise_sequencer_epoch(&self, step: u64) -> Result<Option<command::Kind>, ReadError> {
         let (key, value) = (EPOCH_SETTING.to_owned(), (self.sequencer_epoch()? + step).to_string());
         let set = SetSetting { key, value, source: "store".to_owned(), ..SetSetting::default() };
-        Ok((self.has_event_targets()? && self.has_level(BOUNDED_RETENTION)?)
-            .then_some(command::Kind::SetSetting(set)))
+        Ok(self.has_event_targets()?.then_some(command::Kind::SetSetting(set)))
     }
 }

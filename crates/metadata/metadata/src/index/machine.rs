@@ -29,12 +29,12 @@ impl IndexMachine {
         Self::encode_timed(command, None)
     }
 
-    /// As [`Self::encode_command`], with the cluster time. Nodes below feature level 11 would ignore it.
+    /// As [`Self::encode_command`], with the cluster time.
     pub fn encode_timed(command: index::command::Kind, time: Option<ClusterTime>) -> Vec<u8> {
         Self::encode_sourced(command, time, None)
     }
 
-    /// As [`Self::encode_timed`], with what events say of the request. Nodes below feature level 16 would ignore it.
+    /// As [`Self::encode_timed`], with what events say of the request.
     pub fn encode_sourced(
         command: index::command::Kind,
         time: Option<ClusterTime>,

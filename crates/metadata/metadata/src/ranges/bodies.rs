@@ -55,7 +55,7 @@ pub async fn list_bodies(
 }
 
 /// As [`list_bodies`], over all ranges of a bucket, even if they move between pages. After `STALE_RANGE`, repeat it
-/// with a newer map. Needs feature level 17.
+/// with a newer map.
 pub async fn scan_bodies(
     client: &dyn MetadataClient,
     map: &RangeMap,

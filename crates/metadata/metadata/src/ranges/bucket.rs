@@ -1,9 +1,8 @@
-//! What concerns a bucket as a whole: its settings, its quota, its deletion and its backup.
+//! What concerns a bucket as a whole: its settings, its quota and its deletion.
 
 use super::call::{self, RangeError, unexpected};
 use super::map::RangeMap;
-use crate::control::{ControlView, PROTECTION, ReadError};
-use crate::{Freshness, MetadataClient, MetadataError};
+use crate::{MetadataClient, MetadataError};
 use futures::future::{join_all, try_join_all};
 use lakeport_proto::index::range_command::Kind;
 use lakeport_proto::index::{
@@ -11,10 +10,6 @@ use lakeport_proto::index::{
     GetBucket, Reason, SetUsageElsewhere, answer, command, outcome, query,
 };
 use lakeport_types::IndexGroupId;
-
-pub(super) fn has_level(view: &ControlView) -> Result<bool, ReadError> {
-    Ok(view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION))
-}
 
 async fn row_in(
     client: &dyn MetadataClient,
@@ -234,30 +229,7 @@ async fn tell_copies(
     Ok(())
 }
 
-/// The command after which a group's versions get a commit order above `at_least`. Needs feature level 11.
+/// The command after which a group's versions get a commit order above `at_least`.
 pub fn raise_order(at_least: u64) -> command::Kind {
     call::wrap(Kind::RaiseOrder(at_least))
-}
-
-/// Counts the steps between groups. Snapshots of all groups that were taken between two equal stamps fit together.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BackupStamp {
-    epochs: Vec<u64>,
-    n_commands: Vec<(IndexGroupId, u64)>,
-}
-
-pub async fn backup_stamp(client: &dyn MetadataClient) -> Result<BackupStamp, RangeError> {
-    let view = client.control(Freshness::Linearizable).await?;
-    let mut stamp = BackupStamp::default();
-    let Some(map) = view.map()?.filter(|map| map.cluster.feature_level >= PROTECTION) else {
-        return Ok(stamp);
-    };
-    stamp.epochs = view.ranged_buckets()?.iter().map(|map| map.epoch).collect();
-    for group in map.index_groups.keys() {
-        let n_commands = call::state(client, *group, 0).await?.n_range_commands;
-        if n_commands > 0 {
-            stamp.n_commands.push((*group, n_commands));
-        }
-    }
-    Ok(stamp)
 }

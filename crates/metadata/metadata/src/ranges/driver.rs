@@ -32,7 +32,7 @@ pub enum Progress {
 
 /// Begins to move the keys from `start` up to `end` (empty: no bound), which lie in one range.
 /// [`advance`] does the work. Fails with [`RangeError::Refused`] while another move of the bucket
-/// is in progress, and below feature level 11.
+/// is in progress.
 pub async fn begin_move(
     client: &dyn MetadataClient,
     bucket: &str,
@@ -41,13 +41,6 @@ pub async fn begin_move(
     target: IndexGroupId,
 ) -> Result<RangeMove, RangeError> {
     let view = client.control(Freshness::Linearizable).await?;
-    if !bucket::has_level(&view)? {
-        return Err(RangeError::Refused {
-            reason: control::Reason::WrongState,
-            detail: "key ranges need feature level 11; finish the upgrade of all nodes first"
-                .to_owned(),
-        });
-    }
     let source = view.bucket(bucket)?.map(|bucket| view.range_map(&bucket)).transpose()?;
     let wanted = RangeMoveRow {
         start: start.to_owned(),

@@ -2,7 +2,7 @@
 
 use super::call::{self, RangeError, unexpected};
 use crate::index::{held_by_body, held_by_part};
-use crate::{Freshness, MetadataClient, MetadataError};
+use crate::{MetadataClient, MetadataError};
 use bytes::Bytes;
 use lakeport_env::Mutant;
 use lakeport_proto::index::range_command::Kind;
@@ -86,7 +86,7 @@ pub(super) async fn cancel(client: &dyn MetadataClient, holder: IndexGroupId, ho
     }
 }
 
-/// Proposes to `group` a `CommitVersion` or `CommitPart` whose body belongs to another group. Needs feature level 11.
+/// Proposes to `group` a `CommitVersion` or `CommitPart` whose body belongs to another group.
 ///
 /// After `STALE_RANGE` or `STALE_REVISION` call it again, even if the key is then back at the write's home. The shards of a new write are collected
 /// if it is not committed: the caller must not remove them.
@@ -100,12 +100,6 @@ pub async fn commit_shared(
         Ok(found) => found,
         Err(plain) => return client.propose_index(group, *plain).await,
     };
-    if !super::bucket::has_level(&client.control(Freshness::Confirmed).await?)? {
-        return Ok(outcome::Kind::Refused(Refused {
-            reason: Reason::InvalidCommand.into(),
-            detail: "sharing bytes between index groups needs feature level 11".to_owned(),
-        }));
-    }
     let new_write = write.filter(|_| origin == Origin::NewWrite);
     let acquired = match acquire(client, group, vec![held], new_write).await {
         Ok(Ok(acquired)) => acquired,
@@ -186,9 +180,6 @@ pub async fn deliver_releases(
     client: &dyn MetadataClient,
     group: IndexGroupId,
 ) -> Result<usize, RangeError> {
-    if !super::bucket::has_level(&client.control(Freshness::Confirmed).await?)? {
-        return Ok(0);
-    }
     let answer::Kind::Releases(page) =
         call::ask(client, group, range_query::Kind::Releases(ListReleases {})).await?
     else {

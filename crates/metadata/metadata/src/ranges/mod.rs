@@ -17,10 +17,7 @@ mod measure;
 mod tests;
 
 pub use bodies::{list_bodies, move_part, refresh_flushed, scan_bodies, set_home};
-pub use bucket::{
-    BackupStamp, backup_stamp, close_bucket, prepare_quota, raise_order, reopen_bucket,
-    sync_settings, usage,
-};
+pub use bucket::{close_bucket, prepare_quota, raise_order, reopen_bucket, sync_settings, usage};
 pub use call::RangeError;
 pub use driver::{Progress, abort_move, advance, begin_move, is_catching_up};
 pub use holds::{Origin, commit_shared, deliver_releases};

@@ -1,5 +1,6 @@
 //! Names of buckets.
 
+use crate::levels::BOUNDED_RETENTION;
 use crate::world::World;
 use bytes::Bytes;
 use lakeport_metadata::control::limits::BUCKET_DELETE_TAKEOVER_MS;
@@ -177,7 +178,7 @@ fn lists_page_and_filter() {
 
 #[test]
 fn a_deleted_bucket_counts_toward_the_limit_while_a_window_keeps_it() {
-    use lakeport_metadata::control::{BOUNDED_RETENTION, limits::BUCKETS_MAX, replicated::tag};
+    use lakeport_metadata::control::{limits::BUCKETS_MAX, replicated::tag};
     let mut world = crate::publishing::world_at(BOUNDED_RETENTION);
     let bucket_id = create(&mut world, "gone");
     world.done(begin_delete("gone", bucket_id));
@@ -193,7 +194,6 @@ fn a_deleted_bucket_counts_toward_the_limit_while_a_window_keeps_it() {
 
 #[test]
 fn a_recovery_skips_the_ids_of_buckets_that_it_may_have_lost() {
-    use lakeport_metadata::control::BOUNDED_RETENTION;
     use lakeport_proto::control::{HistoryCommand, history_command};
     for (level, n_skipped) in [(BOUNDED_RETENTION - 1, 0), (BOUNDED_RETENTION, 1 << 20)] {
         let mut world = crate::publishing::world_at(level);

@@ -89,8 +89,7 @@ pub(crate) fn commands() -> Vec<Kind> {
     ]
 }
 
-/// Tables of the catalog that are shared by their names until the cluster comes to feature level 4, and by their
-/// UUIDs from then on.
+/// Tables of the catalog that are shared by their UUIDs, as they are from feature level 4 on.
 pub(crate) fn shared_tables() -> Vec<Kind> {
     let share = |number, name: &str, table_uuid| {
         let source = UniformSource {
@@ -111,11 +110,11 @@ pub(crate) fn shared_tables() -> Vec<Kind> {
         })
     };
     vec![
-        share(13, "orders", Bytes::new()),
-        share(14, "missing", Bytes::new()),
         start(1, 4),
         start(2, 4),
         Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level: 4 }),
+        share(13, "orders", Bytes::new()),
+        share(14, "missing", Bytes::new()),
         share(15, "renamed", id(1)),
     ]
 }

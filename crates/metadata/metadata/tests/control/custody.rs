@@ -1,8 +1,9 @@
 //! Drives change their node, and nodes report their metadata copies.
 
 use crate::golden::assert_history;
+use crate::levels::NODES_REJOIN;
 use crate::world::{World, drive, id, initialize, join, uuid};
-use lakeport_metadata::control::{ClusterMap, NODES_REJOIN};
+use lakeport_metadata::control::ClusterMap;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AddDrive, AttachDrive, DriveRow, DriveState, MetadataCopies, MovePosition, NodeRow, NodeState,

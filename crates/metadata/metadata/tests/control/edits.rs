@@ -1,10 +1,11 @@
 //! Preconditions, the record of edits, and scratch states.
 
-use crate::world::{T0, World, initialize};
+use crate::levels::{BOUNDED_RETENTION, SHARE_RULE};
+use crate::world::{T0, World, id, initialize};
 use lakeport_metadata::control::edits::{EDIT_BYTES_MAX, Object};
-use lakeport_metadata::control::{ControlMachine, SHARE_RULE, Scratch, basis_revision};
+use lakeport_metadata::control::{ControlMachine, Scratch, basis_revision};
 use lakeport_proto::control::command::Kind;
-use lakeport_proto::control::{Edit, EditRow, Reason, SetSetting};
+use lakeport_proto::control::{CreateShare, Edit, EditRow, Reason, SetSetting};
 use lakeport_types::TimestampMs;
 use prost::Message;
 
@@ -49,10 +50,9 @@ fn edit(command: Kind, required: u64, compared: u64, changes: &[&str]) -> Kind {
 }
 
 #[test]
-fn an_edit_needs_its_level_its_revision_and_a_plain_command() {
+fn an_edit_needs_its_revision_and_a_plain_command() {
     let first = world_at(SHARE_RULE).1;
     for (level, command, reason) in [
-        (SHARE_RULE - 1, edit(set("1"), 0, 0, &[]), Reason::WrongState),
         (SHARE_RULE, edit(set("1"), first + 1, 0, &[]), Reason::StaleRevision),
         (SHARE_RULE, edit(edit(set("1"), 0, 0, &[]), 0, 0, &[]), Reason::InvalidCommand),
     ] {
@@ -106,4 +106,19 @@ fn the_record_is_encoded_as_released() {
         changes: vec!["c".to_owned()],
     };
     assert_eq!(row.encode_to_vec(), b"\x0a\x02\x20a\x10\x01\x18\x02\x20\x03\x2a\x01b\x32\x01c");
+}
+
+/// 0.3.0 proposed such an edit at a held level, and a replay of its log must have the same outcome.
+#[test]
+fn an_edit_of_a_command_above_the_level_is_refused() {
+    let create = Kind::CreateShare(CreateShare {
+        share_id: id(1),
+        name: "sales".to_owned(),
+        prunes_before_copy: true,
+        ..CreateShare::default()
+    });
+    let command =
+        Kind::Edit(Edit { command: ControlMachine::encode(create).into(), ..Edit::default() });
+    world_at(BOUNDED_RETENTION - 1).0.refused(command.clone(), Reason::WrongState);
+    world_at(BOUNDED_RETENTION).0.done(command);
 }

@@ -1,7 +1,8 @@
 //! Nodes join and leave, votes move, pools get new layouts.
 
+use crate::levels::{CLOSED_GROUPS_COLOCATED, INDEX_GROUPS_ADDED};
 use crate::world::{World, drive, id, initialize, join, uuid};
-use lakeport_metadata::control::{CLOSED_GROUPS_COLOCATED, INDEX_GROUPS_ADDED, IndexGroup};
+use lakeport_metadata::control::IndexGroup;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::outcome::Kind as Outcome;
 use lakeport_proto::control::{
@@ -52,14 +53,6 @@ fn add(world: &mut World, address: u16, drives: &[u128]) -> u64 {
         Outcome::NodeAdded(added) => added.node_id,
         other => panic!("{other:?}"),
     }
-}
-
-#[test]
-fn nothing_of_it_happens_before_every_node_understands_it() {
-    let mut world = World::bootstrapped();
-    world.refused(Kind::AddNode(join(2, &[20])), Reason::WrongState);
-    world.refused(leaving(1, true, false), Reason::WrongState);
-    world.refused(voters(0, &[1]), Reason::WrongState);
 }
 
 #[test]
@@ -171,7 +164,6 @@ fn index_groups_are_added_and_begin_once() {
             based_on: None,
         })
     };
-    world.refused(more(&[7], &[1]), Reason::WrongState);
     world.done(Kind::StartIncarnation(StartIncarnation {
         node_id: 1,
         feature_level: INDEX_GROUPS_ADDED,

@@ -49,7 +49,6 @@ pub(crate) fn delete(name: &str) -> Kind {
 
 fn world() -> World {
     let mut world = World::bootstrapped();
-    world.refused(put(row("sso")), Reason::WrongState);
     world.done(Kind::StartIncarnation(StartIncarnation {
         node_id: 1,
         feature_level: 3,

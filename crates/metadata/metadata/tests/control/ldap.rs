@@ -1,13 +1,12 @@
 //! Feature level 18: users and groups of an LDAP directory.
 
 use crate::golden::assert_history;
+use crate::levels::LDAP_SIGN_IN;
 use crate::world::{World, initialize, sealed};
-use lakeport_metadata::control::{LDAP_CONFIG, LDAP_SIGN_IN};
 use lakeport_proto::control::LdapState::{self, LdapActive, LdapDisabled, LdapMissing};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
-    AccessKeyRow, GroupRow, LdapAccount, PutAccessKey, PutGroup, PutSealedSecret, PutUser, Reason,
-    UserRow,
+    AccessKeyRow, GroupRow, LdapAccount, PutAccessKey, PutGroup, PutUser, Reason, UserRow,
 };
 
 const ANA: &str = "ldap:uid=ana,dc=x";
@@ -51,14 +50,6 @@ fn key() -> Kind {
         ..AccessKeyRow::default()
     };
     Kind::PutAccessKey(PutAccessKey { key: Some(row), based_on: None })
-}
-
-#[test]
-fn nothing_is_stored_below_the_level() {
-    let config = PutSealedSecret { name: LDAP_CONFIG.into(), secret: sealed("{}"), based_on: None };
-    for command in [group(), member(ANA, None), Kind::PutSealedSecret(config)] {
-        at_level(LDAP_SIGN_IN - 1).refused(command, Reason::WrongState);
-    }
 }
 
 #[test]

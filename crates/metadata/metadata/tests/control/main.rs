@@ -22,6 +22,7 @@ mod identity_providers;
 mod invariants;
 mod lake;
 mod ldap;
+mod levels;
 mod limits;
 mod map;
 mod namespaces;

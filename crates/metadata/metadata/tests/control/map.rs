@@ -123,6 +123,20 @@ fn every_life_of_a_node_has_its_own_number() {
 }
 
 #[test]
+fn a_forced_raise_waits_for_no_node_but_ends_at_level_20() {
+    let mut world = World::bootstrapped();
+    let force = |feature_level| Kind::ForceFeatureLevel(RaiseFeatureLevel { feature_level });
+    world.done(crate::world::create_share(1, "sales", vec![]));
+    world.refused(force(21), Reason::InvalidCommand);
+    let revision = world.done(force(20));
+    assert_eq!(world.done(force(20)), revision);
+    assert_eq!(world.view().cluster().unwrap().unwrap().feature_level, 20);
+    assert!(world.view().share_history().is_some(), "the migrations of a raise have run");
+    world.refused(start(1, 18), Reason::WrongState);
+    world.done(start(1, 21));
+}
+
+#[test]
 fn a_feature_level_waits_for_every_node() {
     let mut world = World::bootstrapped();
     let raise = |feature_level| Kind::RaiseFeatureLevel(RaiseFeatureLevel { feature_level });

@@ -129,7 +129,6 @@ fn warehouses_are_made_and_removed_once() {
             once: request(1, 1),
         })
     };
-    world.refused(create(LAKE), Reason::WrongState);
     for command in raise_level_to(4) {
         world.done(command);
     }

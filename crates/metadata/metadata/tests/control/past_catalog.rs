@@ -2,9 +2,9 @@
 
 use crate::golden::assert_history;
 use crate::lake::{change, commit, lake, new, raise_level_to, remove, rename, table};
+use crate::levels::RECOVERY_WINDOW;
 use crate::world::{World, create_share, delta_table, id};
 use bytes::Bytes;
-use lakeport_metadata::control::RECOVERY_WINDOW;
 use lakeport_metadata::control::past_catalog::{CatalogAsOf, is_history, page};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::entry_change::Change;

@@ -3,10 +3,9 @@
 use crate::bound_tables::{add, row, shared};
 use crate::golden::assert_history;
 use crate::lake::{change, commit, lake, new, raise_level_to, table};
+use crate::levels::{SHARE_RULE, SHARING_RULES};
 use crate::world::{World, create_share, delta_table, id, uuid};
-use lakeport_metadata::control::{
-    Publishing, SHARE_RULE, SHARING_RULES, ShareRule, basis_revision, level_of, properties_row,
-};
+use lakeport_metadata::control::{Publishing, ShareRule, basis_revision, properties_row};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     NewTable, Publish, PublishedVersion, PutRecipient, Reason, RecipientSettings, TableOptions,
@@ -108,7 +107,6 @@ fn level_13_commands_leave_the_recorded_rows() {
         put_recipient("a", 0),
         publish(4),
     ];
-    assert!(commands.iter().all(|command| level_of(command) == SHARING_RULES));
     commands.extend([change(vec![table("a.t", commit(1, "t", 1))]), publish(6)]);
     assert_history(world(), commands, 0x02..0xa3, "tests/data/v1/control-level-13.txt");
 }
@@ -157,7 +155,6 @@ fn level_15_commands_leave_the_recorded_rows() {
     let options = Some(TableOptions { exempt: true, ..TableOptions::default() });
     let exempt = add(vec![NewTable { options, ..shared(12, "exempt", id(1)) }]);
     let commands = vec![exempt, set_rule("a = 1"), freeze()];
-    assert!(commands.iter().all(|command| level_of(command) == SHARE_RULE));
     assert_history(
         world_at(SHARE_RULE),
         commands,

@@ -2,9 +2,9 @@
 
 use crate::golden::assert_history;
 use crate::lake::raise_level_to;
+use crate::levels::{RECIPIENT_SETTINGS, SHARE_HISTORY};
 use crate::world::{T0, World, create_share, create_token, hash, id, uuid};
 use bytes::Bytes;
-use lakeport_metadata::control::{RECIPIENT_SETTINGS, SHARE_HISTORY};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     ActivateToken, CreateToken, Federation, IssueToken, LastUse, PutRecipient, RateLimits, Reason,
@@ -93,7 +93,6 @@ fn used(token: u128, at_ms: u64) -> Kind {
 fn shared() -> World {
     let mut world = World::bootstrapped();
     world.done(create_share(1, "sales", vec![]));
-    world.refused(Kind::PutRecipient(create(ACME, "acme")), Reason::WrongState);
     for command in raise_level_to(RECIPIENT_SETTINGS) {
         world.done(command);
     }

@@ -1,9 +1,10 @@
 //! What is remembered of removed tokens, and previews of commands.
 
+use crate::levels::PROTECTION;
 use crate::world::{T0, World, create_share, create_token, hash, id, initialize, uuid};
 use bytes::Bytes;
+use lakeport_metadata::control::ControlMachine;
 use lakeport_metadata::control::limits::REMOVED_TOKENS_MAX;
-use lakeport_metadata::control::{ControlMachine, PROTECTION};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{CreateRecipient, CreateToken, RemoveRecipient, RemoveToken};
 use lakeport_types::TimestampMs;

@@ -1,8 +1,8 @@
 //! Feature level 17: placement groups of superseded layouts are retired.
 
 use crate::golden::assert_history;
+use crate::levels::RETIRED_LAYOUTS;
 use crate::world::{World, initialize};
-use lakeport_metadata::control::RETIRED_LAYOUTS;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AddPlacementGroups, OpenLayout, PlacementGroupState, Reason, RetirePlacementGroups,
@@ -58,7 +58,6 @@ fn a_superseded_group_is_not_opened_again() {
     world.done(open(3));
 
     let mut older = expanded(RETIRED_LAYOUTS - 1);
-    older.refused(retire(&[1]), Reason::WrongState);
     older.done(open(1));
 }
 

@@ -13,7 +13,6 @@ use prost::Message;
 
 fn at_level_9() -> World {
     let mut world = World::bootstrapped();
-    world.refused(Kind::ResealSecrets(start("2")), Reason::WrongState);
     world.done(Kind::StartIncarnation(StartIncarnation {
         node_id: 1,
         feature_level: 9,

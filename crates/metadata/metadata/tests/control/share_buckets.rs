@@ -1,8 +1,9 @@
 //! Feature level 11: a share is bound to its buckets, and a table remembers its names.
 
 use crate::lake::{lake, new, raise_level_to, rename, table};
+use crate::levels::{BUCKET_GOVERNANCE, PROTECTION, RECOVERY_WINDOW};
 use crate::world::{World, create_share, delta_table, id, uuid};
-use lakeport_metadata::control::{BUCKET_GOVERNANCE, PROTECTION, RECOVERY_WINDOW, TableOptions};
+use lakeport_metadata::control::TableOptions;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AlterTable, BeginCreateBucket, BeginDeleteBucket, BoundBucket, FinishCreateBucket,
@@ -128,20 +129,6 @@ fn the_bucket_of_an_allowed_location_is_bound_too() {
     assert_eq!(served(&world), [false, true]);
     world.done(alter(TableOptions::default()));
     assert_eq!(served(&world), [true, true]);
-}
-
-#[test]
-fn sharing_by_name_needs_the_level() {
-    let by_name = alter(TableOptions { by_name: true, ..TableOptions::default() });
-    shared_at(BUCKET_GOVERNANCE).refused(by_name.clone(), Reason::WrongState);
-    shared_at(PROTECTION).done(by_name);
-}
-
-#[test]
-fn self_contained_files_need_the_level() {
-    let command = alter(TableOptions { self_contained: true, ..TableOptions::default() });
-    shared_at(BUCKET_GOVERNANCE).refused(command.clone(), Reason::WrongState);
-    shared_at(PROTECTION).done(command);
 }
 
 #[test]

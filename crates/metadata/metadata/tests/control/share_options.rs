@@ -2,10 +2,9 @@
 
 use crate::invariants;
 use crate::lake::raise_level_to;
+use crate::levels::{SHARED_VIEWS, SHARING_OPTIONS};
 use crate::world::{World, id, uuid};
-use lakeport_metadata::control::{
-    SHARED_VIEWS, SHARING_OPTIONS, SharedTable, SharedView, TableOptions, ViewColumn,
-};
+use lakeport_metadata::control::{SharedTable, SharedView, TableOptions, ViewColumn};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{
     AlterTable, Command, Reason, RemoveShare, SetSchemaSource, TableName, UpdateShare, VolumeRow,
@@ -22,7 +21,6 @@ fn golden() -> Kind {
 
 fn world() -> World {
     let mut world = World::bootstrapped();
-    world.refused(golden(), Reason::WrongState);
     for command in raise_level_to(SHARING_OPTIONS) {
         world.done(command);
     }
@@ -47,7 +45,6 @@ fn a_view_needs_its_level_and_revokes_urls_only_if_it_gives_something_else() {
         update(UpdateShare { alter_tables: vec![table], ..UpdateShare::default() })
     };
     let (mut world, mut view) = (world(), SharedView::default());
-    world.refused(alter(&view), Reason::WrongState);
     for command in raise_level_to(SHARED_VIEWS) {
         world.done(command);
     }

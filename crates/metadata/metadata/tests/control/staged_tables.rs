@@ -1,8 +1,8 @@
 //! The locations of tables that are staged.
 
 use crate::lake::{LAKE, lake, lake_id, new, raise_level_to, table};
+use crate::levels::PROTECTION;
 use crate::world::{World, id};
-use lakeport_metadata::control::PROTECTION;
 use lakeport_metadata::control::limits::STAGED_TABLE_KEPT_MS;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{Reason, StageTable};
@@ -38,7 +38,6 @@ fn is_staged(world: &World, key: &str, now_ms: u64) -> bool {
 #[test]
 fn a_location_is_staged_until_its_table_is_created_or_abandoned() {
     let mut world = lake();
-    world.refused(stage("x/t"), Reason::WrongState);
     for command in raise_level_to(PROTECTION) {
         world.done(command);
     }

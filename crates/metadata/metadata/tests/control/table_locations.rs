@@ -4,11 +4,10 @@ use crate::invariants;
 use crate::lake::{
     change, commit, facts, lake, lake_id, levels, new, pointer, raise_level_to, remove, table,
 };
+use crate::levels::{PROTECTION, TABLE_LOCATIONS};
 use crate::world::{World, create_share, delta_table, id, uuid};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
-use lakeport_metadata::control::{
-    ControlMachine, LocationKind, PROTECTION, TABLE_LOCATIONS, TableLocations, TableSource,
-};
+use lakeport_metadata::control::{ControlMachine, LocationKind, TableLocations, TableSource};
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
     ChangeLocations, CreateEntry, NewTable, Reason, ReleaseTable, RemoveEntry, SetKmsKey,
@@ -186,9 +185,6 @@ fn below_level_8_a_table_has_one_location() {
     world.entries(vec![table("a.t", new(1, "old"))]);
     world.entries(vec![table("a.t", moved(1, "old", "new", 1))]);
     assert_eq!(owner(&world, "old/x"), None);
-    for newer in [table("a.t", edit(1, &["in"], &[])), table("a.u", restore(2, "u"))] {
-        world.refused(change(vec![newer]), Reason::WrongState);
-    }
 }
 
 #[test]

@@ -5,12 +5,13 @@ use crate::lake::{
     change, change_command, commit, facts, lake, lake_id, new, pointer, raise_level_to, remove,
     requested, table,
 };
+use crate::levels::PROTECTION;
 use crate::world::{World, id, uuid};
+use lakeport_metadata::control::ControlMachine;
 use lakeport_metadata::control::limits::{
     DELTA_TIMESTAMP_MS_MAX, DELTA_VERSIONS_MAX, DELTA_VERSIONS_PER_TABLE_MAX,
     DELTA_VERSIONS_PER_TABLE_MIN, DROPPED_TABLE_BYTES_MAX,
 };
-use lakeport_metadata::control::{ControlMachine, PROTECTION};
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
     CreateEntry, DeltaVersionRow, EntryChange, EntryFacts, EntryKind, Reason, SwapPointer,

@@ -3,10 +3,11 @@
 use crate::bound_tables::{row, shared};
 use crate::golden::assert_history;
 use crate::lake::{change, commit, lake, new, raise_level_to, table};
+use crate::levels::{SHARE_HISTORY, SHARING_RULES};
 use crate::publishing::{publish, set};
 use crate::world::{T0, World, create_share, create_token, delta_table, id, uuid};
+use lakeport_metadata::control::ControlMachine;
 use lakeport_metadata::control::limits::{DELTA_VERSIONS_PER_TABLE_MAX, PROMISES_MAX};
-use lakeport_metadata::control::{ControlMachine, SHARE_HISTORY, SHARING_RULES};
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::history_command::Kind as History;
 use lakeport_proto::control::{

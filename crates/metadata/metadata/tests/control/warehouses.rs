@@ -32,12 +32,6 @@ fn begin_delete(name: &str, bucket_id: u64) -> Kind {
 }
 
 #[test]
-fn the_catalog_waits_for_every_node() {
-    let mut world = World::bootstrapped();
-    world.refused(create_warehouse(LAKE, "lake"), Reason::WrongState);
-}
-
-#[test]
 fn a_bucket_becomes_a_warehouse_once() {
     let mut world = with_buckets(&["lake", "other"]);
     let made = warehouse(&mut world, create_warehouse(LAKE, "lake"));

@@ -1,7 +1,8 @@
 //! Zone labels and witnesses.
 
+use crate::levels::PROTECTION;
 use crate::world::{World, initialize, join};
-use lakeport_metadata::control::{PROTECTION, WITNESS_POOL};
+use lakeport_metadata::control::WITNESS_POOL;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{AddNode, Reason, SetNodeZone};
 use lakeport_types::NodeId;
@@ -56,7 +57,6 @@ fn a_labelled_store_admits_only_labelled_nodes() {
 #[test]
 fn below_their_level_commands_have_the_effect_that_older_nodes_give_them() {
     let mut world = world_at(PROTECTION - 1);
-    world.refused(set(1, "a"), Reason::WrongState);
     world.refused(Kind::AddNode(joining("w", WITNESS_POOL.0)), Reason::InvalidCommand);
     world.apply(Kind::AddNode(joining("b", 1)));
     assert_eq!(zone_of(&world, 2), "");

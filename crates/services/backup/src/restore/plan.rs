@@ -6,7 +6,9 @@ use crate::error::Error;
 use crate::manifest::{BackupId, Summary, print_time};
 use bytes::Bytes;
 use lakeport_metadata::control::sequencers::EPOCH_SETTING;
-use lakeport_metadata::control::{ClusterRows, ControlView, FEATURE_LEVEL, RESTORE_SETTING};
+use lakeport_metadata::control::{
+    ClusterRows, ControlView, FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, RESTORE_SETTING,
+};
 use lakeport_placement::{first_voters, n_voters};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState, SettingRow, SettingValue};
 use lakeport_types::{NodeId, TimestampMs, Zone};
@@ -106,6 +108,10 @@ impl Plan {
                 ..Findings::default()
             },
         };
+        if backup.feature_level < OLDEST_FEATURE_LEVEL {
+            // Earlier releases restore other rows from such a backup, so their nodes must not connect.
+            plan.extend_hash(&OLDEST_FEATURE_LEVEL.to_le_bytes())?;
+        }
         plan.skip_counters();
         plan.place_nodes(surveys, backup.feature_level, now_ms)?;
         let added = plan.place_drives(now_ms);
@@ -150,14 +156,7 @@ impl Plan {
             self.extend_hash(&last.to_le_bytes())?;
             epoch = last;
         }
-        // A node of an earlier release can take part in the restore of an earlier backup, and must write the same rows.
-        if epoch > 0
-            || backup
-                .has_level(lakeport_metadata::control::BOUNDED_RETENTION)
-                .map_err(Error::failed)?
-        {
-            self.put_setting(EPOCH_SETTING, (epoch + 1).to_string());
-        }
+        self.put_setting(EPOCH_SETTING, (epoch + 1).to_string());
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use super::step::{Step, Target};
 use super::timers::{Probes, Timers};
 use crate::cluster::{DriveSpace, HealBacklog};
 use crate::json::print_time;
-use lakeport_metadata::control::{ClusterMap, ControlView, PROTECTION, Position, ReadError};
+use lakeport_metadata::control::{ClusterMap, ControlView, Position, ReadError};
 use lakeport_settings::{REBUILD_AFTER, REBUILD_MAX_DRIVES, REBUILD_MAX_NODES};
 use lakeport_types::{DriveId, NodeId, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +23,6 @@ const NOTICES_MAX: usize = 16;
 pub struct Rules {
     /// `None` if automatic rebuilds are off.
     pub(super) delay: Option<Duration>,
-    /// Whether `delay` was set explicitly, by an operator or at the bootstrap.
-    pub(super) is_chosen: bool,
     pub(super) max_drives: u64,
     pub(super) max_nodes: u64,
     pub(super) holds: Holds,
@@ -34,7 +32,6 @@ impl Rules {
     pub fn read(view: &ControlView) -> Result<Self, ReadError> {
         Ok(Self {
             delay: REBUILD_AFTER.try_get(view)?,
-            is_chosen: view.setting_value(REBUILD_AFTER.name())?.is_some(),
             max_drives: REBUILD_MAX_DRIVES.try_get(view)?,
             max_nodes: REBUILD_MAX_NODES.try_get(view)?,
             holds: Holds::read(view)?.0,
@@ -49,11 +46,8 @@ impl Rules {
         self.holds.0.len()
     }
 
-    /// Returns health notices for the holds, and a hint if rebuilds were never configured.
+    /// Returns health notices for the holds.
     pub fn notices(&self) -> Vec<String> {
-        let suggestion = "automatic rebuilds are off: `lakeport admin config set ALIAS rebuild.after 30m` turns them on, and \
-                          the value `off` hides this notice";
-        let suggestion = (!self.is_chosen).then(|| suggestion.to_owned());
         let holds = self.holds.0.iter().take(NOTICES_MAX).map(|(scope, until)| {
             let until = print_time(TimestampMs(*until));
             match scope.parse::<u64>() {
@@ -61,7 +55,7 @@ impl Rules {
                 Err(_) => format!("the cluster has a maintenance hold until {until}"),
             }
         });
-        suggestion.into_iter().chain(holds).collect()
+        holds.collect()
     }
 }
 
@@ -86,7 +80,7 @@ pub enum Wait {
     Hold,
     /// The outage may be a network partition.
     Partition,
-    /// Too many rebuilds are running, another step comes first, or the feature level is too low.
+    /// Too many rebuilds are running, or another step comes first.
     Limit,
     /// The remaining shards are not known to suffice.
     Unreadable,
@@ -147,7 +141,7 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
                 let left = print_duration(delay - down_for);
                 return Err((Wait::Delay, format!("it has {left} left to return")));
             }
-            check_limits(rules, facts, target, &rebuilding)?;
+            check_limits(rules, target, &rebuilding)?;
             if !decision.steps.is_empty() {
                 return Err((Wait::Limit, "another step comes first".to_owned()));
             }
@@ -284,14 +278,9 @@ fn check_partition(
 
 fn check_limits(
     rules: &Rules,
-    facts: &Facts<'_>,
     target: Target,
     rebuilding: &BTreeSet<Target>,
 ) -> Result<(), Refusal> {
-    if facts.map.cluster.feature_level < PROTECTION {
-        let why = format!("it needs feature level {PROTECTION}; finish the upgrade");
-        return Err((Wait::Limit, why));
-    }
     let is_node = |target: &Target| matches!(target, Target::Node(_));
     let (limit, setting) = match is_node(&target) {
         true => (rules.max_nodes, REBUILD_MAX_NODES.name()),

@@ -4,7 +4,7 @@ use super::holds::Holds;
 use super::*;
 use crate::cluster::{DriveSpace, HealBacklog};
 use lakeport_metadata::control::{
-    ClusterInfo, ClusterMap, Drive, Node, PROTECTION, PlacementGroup, Pool, Position,
+    ClusterInfo, ClusterMap, Drive, FEATURE_LEVEL, Node, PlacementGroup, Pool, Position,
 };
 use lakeport_placement::{DriveLocation, build_groups};
 use lakeport_proto::control::{DriveRow, DriveState, NodeRow, NodeState};
@@ -45,7 +45,7 @@ impl Store {
             cluster: ClusterInfo {
                 id: ClusterId(Uuid::from_u128(1)),
                 bootstrapped: TimestampMs(0),
-                feature_level: PROTECTION,
+                feature_level: FEATURE_LEVEL,
             },
             revision: 1,
             nodes: BTreeMap::new(),
@@ -81,7 +81,6 @@ impl Store {
         add_groups(&mut map);
         let rules = Rules {
             delay: Some(30 * MINUTE),
-            is_chosen: true,
             max_drives: 4,
             max_nodes: 1,
             holds: Holds::default(),
@@ -210,20 +209,9 @@ fn a_drive_is_given_up_after_the_delay_and_only_if_that_is_on() {
     let delay = store.rules.delay.take();
     store.waits(1, &[]);
     store.rules.delay = delay;
-    store.map.cluster.feature_level -= 1;
-    store.waits(0, &[Wait::Limit]);
-    store.map.cluster.feature_level += 1;
     store.takes(0, give_up_drive(10));
     assert!(store.map.drives[&drive(10)].is_given_up_automatically());
     store.waits(60, &[]);
-}
-
-#[test]
-fn only_a_store_that_never_chose_gets_the_suggestion() {
-    let mut rules = Rules::default();
-    assert!(rules.notices()[0].contains("rebuild.after 30m"));
-    rules.is_chosen = true;
-    assert!(rules.notices().is_empty());
 }
 
 #[test]

@@ -1,11 +1,12 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
 use super::nodes::feature_level;
+use crate::control::AccessKey;
 use crate::control::keys as key;
+use crate::control::level::REPLICATION;
 use crate::control::limits::{ACCESS_KEYS_PER_USER_MAX, POLICY_BYTES_MAX};
 use crate::control::names::check_access_key_id;
 use crate::control::rows::{rest_as_text, scan};
-use crate::control::{AccessKey, REPLICATION};
 use lakeport_proto::control::{
     AccessKeyRow, DeleteAccessKey, PutAccessKey, Reason, RootKey, SetKeyStatus, SetRootKey,
 };

@@ -43,7 +43,7 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
         };
     }
     let n_deleted =
-        match super::nodes::feature_level(change)? >= crate::control::BOUNDED_RETENTION {
+        match super::nodes::feature_level(change)? >= crate::control::level::BOUNDED_RETENTION {
             true => change.count(&key::name(key::BUCKET, BucketName::DELETED_PREFIX), usize::MAX)?
                 as u64,
             false => 0,
@@ -165,7 +165,7 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
         return Err(refuse(Reason::WrongState, "the bucket is being created"));
     }
     let revision = change.revise(Area::Buckets);
-    if super::nodes::feature_level(change)? >= crate::control::PROTECTION {
+    if super::nodes::feature_level(change)? >= crate::control::level::PROTECTION {
         // Its shared tables end with it.
         change.revise(Area::Sharing);
     }
@@ -189,7 +189,7 @@ pub(super) fn finish_delete(change: &mut Change<'_>, command: &FinishDeleteBucke
 /// Keeps the policy of a deleted bucket for a restore from a replica, whose copy of it may be older.
 fn keep_last_access(change: &mut Change<'_>, name: &str) -> Result<(), Stop> {
     let what = "bucket access";
-    if super::nodes::feature_level(change)? >= crate::control::ACCESS_INTENT
+    if super::nodes::feature_level(change)? >= crate::control::level::ACCESS_INTENT
         && let Some(access) =
             change.lookup::<BucketAccessRow>(what, &key::name(key::BUCKET_ACCESS, name))?
     {

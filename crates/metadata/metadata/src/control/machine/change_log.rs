@@ -41,7 +41,7 @@ pub(super) fn record(
     };
     if !row.events.is_empty()
         && lookup::<ClusterRow>(before, "cluster", &key::single(key::CLUSTER))?
-            .is_some_and(|cluster| cluster.feature_level >= crate::control::RECOVERY_WINDOW)
+            .is_some_and(|cluster| cluster.feature_level >= crate::control::level::RECOVERY_WINDOW)
     {
         let by_time = row.stamp_ms.saturating_mul(SEQUENCES_PER_MS);
         let floor = if by_time < SEQUENCE_MAX { by_time } else { 0 };

@@ -10,6 +10,7 @@ mod clock;
 mod custody;
 mod delta_versions;
 mod drives;
+mod edit_level;
 mod edits;
 mod entries;
 mod entry_edit;
@@ -52,7 +53,6 @@ mod zones;
 pub use history::fork_history;
 
 use super::keys as key;
-use super::level::level_of;
 use super::limits::COMMAND_BYTES_MAX;
 use super::replicated::lane_of;
 use crate::machine::{ApplyContext, ApplyError, Overlay, StateMachine};
@@ -148,7 +148,6 @@ fn run(
     if !matches!(kind, Kind::Initialize(_)) && !change.is_bootstrapped()? {
         return Err(refuse(Reason::NotBootstrapped, "the cluster is not bootstrapped yet"));
     }
-    check_level(&change, &kind)?;
     let is_read_only = change.counters.standby.is_some();
     if is_read_only && matches!(kind, Kind::RecordTokenUses(_)) {
         return Ok((change::done(change.counters.revision), Changes::new()));
@@ -172,21 +171,13 @@ fn run(
     Ok((outcome, changes))
 }
 
-fn check_level(change: &Change<'_>, kind: &Kind) -> Result<(), Stop> {
-    let level = level_of(kind);
-    if level > 1 && nodes::feature_level(change)? < level {
-        let detail = format!("not every node understands feature level {level} yet");
-        return Err(refuse(Reason::WrongState, detail));
-    }
-    Ok(())
-}
-
 fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
     match kind {
         Kind::Initialize(c) => initialize::initialize(change, c),
         Kind::StartIncarnation(c) => nodes::start_incarnation(change, c),
         Kind::SetNodeState(c) => nodes::set_node_state(change, &c),
         Kind::RaiseFeatureLevel(c) => nodes::raise_feature_level(change, &c),
+        Kind::ForceFeatureLevel(c) => nodes::force_feature_level(change, &c),
         Kind::SetClock(c) => clock::set_clock(change, c),
         Kind::History(c) => history::apply(change, c),
         Kind::Edit(c) => edits::apply(change, c),

@@ -1,13 +1,16 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
-use super::{bound_tables, check};
+use super::check;
 use crate::control::keys as key;
-use crate::control::level::SHARED_BY_UUID;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
     ClusterRow, DriveRow, Incarnation, IndexGroupRow, NodeRow, NodeState, PlacementGroupRow,
     RaiseFeatureLevel, Reason, SetNodeState, StartIncarnation,
 };
 use std::collections::BTreeSet;
+
+/// The highest level that can be forced. It is part of the log's format, so it does not follow
+/// `OLDEST_FEATURE_LEVEL`.
+const FORCED_LEVEL_MAX: u32 = 20;
 
 pub(super) fn get_node(change: &Change<'_>, node_id: u64) -> Result<NodeRow, Stop> {
     let key = key::number64(key::NODE, node_id);
@@ -109,25 +112,39 @@ pub(super) fn check_unused(change: &Change<'_>, node_id: u64) -> Result<(), Stop
 
 /// Allows commands that every node has learned to understand.
 pub(super) fn raise_feature_level(change: &mut Change<'_>, command: &RaiseFeatureLevel) -> Applied {
-    let key = key::single(key::CLUSTER);
-    let mut row: ClusterRow = change.get("cluster", &key, Reason::NotBootstrapped, "yet")?;
-    if command.feature_level <= row.feature_level {
-        let revision = bound_tables::go_on(change)?;
-        return Ok(done(revision.unwrap_or(change.counters.map_revision)));
-    }
-    for node in change.all::<NodeRow>("node", key::NODE)? {
-        let counts = node.state() != NodeState::NodeRemoved && !node.lost;
-        if counts && node.feature_level < command.feature_level {
-            let detail =
-                format!("node {} supports only feature level {}", node.node_id, node.feature_level);
-            return Err(refuse(Reason::WrongState, detail));
+    if command.feature_level > feature_level(change)? {
+        for node in change.all::<NodeRow>("node", key::NODE)? {
+            let counts = node.state() != NodeState::NodeRemoved && !node.lost;
+            if counts && node.feature_level < command.feature_level {
+                let detail = format!(
+                    "node {} supports only feature level {}",
+                    node.node_id, node.feature_level
+                );
+                return Err(refuse(Reason::WrongState, detail));
+            }
         }
     }
-    let revision = change.revise(Area::Map);
-    if row.feature_level < SHARED_BY_UUID && command.feature_level >= SHARED_BY_UUID {
-        bound_tables::begin(change)?;
+    raise_to(change, command.feature_level)
+}
+
+/// Raises the level whatever the nodes last ran. Such a node can then start only after its upgrade.
+pub(super) fn force_feature_level(change: &mut Change<'_>, command: &RaiseFeatureLevel) -> Applied {
+    if command.feature_level > FORCED_LEVEL_MAX {
+        let detail = format!("a feature level above {FORCED_LEVEL_MAX} must wait for every node");
+        return Err(check::invalid(detail));
     }
-    row.feature_level = command.feature_level;
+    raise_to(change, command.feature_level)
+}
+
+/// Sets the level, unless it is as high already, and runs the migrations that it triggers.
+fn raise_to(change: &mut Change<'_>, level: u32) -> Applied {
+    let key = key::single(key::CLUSTER);
+    let mut row: ClusterRow = change.get("cluster", &key, Reason::NotBootstrapped, "yet")?;
+    if level <= row.feature_level {
+        return Ok(done(change.counters.map_revision));
+    }
+    let revision = change.revise(Area::Map);
+    row.feature_level = level;
     change.put(&key, &row);
     super::history::begin(change)?;
     Ok(done(revision))

@@ -1,9 +1,10 @@
 //! Writes the undo log of the catalog. The oldest rows give way.
 
 use super::Changes;
+use crate::control::level::RECOVERY_WINDOW;
 use crate::control::past_catalog::COMMITS_PER_ROW;
 use crate::control::rows::{decode, lookup, scan};
-use crate::control::{RECOVERY_WINDOW, ReadError, keys as key};
+use crate::control::{ReadError, keys as key};
 use bytes::Bytes;
 use lakeport_kv::Rows;
 use lakeport_proto::control::{

@@ -101,7 +101,7 @@ pub(super) fn put_sealed_secret(change: &mut Change<'_>, command: PutSealedSecre
     let there: Option<SealedSecretRow> = change.lookup("sealed secret", &row_key)?;
     check_basis(command.based_on.as_ref(), there.map(|r| r.revision), "the sealed secret")?;
     if command.secret.is_none()
-        && super::nodes::feature_level(change)? >= crate::control::REPLICATION
+        && super::nodes::feature_level(change)? >= crate::control::level::REPLICATION
     {
         change.delete(&row_key);
         return Ok(done(change.revise(Area::Keys)));

@@ -1,5 +1,4 @@
 use super::shape::{RowShapeError, uuid, uuid_or_none};
-use crate::control::level::CLOSED_GROUPS_COLOCATED;
 use lakeport_proto::control::{
     ClusterRow, DriveRow, DriveState, IndexGroupRow, IndexGroupState, NodeRow, NodeState,
     PlacementGroupRow, PlacementGroupState, PoolRow,
@@ -220,11 +219,8 @@ impl ClusterMap {
     }
 
     /// Groups that nobody will ever write to again, with the most positions that a node may have of each where drives
-    /// can't be emptied otherwise: as many as the group can lose. None below the feature level that allows it.
+    /// can't be emptied otherwise: as many as the group can lose.
     pub fn loosened_groups(&self) -> BTreeMap<PlacementGroupId, u8> {
-        if self.cluster.feature_level < CLOSED_GROUPS_COLOCATED {
-            return BTreeMap::new();
-        }
         self.superseded_groups()
             .into_iter()
             .map(|group| (group.id, group.geometry.parity))

@@ -28,7 +28,7 @@ pub(crate) fn unrecorded(published: &PublishedVersion) -> Vec<PublicationRow> {
 }
 
 impl Publications {
-    /// Until the store keeps a history, nodes of 0.1.0 may serve the table too, and they know only commit times.
+    /// Without a history, which a standby gets from its primary, versions count as published at their commit times.
     pub(crate) fn new(
         table: &SharedTable,
         mut rows: Vec<PublicationRow>,

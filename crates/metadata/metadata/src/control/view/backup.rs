@@ -7,8 +7,7 @@ use crate::control::restore::RESTORE_SETTING;
 use crate::control::rows::{decode, lookup, scan};
 use bytes::Bytes;
 use lakeport_kv::Direction;
-use lakeport_proto::control::{BucketAccessRow, BucketRow, EntryRow};
-use prost::Message;
+use lakeport_proto::control::{BucketAccessRow, EntryRow};
 use std::ops::Bound;
 
 impl ControlView {
@@ -49,39 +48,5 @@ impl ControlView {
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         let first = self.rows().scan(from, to, Direction::Forward).next().transpose()?;
         first.map(|(key, value)| Ok((key[1..].to_vec(), decode("entry", &key, value)?))).transpose()
-    }
-
-    /// The tables and views of this view that are different or gone in a later one.
-    pub fn entries_changed_in(&self, later: &Self) -> Result<Vec<EntryRow>, ReadError> {
-        match self.catalog_revision() == later.catalog_revision() {
-            true => Ok(Vec::new()),
-            false => self.changed_in(later, "entry", key::ENTRY),
-        }
-    }
-
-    /// The buckets of this view that are different or gone in a later one.
-    pub fn buckets_changed_in(&self, later: &Self) -> Result<Vec<BucketRow>, ReadError> {
-        match self.buckets_revision() == later.buckets_revision() {
-            true => Ok(Vec::new()),
-            false => self.changed_in(later, "bucket", key::BUCKET),
-        }
-    }
-
-    fn changed_in<M: Message + Default>(
-        &self,
-        later: &Self,
-        what: &'static str,
-        tag: u8,
-    ) -> Result<Vec<M>, ReadError> {
-        let (from, to) = ([tag], [tag + 1]);
-        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-        let mut changed = Vec::new();
-        for row in self.rows().scan(from, to, Direction::Forward) {
-            let (key, value): (Bytes, Bytes) = row?;
-            if later.rows().get(&key)?.as_ref() != Some(&value) {
-                changed.push(decode(what, &key, value)?);
-            }
-        }
-        Ok(changed)
     }
 }

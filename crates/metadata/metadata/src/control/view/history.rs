@@ -50,7 +50,7 @@ fn has_ranges(table: &SharedTable) -> bool {
 }
 
 impl ControlView {
-    /// `None` until the store, or the primary of a standby, has a share at [`crate::control::SHARE_HISTORY`].
+    /// `None` until the store, or the primary of a standby, has a share.
     pub fn share_history(&self) -> Option<ShareHistory> {
         self.counters().share_history
     }

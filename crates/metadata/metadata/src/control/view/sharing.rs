@@ -110,12 +110,6 @@ impl ControlView {
         self.get::<TableIdRow, _>("table id", &key::uuid(key::TABLE_ID, id))
     }
 
-    /// Whether shared tables of the catalog are left that go by the names of theirs, though the cluster has come to the
-    /// level from which on they need not.
-    pub fn has_unbound_tables(&self) -> Result<bool, ReadError> {
-        exists(self.rows(), &key::single(key::UNBOUND_TABLES))
-    }
-
     pub fn recipient(&self, id: Uuid) -> Result<Option<Recipient>, ReadError> {
         self.get::<RecipientRow, _>("recipient", &key::uuid(key::RECIPIENT, id))
     }

@@ -60,21 +60,3 @@ fn a_bucket_is_sealed_in_all_groups_or_in_none() {
     assert_eq!(world.put(HOME, "a"), Err(Reason::NoSuchBucket));
     assert_eq!(world.put(OTHER, "x"), Err(Reason::NoSuchBucket));
 }
-
-#[test]
-fn only_steps_between_groups_change_the_backup_stamp() {
-    let world = World::new();
-    let stamp = || now(ranges::backup_stamp(&*world.metadata)).unwrap();
-    world.put(HOME, "x").unwrap();
-    let mut before = stamp();
-    world.begin("m", "", OTHER);
-    while world.map().moving.is_some() {
-        assert_ne!(std::mem::replace(&mut before, stamp()), stamp());
-        world.advance();
-    }
-    let before = stamp();
-    world.put(OTHER, "x").unwrap();
-    assert_eq!(stamp(), before);
-    assert_eq!(now(ranges::deliver_releases(&*world.metadata, OTHER)), Ok(1));
-    assert_ne!(stamp(), before);
-}

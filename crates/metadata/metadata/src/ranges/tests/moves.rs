@@ -16,11 +16,8 @@ fn refusal(world: &World, start: &str, end: &str, target: IndexGroupId) -> contr
 }
 
 #[test]
-fn a_move_is_refused_unless_it_fits_the_map_and_the_level() {
-    use control::Reason::{
-        AlreadyExists, BucketBusy, InvalidCommand, NoSuchIndexGroup, WrongState,
-    };
-    assert_eq!(refusal(&World::at_level(10), "a", "", OTHER), WrongState);
+fn a_move_is_refused_unless_it_fits_the_map() {
+    use control::Reason::{AlreadyExists, BucketBusy, InvalidCommand, NoSuchIndexGroup};
     let world = World::new();
     assert_eq!(refusal(&world, "a", "", HOME), AlreadyExists);
     assert_eq!(refusal(&world, "b", "a", OTHER), InvalidCommand);

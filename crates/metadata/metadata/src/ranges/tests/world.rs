@@ -35,17 +35,13 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
-        Self::at_level(FEATURE_LEVEL)
-    }
-
-    pub(super) fn at_level(feature_level: u32) -> Self {
         let clock = Arc::new(ManualClock::at(TimestampMs(1_769_385_179_000)));
         let world = Self {
             metadata: Arc::new(MemoryMetadata::with_clock(4, clock.clone())),
             clock,
             counter: Cell::new(0),
         };
-        world.control(Control::Initialize(initialize(feature_level)));
+        world.control(Control::Initialize(initialize()));
         world.control(Control::BeginCreateBucket(control::BeginCreateBucket {
             name: NAME.into(),
             owner: "alice".into(),
@@ -293,7 +289,7 @@ pub(super) fn accepted(outcome: outcome::Kind) -> Result<outcome::Kind, Reason> 
     }
 }
 
-fn initialize(feature_level: u32) -> control::Initialize {
+fn initialize() -> control::Initialize {
     let groups = GROUPS.map(|group| control::IndexGroupRow {
         index_group: group.0,
         voters: vec![1],
@@ -301,12 +297,12 @@ fn initialize(feature_level: u32) -> control::Initialize {
     });
     control::Initialize {
         cluster_id: Bytes::from_static(&[7; 16]),
-        feature_level,
+        feature_level: FEATURE_LEVEL,
         nodes: vec![control::NodeRow {
             node_id: 1,
             cluster_address: "node-1:9010".into(),
             api_address: "node-1:9000".into(),
-            feature_level,
+            feature_level: FEATURE_LEVEL,
             ..control::NodeRow::default()
         }],
         pools: vec![control::PoolRow {

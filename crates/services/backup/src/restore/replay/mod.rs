@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::manifest::Summary;
 use lakeport_admin_api::{Access, AccessObject as Object, digest_of};
 use lakeport_metadata::ApplyError;
-use lakeport_metadata::control::{ControlView, OfflineControl, PROTECTION, fold_name};
+use lakeport_metadata::control::{ControlView, OfflineControl, fold_name};
 use lakeport_proto::control::PutErasure;
 use lakeport_proto::control::command::Kind;
 use lakeport_types::TimestampMs;
@@ -91,6 +91,9 @@ struct Work<'a> {
     restrictions: Vec<Restriction>,
 }
 
+/// The feature level from which on audit records say how access has changed.
+const RECORDED_CHANGES_LEVEL: u32 = 11;
+
 type Step = Result<(), ApplyError>;
 
 impl Replay {
@@ -113,7 +116,7 @@ impl Replay {
             entries,
             gaps,
             created_ms: backup.created_ms,
-            may_be_legacy: backup.feature_level < PROTECTION,
+            may_be_legacy: backup.feature_level < RECORDED_CHANGES_LEVEL,
         }
     }
 

@@ -11,8 +11,8 @@ use lakeport_access_model::sources::{
 use lakeport_access_model::withheld::{Rows, row_of};
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::control::{
-    ACCESS_INTENT, Aspect, ControlView, IcebergSource, OwnOptions, Restrictions, SchemaSource,
-    Share, SharedTable, TableOptions, TableSource, fold_name,
+    Aspect, ControlView, IcebergSource, Restrictions, SchemaSource, Share, SharedTable,
+    TableOptions, TableSource, fold_name,
 };
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{AlterTable, SetSchemaSource, UpdateShare};
@@ -253,8 +253,7 @@ impl Work<'_> {
                 &source.as_ref().map(own::of_source).unwrap_or_default(),
             );
             own.has_start_version = table.start_version > 0;
-            let is_needed = table.discovered && own != OwnOptions::default();
-            table.options.own = (is_needed || view.has_level(ACCESS_INTENT)?).then_some(own);
+            table.options.own = Some(own);
         }
         if let Some(later) = last.options.and_then(|options| options.lineage.as_ref()) {
             let lineage = table.options.lineage.get_or_insert_default();

@@ -59,8 +59,12 @@ fn share() -> CreateShare {
 fn bootstrapped() -> OfflineControl {
     let command = Kind::Initialize(Initialize {
         cluster_id: bytes(SHARE),
-        feature_level: PROTECTION,
-        nodes: vec![NodeRow { node_id: 1, feature_level: PROTECTION, ..NodeRow::default() }],
+        feature_level: RECORDED_CHANGES_LEVEL,
+        nodes: vec![NodeRow {
+            node_id: 1,
+            feature_level: RECORDED_CHANGES_LEVEL,
+            ..NodeRow::default()
+        }],
         index_groups: vec![IndexGroupRow {
             index_group: 1,
             voters: vec![1],
@@ -180,7 +184,7 @@ fn only_the_last_certain_state_after_the_backup_lifts_a_revocation() {
         (vec![revoke(LATER), uncertain], false),
         (vec![grant, revoke(LATER + 2)], false),
     ] {
-        let (view, listed) = restore(PROTECTION, records);
+        let (view, listed) = restore(RECORDED_CHANGES_LEVEL, records);
         assert_eq!(view.is_granted(RECIPIENT, SHARE).unwrap(), is_granted);
         assert_eq!(listed.is_empty(), is_granted);
     }
@@ -191,7 +195,7 @@ fn a_table_that_was_filtered_leaves_the_share_and_is_not_discovered_again() {
     let filtered =
         record(LATER, "table", "s.a", json!({ "rowFilter": "sha256:1", "history": true }));
     let shortened = record(LATER, "table", "s.b", json!({ "history": true, "startVersion": 4 }));
-    let (view, listed) = restore(PROTECTION, vec![filtered, shortened]);
+    let (view, listed) = restore(RECORDED_CHANGES_LEVEL, vec![filtered, shortened]);
     assert_eq!(listed, [true, true]);
     assert_eq!(view.table(SHARE, "s", "a").unwrap(), None);
     let source = view.schema(SHARE, "s").unwrap().unwrap().source.unwrap();
@@ -203,7 +207,7 @@ fn a_table_that_was_filtered_leaves_the_share_and_is_not_discovered_again() {
 fn a_later_table_is_excluded_only_if_it_was_restricted() {
     let filtered = record(LATER, "table", "s.new", json!({ "columns": ["id"] }));
     let whole = record(LATER, "table", "s.whole", json!({ "history": true }));
-    let (view, _) = restore(PROTECTION, vec![filtered, whole]);
+    let (view, _) = restore(RECORDED_CHANGES_LEVEL, vec![filtered, whole]);
     let source = view.schema(SHARE, "s").unwrap().unwrap().source.unwrap();
     assert_eq!(source.exclude, ["new"]);
 }
@@ -215,7 +219,8 @@ fn a_later_table_is_excluded_if_it_withheld_history_or_deleted_rows() {
         json!({ "history": true, "startVersion": 2 }),
         json!({ "history": true, "rewrite": true }),
     ] {
-        let (view, _) = restore(PROTECTION, vec![record(LATER, "table", "s.new", last.clone())]);
+        let (view, _) =
+            restore(RECORDED_CHANGES_LEVEL, vec![record(LATER, "table", "s.new", last.clone())]);
         let source = view.schema(SHARE, "s").unwrap().unwrap().source.unwrap();
         assert_eq!(source.exclude, ["new"], "{last}");
     }
@@ -227,10 +232,10 @@ fn discovery_is_repeated_only_with_the_change_of_its_source() {
         principal: Some("lakeport:discovery".to_owned()),
         ..record(LATER + 1, "table", "s.a", Value::Null)
     };
-    let (view, listed) = restore(PROTECTION, vec![left.clone()]);
+    let (view, listed) = restore(RECORDED_CHANGES_LEVEL, vec![left.clone()]);
     assert!(listed.is_empty() && view.table(SHARE, "s", "a").unwrap().is_some());
     let source = record(LATER, "source", "s.*", json!({ "exclude": ["a*"], "history": false }));
-    let (view, _) = restore(PROTECTION, vec![source, left]);
+    let (view, _) = restore(RECORDED_CHANGES_LEVEL, vec![source, left]);
     assert_eq!(view.table(SHARE, "s", "a").unwrap(), None);
     assert!(!view.table(SHARE, "s", "b").unwrap().unwrap().history);
 }
@@ -241,7 +246,7 @@ fn a_rotated_token_ends_and_a_user_keeps_a_deny() {
     let rotated =
         record(LATER, "token", &TOKEN.to_string(), json!({ "expiresAt": print_time(end) }));
     let user = record(LATER, "user", "ann", json!({ "enabled": true, "policies": ["readwrite"] }));
-    let (view, listed) = restore(PROTECTION, vec![rotated, user]);
+    let (view, listed) = restore(RECORDED_CHANGES_LEVEL, vec![rotated, user]);
     assert_eq!(listed, [true, true]);
     assert_eq!(view.token(TOKEN).unwrap().unwrap().expires, Some(end));
     let [kept] = &view.user("ann").unwrap().unwrap().policies[..] else { panic!("one policy") };
@@ -266,7 +271,7 @@ fn records_of_an_earlier_release_are_read_by_their_path() {
         old("POST", "/recipients/acme/revoke", "", r#"recipient=acme shares=["sales"]"#),
         old("PATCH", "/shares/sales", "admin:DeltaSharingUpdateShare", ""),
     ];
-    let (view, listed) = restore(PROTECTION - 1, records);
+    let (view, listed) = restore(RECORDED_CHANGES_LEVEL - 1, records);
     assert_eq!(listed, [true, true, true, false]);
     assert_eq!((view.token(TOKEN).unwrap(), view.user("ann").unwrap()), (None, None));
     assert!(!view.is_granted(RECIPIENT, SHARE).unwrap());
