@@ -4,8 +4,8 @@
 
 use crate::sources::{is_delta, is_in_reach, name_in, source_location};
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Lineage, PROTECTION, ReadError, Restrictions, SchemaSource,
-    SharedTable, TableOptions, TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
+    ControlView, IcebergSource, Lineage, ReadError, Restrictions, SchemaSource, SharedTable,
+    TableOptions, TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
 };
 use lakeport_proto::control::EntryRow;
 use lakeport_restrictions::bound_table;
@@ -19,12 +19,6 @@ const NAMES_MAX: usize = 16;
 const RELATIVES_BYTES_MAX: usize = 20 * 1024;
 /// Bytes of a source that are left for its skipped tables.
 const SKIPPED_RESERVE: usize = 40 * 1024;
-
-/// Whether every node keeps what is remembered.
-pub fn is_stored(view: &ControlView) -> Result<bool, ReadError> {
-    let cluster = view.cluster()?;
-    Ok(cluster.is_some_and(|cluster| cluster.feature_level >= PROTECTION))
-}
 
 pub(crate) fn id_of(known: &str) -> String {
     bound_table(known).unwrap_or_else(|| known.to_owned())

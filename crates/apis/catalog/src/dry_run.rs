@@ -1,7 +1,5 @@
 //! Dry runs for `lakeport table migrate`. The real requests' checks run on a preview of control
 //! state.
-//!
-//! They have their own paths, because an older server would ignore a parameter and make the change.
 
 use crate::api::Warehouse;
 use crate::body::Body;

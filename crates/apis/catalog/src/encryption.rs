@@ -11,7 +11,7 @@ use crate::tables::validated::change;
 use crate::warehouses::{check_revision, with_revision};
 use async_trait::async_trait;
 use axum::response::Response;
-use lakeport_metadata::control::{ControlView, PROTECTION, basis_revision};
+use lakeport_metadata::control::{ControlView, basis_revision};
 use lakeport_object::{ServerWriteError, Sse};
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::entry_change::Change;
@@ -146,12 +146,6 @@ async fn propagate(api: &CatalogApi) {
 /// Returns the name of the requested key, after checking that objects can be written with it.
 async fn validated_key(req: &CatalogRequest) -> Result<String, Error> {
     let sse = parse(&req.body)?;
-    let cluster = req.api.view().await?.cluster()?;
-    if cluster.is_none_or(|cluster| cluster.feature_level < PROTECTION) {
-        return Err(Error::invalid(format!(
-            "Cannot set a KMS key before all nodes are upgraded: it needs feature level {PROTECTION} (`lakeport admin cluster info`)"
-        )));
-    }
     let probed = req.api.engine.probe_encryption(&sse).await;
     probed.map_err(|error| match error.class() {
         ErrorClass::Unavailable | ErrorClass::Throttled => {

@@ -4,8 +4,7 @@ use crate::query::{HELD_BYTES_MAX, Submitted, recipient_of};
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ControlView, Lineage, Publishing, SHARE_HISTORY, Share, SharedTable, TableSource, ViewState,
-    Volume,
+    ControlView, Lineage, Publishing, Share, SharedTable, TableSource, ViewState, Volume,
 };
 use lakeport_object::Engine;
 use lakeport_share_rewrite::{Reader, ResolvedTable, Rewriter, SourceTable};
@@ -178,8 +177,7 @@ impl SharingApi {
                 TableSource::Uniform(source)
                     if table.options.by_name
                         && table.published.is_none()
-                        && !(matches!(table.publishing, Publishing::Delayed(_))
-                            && view.has_level(SHARE_HISTORY)?)
+                        && !matches!(table.publishing, Publishing::Delayed(_))
                         && view.successor(source)?.is_some() => {}
                 _ => {
                     let recipient = recipient_of(caller)?;

@@ -170,7 +170,6 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body = Body_ { error_code: self.code, message: &self.message };
         let mut response = json(self.status, &body);
-        // Also when empty: by its absence the doctor knows an older server.
         lakeport_diagnostics::header::insert(response.headers_mut(), &self.diagnostics);
         if self.status == StatusCode::TOO_MANY_REQUESTS {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));

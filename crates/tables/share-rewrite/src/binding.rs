@@ -7,7 +7,6 @@
 mod converted;
 mod hidden;
 
-use crate::cache::unavailable;
 use crate::changes::plans_of;
 use crate::filter::{fields_on, name_of};
 use crate::internal;
@@ -18,8 +17,7 @@ use crate::rules::Rules;
 use futures::future::BoxFuture;
 use hidden::Hidden;
 use lakeport_diagnostics::Code;
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{Restrictions, SHARE_HISTORY, TableOptions, TableSource};
+use lakeport_metadata::control::{Restrictions, TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{At, ChangesOf, Error, TableReader, TableSnapshot};
 use quick_cache::sync::Cache;
@@ -265,10 +263,6 @@ impl Rewriter {
     ) -> Result<String, Error> {
         if plan.projection.hidden.is_empty() {
             return create(plan, None);
-        }
-        let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
-        if !view.map_err(unavailable)?.has_level(SHARE_HISTORY)? {
-            return refuse_absent(plan, &[]).and_then(|()| create(plan, None));
         }
         let hidden = Hidden::new(plan, others);
         for earlier in others.iter().chain([&hidden]) {

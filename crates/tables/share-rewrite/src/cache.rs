@@ -9,7 +9,7 @@ use crate::source::SourceFile;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_gateway::Gateway;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{PROTECTION, TableSource};
+use lakeport_metadata::control::TableSource;
 use lakeport_object::{
     BodyStream, BucketHandle, Committed, CreateBucket, DeleteItem, DeleteRequest, Engine,
     Error as ObjectError, GetRequest, ObjectInfo, Precondition, PutRequest, RangeSpec, Sse,
@@ -25,6 +25,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+/// The format of all that is generated: part of every id, and of every entry. Raise it when the same input must give other
+/// rows, types or bytes, or fewer files may be spliced.
+pub(crate) const FORMAT: u32 = 2;
 /// The rewritten files, and packs of them.
 pub(crate) const FILES: &str = "files/";
 /// An [`Entry`] for each, which outlives it.
@@ -41,6 +44,10 @@ const WRITE_PAUSE: Duration = Duration::from_secs(5);
 /// What is listed of a rewritten file, and how to write it again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
+    /// The [`FORMAT`] of the file; 0 in format 1, which did not record it. A file of another format is served only while the
+    /// cache has its bytes.
+    #[serde(default)]
+    pub(crate) format: u32,
     /// A version of the table whose schema it was written with.
     pub(crate) version: u64,
     pub(crate) source: SourceFile,
@@ -48,22 +55,14 @@ pub(crate) struct Entry {
     pub(crate) size: u64,
     pub(crate) etag: String,
     pub(crate) stats: String,
-    /// Absent in entries of earlier releases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) object: Option<SourceObject>,
+    pub(crate) object: SourceObject,
     /// Values of the filters' parameters that give this file.
     #[serde(default, skip_serializing_if = "Arguments::is_empty")]
     pub(crate) arguments: Arguments,
-    /// Set if the rewrite reads dates or timestamps. Earlier releases ignored their calendar.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_rebased: bool,
-    /// Whether column chunks were copied only after a check for surplus values.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_checked: bool,
     /// Set if the file is made of ranges of its source, and is not in [`FILES`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_spliced: bool,
-    /// Set if the file is not an object of its own. Earlier releases take it for evicted.
+    /// Set if the file is not an object of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pack: Option<Packed>,
     /// Set if the cached object, which `size` and `etag` describe, is only a patch for its source.
@@ -83,7 +82,7 @@ impl Entry {
 }
 
 /// The object that a file was rewritten from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourceObject {
     pub(crate) bucket: String,
     pub(crate) key: String,
@@ -113,6 +112,11 @@ pub(crate) fn folder_of(source: &TableSource) -> String {
             format!("iceberg.{uuid}.{}/", source.warehouse)
         }
     }
+}
+
+/// The name of a table's rewritten file, of its entry and of its lease.
+pub(crate) fn name_of(source: &TableSource, id: &str) -> String {
+    format!("{}{id}", folder_of(source))
 }
 
 /// The warehouse and the UUID of the Iceberg table that has a folder.
@@ -149,21 +153,6 @@ impl Cache {
     pub(crate) async fn limit(&self) -> Result<u64, Error> {
         let view = self.gateway.metadata().control(Freshness::Confirmed).await;
         Ok(lakeport_settings::SHARING_REWRITE_CACHE.get(&view.map_err(unavailable)?))
-    }
-
-    /// Whether every node looks for a table's objects in its own folder.
-    pub(crate) async fn has_folders(&self) -> Result<bool, Error> {
-        let view = self.gateway.metadata().control(Freshness::Confirmed).await;
-        let cluster = view.map_err(unavailable)?.cluster()?;
-        Ok(cluster.is_some_and(|cluster| cluster.feature_level >= PROTECTION))
-    }
-
-    /// The name of a table's rewritten file, of its entry and of its lease.
-    pub(crate) async fn name(&self, source: &TableSource, id: &str) -> Result<String, Error> {
-        Ok(match self.has_folders().await? {
-            true => format!("{}{id}", folder_of(source)),
-            false => id.to_owned(),
-        })
     }
 
     /// `None` until something is rewritten.
@@ -311,19 +300,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_name_their_source_object() {
-        let golden = include_str!("../tests/data/v1/entry-with-object.json").trim_end();
+    fn entries_of_format_2_keep_their_form() {
+        let golden = include_str!("../tests/data/v1/entry-format-2.json").trim_end();
         let entry: Entry = serde_json::from_str(golden).unwrap();
-        assert_eq!(entry.object.as_ref().unwrap().identity, 42);
+        assert_eq!(entry.format, 2);
         assert_eq!(serde_json::to_string(&entry).unwrap(), golden);
     }
 
     #[test]
-    fn entries_name_their_place_in_a_pack() {
-        let golden = include_str!("../tests/data/v1/entry-in-pack.json").trim_end();
-        let entry: Entry = serde_json::from_str(golden).unwrap();
-        assert_eq!(entry.pack.as_ref().unwrap().offset, 5_678);
-        assert_eq!(serde_json::to_string(&entry).unwrap(), golden);
+    fn entries_of_format_1_name_their_source_object_and_pack() {
+        let parse = |golden| serde_json::from_str::<Entry>(golden).unwrap();
+        let entry = parse(include_str!("../tests/data/v1/entry-with-object.json"));
+        assert_eq!(entry.format, 0);
+        assert_eq!(entry.object.identity, 42);
+        let packed = parse(include_str!("../tests/data/v1/entry-in-pack.json"));
+        assert_eq!(packed.pack.unwrap().offset, 5_678);
     }
 
     #[test]
@@ -344,10 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_format_1_stay_readable() {
-        let golden = include_str!("../tests/data/v1/entry.json").trim_end();
-        let entry: Entry = serde_json::from_str(golden).unwrap();
-        assert_eq!((entry.version, entry.size), (7, 1_234));
-        assert_eq!(serde_json::to_string(&entry).unwrap(), golden);
+    fn an_entry_without_its_source_object_counts_as_absent() {
+        let golden = include_str!("../tests/data/v1/entry.json");
+        assert!(serde_json::from_str::<Entry>(golden).is_err());
     }
 }

@@ -1,8 +1,8 @@
 //! Lets a recipient continue a read where it stopped (`docs/internals/adr/0024-share-history.md`).
 
 use crate::epoch::{Epoch, Reading};
-use crate::former_lists::{FormerLists, ListForm};
 use crate::reads::{Reader, from_version};
+use crate::resets::{Upgrade, n_resets};
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use crate::slots::{Slots, has_variable_filter, scope_of};
@@ -26,7 +26,7 @@ pub(crate) struct Stream {
     epoch: Epoch,
     /// Whether it is known to be a stream, which compares the table's id. Otherwise it may be a poller too.
     pub(crate) is_recognised: bool,
-    former: FormerLists,
+    upgrade: Upgrade,
     /// The last version that it has listed under a filter.
     last_filtered: Option<u64>,
 }
@@ -96,19 +96,19 @@ impl Rewriter {
             if table.serves_reference() && row.source_id.is_empty() {
                 return Ok(());
             }
-            let former = FormerLists::of((&view, table, reader), &row, is_recognised)?;
+            let upgrade = Upgrade::of((&view, table, reader), is_recognised)?;
             let filtered = row
                 .scopes
                 .iter()
                 .filter(|s| !s.partition_filter.is_empty() || !s.row_filter.is_empty());
             table.stream = Some(Stream {
-                epoch: Epoch::of(&view, table, former.n_resets(&row)),
+                epoch: Epoch::of(&view, table, n_resets(&row, is_recognised)),
                 last_filtered: filtered
                     .map(|scope| scope.last_version)
                     .max()
                     .filter(|_| table.history),
                 is_recognised,
-                former,
+                upgrade,
             });
             Ok(())
         })
@@ -157,13 +157,7 @@ impl Rewriter {
             if let Some(stream) = stream {
                 let row =
                     self.record_scope((view, table, reader), stream, listed, versions).await?;
-                let former = (stream.former.form, stream.former.end(&row).unwrap_or(0));
-                slots = slots.for_stream(
-                    (&table.rules, listed.source()),
-                    &row.scopes,
-                    versions.0,
-                    former,
-                )?;
+                slots = slots.for_stream(&table.rules, listed.source(), &row.scopes, versions.0)?;
             }
             listed.set_slots(slots);
             Ok(())
@@ -177,23 +171,28 @@ impl Rewriter {
         listed: &TableView,
         (first, last): (u64, u64),
     ) -> Result<ReaderRow, Error> {
-        let (former, known) = (stream.former, reader.of_streams().row(view, table)?);
-        let (mut scope, source_id) = (scope_of(&table.rules, last), &listed.source().metadata.id);
-        let mut first_slotted = 0;
-        if former.end(&known).is_none() {
-            let last_former = self.committed_by(table, former.until_ms.cast_signed()).await?;
-            let has_other_scopes = former.form == ListForm::Unslotted
-                && !known.scopes.iter().all(|old| is_same_scope(old, &scope));
-            if listed.is_plain() || has_variable_filter(&table.rules) || has_other_scopes {
-                first_slotted = last_former.map_or(0, |version| version + 1);
+        let upgrade = stream.upgrade;
+        let known = reader.of_streams().row(view, table)?;
+        let mut scope = scope_of(&table.rules, last);
+        let source_id = &listed.source().metadata.id;
+        let mut first_valid = 0;
+        if !upgrade.is_recorded(&known)
+            && let Some(last_before) = self.committed_by(table, upgrade.at_ms.cast_signed()).await?
+        {
+            // A table's own files under one fixed filter have always been listed in the order of their slots.
+            let keeps_order = !upgrade.is_edited
+                && !listed.is_plain()
+                && !has_variable_filter(&table.rules)
+                && known.scopes.iter().all(|old| is_same_scope(old, &scope));
+            if keeps_order {
+                scope.last_version = last.max(last_before);
             } else {
-                // The former lists are the slots of this scope.
-                scope.last_version = last.max(last_former.unwrap_or(0));
+                first_valid = last_before + 1;
             }
         }
         let needed = view.promised(table)?.from_version.unwrap_or(first).min(first);
         let edit = |row: &mut ReaderRow| {
-            former.record(row, first, first_slotted);
+            upgrade.record(row, first, first_valid);
             if row.source_id != *source_id {
                 row.source_id.clone_from(source_id);
                 row.scopes.clear();
@@ -203,13 +202,7 @@ impl Rewriter {
             has_room
         };
         let (row, has_room) = self.update_reader(table, reader.of_streams(), edit).await?;
-        // Only a listing shows that a table is rewritten automatically, so that its order depended on the sealing key.
-        let former =
-            match former.are_kept && former.form == ListForm::Unordered && !view.is_read_only() {
-                true => FormerLists::of((view, table, reader), &row, stream.is_recognised)?,
-                false => former,
-            };
-        if former.n_resets(&row) == stream.epoch.n_resets {
+        if n_resets(&row, stream.is_recognised) == stream.epoch.n_resets {
             return Ok(row);
         }
         let cause = match has_room {

@@ -1,12 +1,12 @@
 //! Finds the rewritten copy of a source file in the cache, or writes it.
 
-use crate::cache::{ENTRY_REFRESH, Entry, FILES, SourceObject, unavailable};
+use crate::cache::{ENTRY_REFRESH, Entry, FILES, FORMAT, SourceObject, name_of, unavailable};
 use crate::delegate::{DELEGATED_BYTES_MIN, Request};
 use crate::internal;
 use crate::output::{self, Selection};
 use crate::patched::Patched;
 use crate::plan::Plan;
-use crate::rewriter::Context;
+use crate::rewriter::{Context, Rewriter};
 use crate::source::{Located, SourceFile, Vector};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
@@ -14,16 +14,16 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_object::{BodyError, EncryptionTarget, Precondition, ReadView, Sse};
+use lakeport_proto::control::ShareHistory;
 use lakeport_table_read::low_level::{Cancel, Files, REWRITE_DEADLINE};
 use lakeport_table_read::{At, Error, StoreError, VirtualVector};
 use lakeport_table_write::StoredFile;
-use lakeport_types::{BucketName, ErrorClass, HasClass};
+use lakeport_types::{BucketName, ErrorClass, HasClass, Secret};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{SemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
-const KEY_PURPOSE: &str = "names of rewritten files";
 /// An entry records at most so many write properties, because it may have to fit into a URL.
 const PROPERTIES_MAX: usize = 16;
 /// Time limit for reading one footer.
@@ -90,16 +90,38 @@ pub(crate) fn reads_dates(plan: &Plan) -> bool {
     has_dates
 }
 
-impl Context {
-    /// A keyed hash, so that recipients can't test guesses of paths or filters against it.
-    pub(crate) fn hash(&self, parts: &[&[u8]]) -> blake3::Hash {
-        let key = self.rewriter.cache.gateway.sealer().derive(KEY_PURPOSE);
+impl Rewriter {
+    /// Derives a key for `purpose` from the secret of the share history, which no recipient knows and no rotation changes. It
+    /// may hide paths and filters, but must not authorise anything: the metadata has that secret unsealed.
+    pub(crate) fn lasting_key(
+        &self,
+        history: Option<ShareHistory>,
+        purpose: &str,
+    ) -> Secret<[u8; 32]> {
+        let Some(history) = history else {
+            return self.cache.gateway.sealer().derive(purpose);
+        };
+        let secret = [history.order_key_low, history.order_key_high].map(u64::to_le_bytes);
+        Secret::new(blake3::derive_key(purpose, secret.as_flattened()))
+    }
+
+    /// Hashes the parts of an id with a key, so that recipients can't test guesses of paths or filters against it.
+    pub(crate) fn id_of(&self, history: Option<ShareHistory>, parts: &[&[u8]]) -> blake3::Hash {
+        let key = self.lasting_key(history, "lakeport ids of copies");
         let mut hasher = blake3::Hasher::new_keyed(key.expose());
+        hasher.update(&FORMAT.to_le_bytes());
         for part in parts {
             hasher.update(&(part.len() as u64).to_le_bytes());
             hasher.update(part);
         }
         hasher.finalize()
+    }
+}
+
+impl Context {
+    /// Returns the [`Rewriter::id_of`] these parts.
+    pub(crate) fn hash(&self, parts: &[&[u8]]) -> blake3::Hash {
+        self.rewriter.id_of(self.options.share_history, parts)
     }
 
     /// The object that recipients get under a data file's name.
@@ -257,13 +279,13 @@ impl Job {
         let described = (&file.partition_values, &file.origin, file.is_change_data);
         let only = selection.only.as_ref().map(DeletedRows::to_blob);
         let id = context.hash(&[
-            plan.fingerprint_of(&file)?.as_bytes(),
+            plan.fingerprint_of(&file, &context.options)?.as_bytes(),
             &serde_json::to_vec(&(stored, described)).map_err(internal)?,
             &selection.deleted.to_blob(),
             &only.unwrap_or_default(),
         ]);
         let id = id.to_hex().to_string();
-        let name = context.rewriter.cache.name(&context.source, &id).await?;
+        let name = name_of(&context.source, &id);
         Ok(Arc::new(Self {
             context: Arc::clone(context),
             plan,
@@ -319,7 +341,7 @@ impl Job {
             stored => return stored.map(|entry| (entry, true)),
         }
         // An old entry that could not be refreshed saves the rewrite.
-        let written = match Box::pin(self.valid_entry()).await {
+        let written = match Box::pin(self.context.rewriter.cache.entry(&self.name)).await {
             Ok(Some((old, _))) => old.into(),
             _ => self.measure().await?,
         };
@@ -362,11 +384,10 @@ impl Job {
             arguments.write_properties = Some(properties.clone());
         }
         Entry {
+            format: FORMAT,
             version: self.plan.version,
             source: self.file.clone(),
-            object: Some(object),
-            is_rebased: reads_dates(&self.plan),
-            is_checked: self.may_copy_surplus(),
+            object,
             arguments,
             size,
             etag,
@@ -411,39 +432,10 @@ impl Job {
         written.await.pop().unwrap_or(Err(Error::Cancelled))
     }
 
-    /// Whether version 0.2.0 may have copied its column chunks without checking them for values that must be withheld.
-    fn may_copy_surplus(&self) -> bool {
-        self.plan.withholds_surplus
-            && output::may_copy_chunks(&self.plan, &self.selection, self.object.size)
-    }
-
-    /// Its entry and the age of that, unless an earlier release has copied surplus values, or dates of the legacy calendar
-    /// without converting them.
-    async fn valid_entry(&self) -> Result<Option<(Entry, Duration)>, Error> {
-        let (context, rewriter) = (&self.context, &self.context.rewriter);
-        let Some((entry, age)) = rewriter.cache.entry(&self.name).await? else {
-            return Ok(None);
-        };
-        let (source, mut is_wrong) = ((self.bucket.as_str(), &self.object, self.identity), false);
-        if !entry.is_rebased && reads_dates(&self.plan) {
-            let _permit = rewriter.footers.acquire().await.map_err(internal)?;
-            is_wrong |=
-                context.inspect(source, FOOTER_DEADLINE, |r| Ok(r.calendar().is_legacy())).await?;
-        }
-        if !entry.is_checked && self.may_copy_surplus() {
-            let _permit = rewriter.footers.acquire().await.map_err(internal)?;
-            // Where the footer leaves a doubt, the file is written again. Without surplus it gets the same bytes.
-            is_wrong |= context
-                .inspect(source, FOOTER_DEADLINE, |r| Ok(r.has_surplus_by_footer() != Some(false)))
-                .await?;
-        }
-        Ok((!is_wrong).then_some((entry, age)))
-    }
-
     /// Its entry, which then lasts for the life of a URL. With `needs_file`, only if the cache has the file too.
     pub(crate) async fn cached(&self, needs_file: bool) -> Result<Option<Entry>, Error> {
         let cache = &self.context.rewriter.cache;
-        let Some((mut entry, age)) = Box::pin(self.valid_entry()).await? else {
+        let Some((mut entry, age)) = Box::pin(cache.entry(&self.name)).await? else {
             return Ok(None);
         };
         if needs_file && entry.size > 0 {
@@ -452,10 +444,7 @@ impl Job {
             if !file.is_some_and(|file| entry.pack.is_some() || file.etag == entry.etag) {
                 return Ok(None);
             }
-        } else if age > ENTRY_REFRESH
-            || (entry.is_rebased, entry.is_checked)
-                != (reads_dates(&self.plan), self.may_copy_surplus())
-        {
+        } else if age > ENTRY_REFRESH {
             entry = Entry { pack: entry.pack.take(), ..self.entry_of(entry.into()).await? };
             cache.put_entry(&self.name, &entry, self.encryption().await?).await?;
             if let Some(pack) = &entry.pack {

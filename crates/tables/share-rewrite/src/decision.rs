@@ -9,7 +9,6 @@ use crate::filter::Condition;
 use crate::internal;
 use crate::plan::{Plan, invalid};
 use crate::rewriter::Context;
-use crate::schema;
 use crate::source::{Located, SourceFile};
 use arrow::array::RecordBatch;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
@@ -105,14 +104,6 @@ impl Plan {
     ) -> bool {
         !condition.pruning.may_fail(row)
             || !condition.may_be_in_partition(false, &self.fields, &self.derived_values(file))
-    }
-
-    /// All that determines which rows of a file pass a condition.
-    pub(crate) fn key_of(&self, condition: &Condition) -> String {
-        let columns = Vec::from_iter(
-            condition.columns.iter().map(|path| schema::cache_key(&self.fields[path[0]])),
-        );
-        serde_json::json!([condition.hash.to_hex().as_str(), columns]).to_string()
     }
 }
 
@@ -210,7 +201,8 @@ impl Context {
     ) -> Result<bool, Error> {
         let partition =
             serde_json::to_vec(&(&file.partition_values, &file.origin)).map_err(internal)?;
-        let name = self.hash(&[plan.fingerprint.as_bytes(), found.name().as_bytes(), &partition]);
+        let fingerprint = plan.fingerprint_with_conditions();
+        let name = self.hash(&[fingerprint.as_bytes(), found.name().as_bytes(), &partition]);
         let confirm = async {
             Box::pin(
                 self.examine((&plan, file, found), REWRITE_DEADLINE, |source| source.confirms()),

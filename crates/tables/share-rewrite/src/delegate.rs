@@ -81,7 +81,7 @@ impl Rewriter {
     ) -> Result<Option<Entry>, Error> {
         let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
         let (holders, source) = (holders(&view.map_err(unavailable)?)?, &request.entry.object);
-        let owner = source.as_ref().and_then(|source| holders.of(&source.bucket, &source.key));
+        let owner = holders.of(&source.bucket, &source.key);
         let owner = owner.filter(|owner| *owner != cluster.node);
         let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {
             return Ok(None);

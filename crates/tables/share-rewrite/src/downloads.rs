@@ -1,7 +1,7 @@
 //! What the URLs of a shared table lead to besides its objects: deletion vectors that are cut out of a file or made of an
 //! Iceberg table's deletes, and the files of the rewrite cache.
 
-use crate::cache::{ENTRIES, Entry, FILES, SourceObject, unavailable};
+use crate::cache::{ENTRIES, Entry, FILES, FORMAT, name_of, unavailable};
 use crate::copies::Job;
 use crate::delegate::Request;
 use crate::filter::Arguments;
@@ -11,7 +11,7 @@ use crate::patched::parse_layout;
 use crate::plan::Plan;
 use crate::reads::Reader;
 use crate::retention::granted_at;
-use crate::rewriter::Rewriter;
+use crate::rewriter::{Context, Rewriter};
 use crate::rules::Rules;
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -19,10 +19,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
+use lakeport_gateway::{Grant, Sealer, VirtualFile, VirtualFiles};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_object::ReadView;
+use lakeport_proto::control::ShareHistory;
 use lakeport_table_read::{
     At, Body, CatalogTable, Error, StoreError, TableReader, VectorObject, VirtualVector, needs_view,
 };
@@ -157,14 +158,11 @@ impl Rewriter {
         };
         let file = file.strip_suffix(".parquet");
         let (id, etag) = file.and_then(|file| file.split_once('-')).ok_or_else(|| gone(path))?;
-        let name = self.cache.name(&table.source, id).await?;
+        let name = name_of(&table.source, id);
         let is_listed = |entry: &Entry| entry.served_etag() == etag;
-        let mut entry = sealed.and_then(|sealed| self.unseal(id, sealed));
-        // The URL may be from before tables had folders.
-        for name in [name.as_str(), id] {
-            if !entry.as_ref().is_some_and(is_listed) {
-                entry = self.cache.entry(name).await?.map(|(entry, _)| entry);
-            }
+        let mut entry = sealed.and_then(|sealed| self.unseal(&granted.view, id, sealed));
+        if !entry.as_ref().is_some_and(is_listed) {
+            entry = self.cache.entry(&name).await?.map(|(entry, _)| entry);
         }
         let entry = entry.filter(is_listed);
         let copy = Listed {
@@ -174,13 +172,10 @@ impl Rewriter {
             name,
             granted,
         };
-        let source = match copy.entry.object.clone() {
-            Some(source) => source,
-            None => Box::pin(copy.find_source()).await?,
-        };
+        let source = &copy.entry.object;
         let Granted { view, table, since, chain_of, .. } = &copy.granted;
-        if self.has_source(&source, view, std::slice::from_ref(table), *since).await? {
-            return Ok(Box::new(Download { copy: Arc::new(copy), source }));
+        if self.has_source(source, view, std::slice::from_ref(table), *since).await? {
+            return Ok(Box::new(Download(Arc::new(copy))));
         }
         if let Some(reader) = *chain_of {
             let object = (source.bucket.as_str(), source.key.as_str());
@@ -200,38 +195,20 @@ impl Rewriter {
         let Request { table, is_for_iceberg, id, entry } = request;
         let granted =
             Granted { is_for_iceberg, ..self.granted_table(table).await.map_err(|_| gone(&id))? };
-        let name = self.cache.name(&granted.table.source, &id).await?;
+        let name = name_of(&granted.table.source, &id);
         let copy = Listed { rewriter: self, granted, id, name, entry };
         copy.job().await?.ensure(false).await
     }
 
-    /// The name of a rewritten file in its URL. If the cache lacks its entry, the name carries that, sealed: it has the
-    /// source's path and partition values.
-    pub(crate) fn url_name(
-        &self,
-        id: &str,
-        entry: &Entry,
-        is_stored: bool,
-    ) -> Result<String, Error> {
-        let name = format!("{id}-{}.parquet", entry.served_etag());
-        if is_stored || entry.size == 0 {
-            return Ok(name);
-        }
-        let entry = Entry { stats: String::new(), ..entry.clone() };
-        let text = serde_json::to_vec(&entry).map_err(internal)?;
-        let sealed = self.cache.gateway.sealer().seal(&purpose(id), &text);
-        if sealed.len() > SEALED_BYTES_MAX {
-            return Err(unavailable(
-                "it can't be written, and a file's path and deletion vector are too long for a URL",
-            ));
-        }
-        Ok(format!("{name}/{}.parquet", URL_SAFE_NO_PAD.encode(sealed)))
+    /// Encrypts the entries that URLs carry. Only a URL's signature vouches for them.
+    fn entry_sealer(&self, history: Option<ShareHistory>) -> Sealer {
+        let key = self.lasting_key(history, "lakeport entries in URLs");
+        Sealer::new(&key, Arc::clone(self.cache.gateway.random()))
     }
 
-    fn unseal(&self, id: &str, text: &str) -> Option<Entry> {
-        let sealed = URL_SAFE_NO_PAD.decode(text.strip_suffix(".parquet")?);
-        let sealer = self.cache.gateway.sealer();
-        let text = sealer.open(&purpose(id), &sealed.ok()?).ok()?;
+    fn unseal(&self, view: &ControlView, id: &str, text: &str) -> Option<Entry> {
+        let sealed = URL_SAFE_NO_PAD.decode(text.strip_suffix(".parquet")?).ok()?;
+        let text = self.entry_sealer(view.share_history()).open(&purpose(id), &sealed).ok()?;
         serde_json::from_slice(text.expose()).ok()
     }
 
@@ -260,6 +237,32 @@ impl Rewriter {
     }
 }
 
+impl Context {
+    /// The name of a rewritten file in its URL. If the cache lacks its entry, the name carries that, sealed: it has the
+    /// source's path and partition values.
+    pub(crate) fn url_name(
+        &self,
+        id: &str,
+        entry: &Entry,
+        is_stored: bool,
+    ) -> Result<String, Error> {
+        let name = format!("{id}-{}.parquet", entry.served_etag());
+        if is_stored || entry.size == 0 {
+            return Ok(name);
+        }
+        let entry = Entry { stats: String::new(), ..entry.clone() };
+        let text = serde_json::to_vec(&entry).map_err(internal)?;
+        let sealer = self.rewriter.entry_sealer(self.options.share_history);
+        let sealed = sealer.seal(&purpose(id), &text);
+        if sealed.len() > SEALED_BYTES_MAX {
+            return Err(unavailable(
+                "it can't be written, and a file's path and deletion vector are too long for a URL",
+            ));
+        }
+        Ok(format!("{name}/{}.parquet", URL_SAFE_NO_PAD.encode(sealed)))
+    }
+}
+
 pub(crate) fn gone(name: &str) -> Error {
     let key = name.to_owned();
     StoreError::NotFound { key }.into()
@@ -283,11 +286,8 @@ struct Listed {
     entry: Entry,
 }
 
-/// One whose source is still there.
-struct Download {
-    copy: Arc<Listed>,
-    source: SourceObject,
-}
+/// A listed file whose source is still there.
+struct Download(Arc<Listed>);
 
 impl Listed {
     async fn rules(&self) -> Result<Rules, Error> {
@@ -313,7 +313,7 @@ impl Listed {
             context = self.rewriter.context(table, &snapshot.with_files_of(&retained));
         }
         // A promised source stays retained when its key is written again.
-        let listed = self.entry.object.as_ref().filter(|_| retains).map(|object| object.identity);
+        let listed = retains.then_some(self.entry.object.identity);
         // Some clients get self-contained files without the option. Both forms share the same columns and rows.
         for is_self_contained in [options.self_contained, true] {
             options.options.self_contained = is_self_contained;
@@ -327,34 +327,35 @@ impl Listed {
         Err(gone(&self.id))
     }
 
-    /// For an entry of an earlier release, which has only the source's path.
-    async fn find_source(&self) -> Result<SourceObject, Error> {
-        let table = (&self.granted.table.source, &self.rules().await?);
-        let (context, _) = self.rewriter.open_source(table, At::Latest).await?;
-        let (bucket, key) = self.entry.source.locate(&context.table)?;
-        let store = context.reader.table_store();
-        let identity = store.head(&bucket, &key).await?.identity;
-        let is_encrypted = !store.encryption(&bucket, &key).await?.is_plaintext();
-        Ok(SourceObject { bucket, key, identity, is_encrypted })
-    }
-
     async fn job(&self) -> Result<Arc<Job>, Error> {
+        if self.entry.format != FORMAT {
+            return Err(gone(&self.id));
+        }
         match self.job_at(At::Version(self.entry.version)).await {
             Err(error) if is_final(&error) => self.job_at(At::Latest).await,
             job => job,
         }
     }
 
-    /// Writes an evicted file again. If that is impossible its entry goes too, so that the next query lists a new one.
+    /// Deletes the entry of a file that can't be generated again, so that the next query lists a new one. An entry of another
+    /// format stays: during an upgrade, other nodes still serve it.
+    async fn drop_entry(&self) -> Result<(), Error> {
+        let cache = &self.rewriter.cache;
+        if self.entry.format == FORMAT && cache.head(ENTRIES, &self.name).await?.is_some() {
+            cache.delete(ENTRIES, &self.name).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes an evicted file again.
     async fn restore(&self) -> Result<Entry, Error> {
         match async { self.job().await?.ensure(true).await }.await {
             Ok(entry) if entry.etag == self.entry.etag => Ok(entry),
             // Another release writes other bytes than those whose size was listed.
             Ok(_) => Err(gone(&self.id)),
             Err(error) => {
-                let cache = &self.rewriter.cache;
-                if is_final(&error) && cache.head(ENTRIES, &self.name).await?.is_some() {
-                    cache.delete(ENTRIES, &self.name).await?;
+                if is_final(&error) {
+                    self.drop_entry().await?;
                 }
                 Err(error)
             }
@@ -366,13 +367,8 @@ impl Listed {
         if let Some(pack) = &entry.pack {
             return self.rewriter.read_packed((pack, entry.size), range).await;
         }
-        for name in [&self.name, &self.id] {
-            let found = self.rewriter.cache.get(FILES, name, range.clone()).await?;
-            if let Some((_, body)) = found.filter(|(info, _)| info.etag == entry.etag) {
-                return Ok(Some(body));
-            }
-        }
-        Ok(None)
+        let found = self.rewriter.cache.get(FILES, &self.name, range.clone()).await?;
+        Ok(found.filter(|(info, _)| info.etag == entry.etag).map(|(_, body)| body))
     }
 
     async fn stored_body(&self, range: Range<u64>) -> Result<Body, Error> {
@@ -401,16 +397,14 @@ impl Listed {
         })
     }
 
-    /// If the footer can't be generated again, the entry goes, so that the next query lists a new one.
     async fn spliced_body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
-        let (file, cache) = ((self.id.as_str(), &self.entry), &self.rewriter.cache);
+        let file = (self.id.as_str(), &self.entry);
         let this = Arc::clone(self);
         let open_patch = move |range| Arc::clone(&this).open_patch(range);
         let body =
             self.rewriter.read_spliced(file, Box::pin(self.layout()), open_patch, range).await;
-        let is_gone = body.as_ref().is_err_and(is_final);
-        if is_gone && cache.head(ENTRIES, &self.name).await?.is_some() {
-            cache.delete(ENTRIES, &self.name).await?;
+        if body.as_ref().is_err_and(is_final) {
+            self.drop_entry().await?;
         }
         body
     }
@@ -443,18 +437,18 @@ impl Listed {
 #[async_trait]
 impl VirtualFile for Download {
     fn size(&self) -> u64 {
-        self.copy.entry.served_size()
+        self.0.entry.served_size()
     }
 
     fn source(&self) -> (&str, &str) {
-        (&self.source.bucket, &self.source.key)
+        (&self.0.entry.object.bucket, &self.0.entry.object.key)
     }
 
     async fn read(
         &self,
         range: ByteRange,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass> {
-        let body = self.copy.body(range.start..range.end).await;
+        let body = self.0.body(range.start..range.end).await;
         let body = body.map_err(|error| unserved(&error))?;
         Ok(body.map(|piece| piece.map_err(io::Error::other)).boxed())
     }

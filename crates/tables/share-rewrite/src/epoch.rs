@@ -7,7 +7,7 @@ use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{ReaderRow, Reload};
 use lakeport_table_read::{At, Error};
 
@@ -213,7 +213,6 @@ impl Rewriter {
     ) -> Result<(), Error> {
         let fork = has_missed_fork(view, table, reader)?
             .then(|| view.share_history().unwrap_or_default().fork_revision);
-        let named = if view.has_level(BOUNDED_RETENTION)? { named } else { None };
         let reloaded = table.last_break().zip(named);
         let edit = |row: &mut ReaderRow| {
             row.fork_revision = fork.unwrap_or(row.fork_revision);

@@ -107,7 +107,7 @@ impl Cache {
 
 impl Rewriter {
     /// Deletes the retained files and the copies of a source table for all its shares, which ends their URLs. The next
-    /// query rewrites what the table has then. Copies of earlier releases don't say which table
+    /// query rewrites what the table has then. Copies from before feature level 11 don't say which table
     /// they belong to, so all of them go too. After an error, some copies may remain.
     pub fn erase_copies<'a>(
         &'a self,
@@ -171,7 +171,7 @@ impl Rewriter {
 
     /// Deletes the copies of all Iceberg tables that have left the catalog.
     pub(crate) async fn erase_dropped(&self) -> Result<(), Error> {
-        // Files of earlier releases may be of any table. Their entries stay, so their URLs write them again.
+        // Files from before feature level 11 have no folder, and may be of any table.
         self.cache.empty(FILES).await?;
         for root in [ENTRIES, FILES] {
             let mut next = Some(String::new());
@@ -230,7 +230,7 @@ impl Rewriter {
             let view = self.catalog().await?;
             for object in &page.objects {
                 let name = object.key.strip_prefix(ENTRIES).unwrap_or_default();
-                let source = cache.entry(name).await?.and_then(|(entry, _)| entry.object);
+                let source = cache.entry(name).await?.map(|(entry, _)| entry.object);
                 if let Some(source) = source
                     && let tables = self.tables_around(&view, &source.bucket, &source.key)?
                     && self.has_source(&source, &view, &tables, TimestampMs(0)).await == Ok(false)

@@ -3,23 +3,17 @@
 //! The copy is named by that plan alone, so it outlasts midnight, a new column and a change of another condition.
 
 use crate::copies::{FOOTER_DEADLINE, Found};
+use crate::internal;
 use crate::plan::Plan;
 use crate::rewriter::Context;
 use crate::rules::Rules;
 use crate::source::{Located, SourceFile};
-use crate::{internal, schema};
 use lakeport_table_read::Error;
-use lakeport_table_read::delta_schema::LocalTimes;
-use lakeport_table_write::IcebergReader;
 use parking_lot::Mutex;
-use parquet::schema::printer::print_schema;
 use parquet::schema::types::{SchemaDescriptor, Type};
-use serde_json::json;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Part of every fingerprint. Change it when the same input must give other rows, types or bytes.
-const FORMAT: &str = "file plan 1";
 /// Most tables need two or three. Further ones are made again for each file.
 const KEPT_MAX: usize = 16;
 
@@ -80,48 +74,12 @@ impl Plan {
             return Ok(Arc::clone(plan));
         }
         let mut plan = self.narrowed(conditions, choice.1.clone())?;
-        plan.fingerprint = plan.file_fingerprint(rules);
+        plan.fingerprint = plan.hash_of_form(rules);
         let plan = Arc::new(plan);
         if known.len() < KEPT_MAX {
             known.insert(choice, Arc::clone(&plan));
         }
         Ok(plan)
-    }
-
-    fn file_fingerprint(&self, rules: &Rules) -> blake3::Hash {
-        let (projection, mut layout) = (&self.projection, Vec::new());
-        let columns = self.written.iter().map(|&at| {
-            let shape = format!("{:?}", projection.shapes[at]);
-            json!([
-                schema::cache_key(&self.fields[at]),
-                shape,
-                schema::cache_key(&projection.fields[at])
-            ])
-        });
-        let names: HashSet<_> =
-            self.written.iter().map(|at| &projection.fields[*at].name).collect();
-        self.layout.iter().for_each(|own| print_schema(&mut layout, own.descriptor.root_schema()));
-        let all = json!([
-            [
-                FORMAT,
-                self.table_id(),
-                &self.forms_of_types(rules),
-                &String::from_utf8_lossy(&layout)
-            ],
-            Vec::from_iter(columns),
-            Vec::from_iter(self.conditions.iter().map(|condition| self.key_of(condition))),
-            Vec::from_iter(self.partitions.iter().map(|at| &self.fields[*at].physical)),
-            Vec::from_iter(self.spec.bound_lengths().filter(|(path, _)| names.contains(&path[0]))),
-            self.spec.properties(),
-            self.iceberg.as_ref().map(IcebergReader::fallbacks),
-            [self.times == LocalTimes::Kept, self.is_filtered, self.withholds_surplus],
-            // Entries name versions, which a branch or tag numbers differently.
-            rules.head.as_ref().is_some_and(|head| head.is_reference),
-        ]);
-        blake3::keyed_hash(
-            self.mask_key.as_ref().map_or(&[0; 32], |key| key.expose()),
-            all.to_string().as_bytes(),
-        )
     }
 }
 

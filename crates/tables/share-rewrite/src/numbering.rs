@@ -6,9 +6,7 @@ use crate::table::delta_table_ref;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{
-    PROTECTION, SharedTable, TableOptions, TableSource, VersionNumbering,
-};
+use lakeport_metadata::control::{SharedTable, TableOptions, TableSource, VersionNumbering};
 use lakeport_proto::control::{AlterTable, Basis, UpdateShare, command};
 use lakeport_table_read::{At, Error};
 use uuid::Uuid;
@@ -25,10 +23,7 @@ impl Rewriter {
         options: &'a mut TableOptions,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let view = self.cache.gateway.metadata().control(Freshness::Confirmed);
-            let cluster = view.await.map_err(unavailable)?.cluster()?;
-            if cluster.is_some_and(|cluster| cluster.feature_level >= PROTECTION)
-                && lacks_numbering(source, options)
+            if lacks_numbering(source, options)
                 && let TableSource::Delta { bucket, location } = source
             {
                 let table_ref = delta_table_ref(bucket, location, options);

@@ -157,7 +157,7 @@ fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<S
 }
 
 /// Whether a file of this size only loses columns.
-pub(crate) fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
+fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
     // Also no partition filter: a dictionary may have values of other partitions.
     let keeps_rows = !plan.is_filtered && selection.deleted.is_empty() && selection.only.is_none();
     let keeps_values = |at: &usize| {

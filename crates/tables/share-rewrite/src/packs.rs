@@ -3,7 +3,7 @@
 //! A URL names an entry, and only that has the pack and the offset. A pack's name is a hash of its members in their order, so an
 //! offset can't meet another layout. It has a hyphen, which no id in a URL has.
 
-use crate::cache::{ENTRIES, ENTRY_REFRESH, Entry, FILES};
+use crate::cache::{ENTRIES, ENTRY_REFRESH, Entry, FILES, FORMAT, name_of};
 use crate::copies::{Job, Written};
 use crate::parts::{self, Opening};
 use crate::rewriter::Rewriter;
@@ -77,7 +77,7 @@ impl Job {
             (pieces.iter().map(Bytes::len).sum::<usize>() as u64, pieces.len() > 1);
         if is_pack {
             let id = format!("pack-{}", context.hash(&[layout.as_bytes()]).to_hex());
-            name = cache.name(&context.source, &id).await?;
+            name = name_of(&context.source, &id);
         }
         if size > 0 {
             let (how, body) = ((Precondition::default(), encryption.clone()), stream::iter(pieces));
@@ -115,7 +115,8 @@ impl Job {
         if cache.head(ENTRIES, name).await?.is_some_and(|old| cache.age(&old) <= ENTRY_REFRESH) {
             return Ok(());
         }
-        let entry = Entry { object: Some(self.source_object().await?), ..Entry::default() };
+        let entry =
+            Entry { format: FORMAT, object: self.source_object().await?, ..Entry::default() };
         cache.put_entry(name, &entry, self.encryption().await?).await
     }
 }

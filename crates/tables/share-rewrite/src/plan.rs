@@ -10,7 +10,6 @@ use crate::source::SourceFile;
 use crate::{binding, internal};
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Schema};
-use lakeport_metadata::control::{Filters, Restrictions};
 use lakeport_table_read::delta_schema::{self, Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
@@ -21,12 +20,10 @@ use lakeport_table_read::{
 use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec, annotated_schema};
 use lakeport_types::Secret;
 use parquet::schema::types::SchemaDescriptor;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// Part of every cache key. Raise it when the same input must give other rows, types or bytes.
-const FORMAT: u32 = 1;
 const CHANGE_FEED: &str = "delta.enableChangeDataFeed";
 /// The table properties that readers of a table's own files need. Others may quote withheld values.
 const READER_PROPERTIES: [&str; 5] = [
@@ -77,7 +74,7 @@ pub(crate) struct Plan {
     pub(crate) source_metadata: TableMetadata,
     /// Skips files whose statistics rule out a row that passes.
     pub(crate) pruning: Pruning,
-    /// Of everything above that determines a rewritten file.
+    /// A hash of everything that determines a rewritten file, except for the conditions.
     pub(crate) fingerprint: blake3::Hash,
     /// Whether the table has a filter, even if this plan is for a file that needs none.
     pub(crate) is_filtered: bool,
@@ -206,48 +203,10 @@ impl Plan {
             self.fields[*at].walk(&mut |field| ids.extend(field.id));
         }
         self.iceberg = facts.map(|facts| IcebergReader::new(facts, ids));
-        let key = |at: &usize| schema::cache_key(&self.fields[*at]);
-        let at = |all: &[usize]| all.iter().map(key).collect::<Value>();
-        let all = json!([
-            FORMAT,
-            self.source_metadata.id,
-            [at(&read), at(&self.written), at(&self.partitions)],
-            [&options.partition_filter, &options.row_filter],
-            match self.times {
-                LocalTimes::Kept => "Kept",
-                LocalTimes::AsUtc => "AsUtc",
-            },
-            self.iceberg.as_ref().map(IcebergReader::fallbacks),
-        ]);
-        // A table without write properties has the keys that it had before these were followed.
-        let properties = Some(self.spec.properties()).filter(|all| !all.is_empty());
-        let properties = properties.map_or_else(String::new, |all| json!(all).to_string());
-        // Earlier releases compared such columns as strings, and their copies have other rows.
-        let is_typed = self.conditions.iter().any(|c| c.has_source_type);
-        let typed = if is_typed { "typed" } else { "" };
-        let types = self.forms_of_types(options);
-        let form = if self.is_plain { "" } else { "stored schema" };
-        self.fingerprint =
-            blake3::hash(format!("{all}{properties}{typed}{types}{form}").as_bytes());
         self.read = read;
-        self.add_rules(facts, options)
-    }
-
-    /// For the fingerprint: the forms in which copies have variants and geospatial columns, if there are any.
-    pub(crate) fn forms_of_types(&self, rules: &Rules) -> String {
-        let (kept, mut variant, mut geo) = (rules.arguments.kept_types, "", "");
-        for at in &self.written {
-            self.fields[*at].walk(&mut |field| {
-                if field.is("variant") && (rules.has_variant_structs || !self.is_plain) {
-                    variant = "unshredded";
-                } else if field.is("variant") {
-                    variant = if kept.variant { "variant" } else { "JSON" };
-                } else if field.geo_type().is_some() && self.is_plain {
-                    geo = if kept.geospatial { "geospatial" } else { "WKB" };
-                }
-            });
-        }
-        format!("{variant}{geo}")
+        self.add_rules(facts, options)?;
+        self.fingerprint = self.hash_of_form(options);
+        Ok(())
     }
 
     /// The Parquet schema of a generated file with these columns.
@@ -262,11 +221,9 @@ impl Plan {
         }
     }
 
-    /// What only some tables have. The others keep the fingerprint that URLs of earlier releases depend on.
+    /// Applies masks, nested column lists, new names of columns and the layout for Iceberg clients.
     fn add_rules(&mut self, facts: Option<&IcebergFacts>, rules: &Rules) -> Result<(), Error> {
         let is_projected = !(0..self.fields.len()).all(|at| self.projection.is_whole(at));
-        // Entries name versions, which a branch or tag numbers differently.
-        let is_reference = rules.head.as_ref().is_some_and(|head| head.is_reference);
         // Partition columns in the files need statistics, or nothing could be pruned by them.
         if (is_projected || rules.is_for_iceberg)
             && self.written.iter().any(|at| self.partitions.contains(at))
@@ -287,41 +244,8 @@ impl Plan {
         self.rewrites_all |= is_projected || rules.is_for_iceberg;
         // A dropped column may still be in a file, or in its path or statistics.
         self.rewrites_all |= self.projection.absent().next().is_some();
-        if is_projected || is_reference || rules.is_for_iceberg {
-            // Every filter must be in the fingerprint, or tables would get each other's copies.
-            // Those of rows are in it already.
-            let Filters { columns, excluded_columns, masks, row_filter: _, partition_filter: _ } =
-                Restrictions::of(rules).filters;
-            let more = json!([columns, masks, is_reference, rules.is_for_iceberg]);
-            let mut hasher = blake3::Hasher::new();
-            hasher.update(self.fingerprint.as_bytes()).update(more.to_string().as_bytes());
-            hasher.update(self.mask_key.as_ref().map_or(&[], |key| &key.expose()[..]));
-            if !excluded_columns.is_empty() {
-                hasher.update(json!(excluded_columns).to_string().as_bytes());
-            }
-            self.fingerprint = hasher.finalize();
-        }
-        if !self.projection.renamed.is_empty() {
-            let names = json!(self.projection.renamed).to_string();
-            self.fingerprint = blake3::keyed_hash(self.fingerprint.as_bytes(), names.as_bytes());
-            self.rewrites_all = true;
-        }
+        self.rewrites_all |= !self.projection.renamed.is_empty();
         Ok(())
-    }
-
-    /// The same for the copy of a file that may have passing rows. A parameter that its partition satisfies changes no
-    /// row, so recipients and days share that copy.
-    pub(crate) fn fingerprint_of(&self, file: &SourceFile) -> Result<blake3::Hash, Error> {
-        if file.decision.is_some() || self.conditions.iter().all(|c| c.arguments.is_empty()) {
-            return Ok(self.fingerprint);
-        }
-        let constants = self.constants(file)?;
-        let arguments = self.conditions.iter().map(|condition| {
-            let is_decided = condition.columns.iter().all(|path| constants[path[0]].is_some());
-            json!((!is_decided).then_some(&condition.arguments))
-        });
-        let arguments = arguments.collect::<Value>().to_string();
-        Ok(blake3::keyed_hash(self.fingerprint.as_bytes(), arguments.as_bytes()))
     }
 
     /// The same with the partition columns among the written ones.

@@ -224,7 +224,12 @@ impl Preparer {
                     Err(Error::Parameter { .. }) => continue,
                     plan => plan?,
                 };
-                pass = self.hasher.hash_one((pass, work.table.id, text, plan.fingerprint));
+                pass = self.hasher.hash_one((
+                    pass,
+                    work.table.id,
+                    text,
+                    plan.fingerprint_with_conditions(),
+                ));
                 variants.push((context, Arc::new(plan)));
             }
             let at_once = rewriter.n_rewrites;
@@ -301,10 +306,8 @@ impl Preparer {
         let (row, mut jobs) = (listed.row(0), BTreeMap::new());
         for (context, plan) in variants {
             let mut file = SourceFile::of(&row, None);
-            if let Some(mut all_pass) = plan.all_pass(&file, &row)? {
-                if context.options.decides_files {
-                    all_pass = Box::pin(context.decide(plan, &mut file, &row)).await?;
-                }
+            if plan.all_pass(&file, &row)?.is_some() {
+                let all_pass = Box::pin(context.decide(plan, &mut file, &row)).await?;
                 if all_pass
                     && let Some(found) = context.plain_object(plan, &file).await?
                     && !context.has_surplus(plan, &file, Some(found)).await?

@@ -3,7 +3,7 @@
 use crate::rewriter::Rewriter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::{BOUNDED_RETENTION, ControlView, SharedTable, promises};
+use lakeport_metadata::control::{ControlView, SharedTable, promises};
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::control::history_command::Kind;
 use lakeport_proto::control::{
@@ -99,11 +99,9 @@ impl Rewriter {
         read: RecordRead,
     ) -> Result<(), Error> {
         let RecordRead { first_version, renews, kind, loads_from, .. } = read;
-        let mut read = RecordRead { first_version, renews, ..read_of(view, table) };
-        if view.has_level(BOUNDED_RETENTION)? {
-            let reader = Bytes::copy_from_slice(reader.of_streams().recipient.as_bytes());
-            read = RecordRead { reader, kind, loads_from, ..read };
-        }
+        let reader = Bytes::copy_from_slice(reader.of_streams().recipient.as_bytes());
+        let read =
+            RecordRead { first_version, renews, reader, kind, loads_from, ..read_of(view, table) };
         if !promises::is_recorded(&table.timeline.promises, &read) {
             self.record(view, Kind::Read(read)).await?;
         }
@@ -126,7 +124,7 @@ impl Rewriter {
         table: &SharedTable,
         erased_below: u64,
     ) -> Result<(), Error> {
-        if table.timeline.erased_below < erased_below && view.has_level(BOUNDED_RETENTION)? {
+        if table.timeline.erased_below < erased_below {
             self.record(view, Kind::Read(RecordRead { erased_below, ..read_of(view, table) }))
                 .await?;
         }

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, Gateway};
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, PROTECTION, SharedTable, TableOptions, TableSource};
+use lakeport_metadata::control::{ControlView, SharedTable, TableOptions, TableSource};
 use lakeport_object::Engine;
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
@@ -181,7 +181,6 @@ impl Rewriter {
         let configured = lakeport_settings::SHARING_REWRITE_CACHE.get(&view);
         let limit = self.cache.affordable(configured);
         let is_in_use = view.bucket(BucketName::REWRITE_CACHE)?.is_some();
-        let has_level = view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION);
         let (dropped, shares) = (view.counters().last_drop_revision, view.sharing_revision());
         let (wanted, is_read_only) = ((limit, view.settings_revision()), view.is_read_only());
         drop(view);
@@ -190,9 +189,6 @@ impl Rewriter {
         if is_in_use && !is_swept {
             self.cache.sweep(limit).await?;
             last.evicted = Some((wanted, Instant::now()));
-        }
-        if !has_level {
-            return Ok(());
         }
         if last.dropped != dropped {
             self.erase_dropped().await?;

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
-    BOUNDED_RETENTION, ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableOptions,
-    TableSource,
+    ControlView, Promised, Publishing, SharedTable, TableOptions, TableSource,
 };
+use lakeport_proto::control::ShareHistory;
 use lakeport_restrictions::Mask;
 use lakeport_table_read::{
     At, CatalogTable, Error, Head, IcebergState, needs_view, rewrites_files,
@@ -41,18 +41,14 @@ pub(crate) struct Rules {
     /// Whether every file is copied, with Iceberg's field ids.
     pub(crate) is_for_iceberg: bool,
     /// Whether copies have variants as structs of their binary encoding. A table that was shared below feature level 14
-    /// keeps that form until its options change, because recipients' queries and the positions of streams depend on it.
+    /// keeps that column type until its options change, because recipients' queries depend on it.
     pub(crate) has_variant_structs: bool,
     /// Whether the files of an Iceberg table must name their partitions even without a filter.
     pub(crate) needs_partitions: bool,
     /// Who repeats this query to renew its URLs, and where it begins.
     pub(crate) renewal: Option<(Reader, At)>,
-    /// Whether every node serves spliced files, and the order of listed files does not depend on their bytes.
-    pub(crate) splices: bool,
-    /// Whether every node follows the [`crate::decision::Decision`] of a file.
-    pub(crate) decides_files: bool,
-    /// The store's feature level. It changes which files a listing has, so cached listings are kept apart by it.
-    pub(crate) feature_level: u32,
+    /// Has the secret for the ids of copies. `None` for options that the owner tries out.
+    pub(crate) share_history: Option<ShareHistory>,
     /// Whether the client takes the types of columns from the files, in which INT96 has no time zone.
     pub(crate) avoids_int96: bool,
 }
@@ -210,9 +206,7 @@ impl Rewriter {
                     .is_none_or(|history| table.generation < history.since_revision),
             needs_partitions: false,
             renewal: None,
-            splices: view.share_history().is_some() && view.has_level(SHARE_HISTORY)?,
-            decides_files: view.has_level(BOUNDED_RETENTION)?,
-            feature_level: view.cluster()?.map_or(0, |cluster| cluster.feature_level),
+            share_history: view.share_history(),
             avoids_int96: false,
             arguments,
         })

@@ -98,7 +98,7 @@ pub(crate) fn type_text(field: &Field, times: LocalTimes) -> String {
     }
 }
 
-/// What of a column determines a rewritten file. Issued URLs depend on this exact form.
+/// What of a column determines a rewritten file. A change of this form needs a new [`crate::cache::FORMAT`].
 pub(crate) fn cache_key(field: &Field) -> Value {
     let children: Value = field.children().iter().map(cache_key).collect();
     let kind = match &field.kind {

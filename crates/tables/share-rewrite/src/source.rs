@@ -32,7 +32,7 @@ pub(crate) struct SourceFile {
     pub(crate) deleted: Option<Vector>,
     /// If there is one, only its rows are kept.
     pub(crate) only: Option<Vector>,
-    /// Without one, its copy is named and written by the whole plan, as below feature level 20.
+    /// Without one, the whole plan applies: to a preview, a digest, and a copy with the stored schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) decision: Option<Decision>,
 }

@@ -3,7 +3,7 @@
 //! The cache has only its entry. The node that gets its URL generates the footer again, and keeps it in memory. Whether a file
 //! is spliced must not depend on what is cached: clients renew URLs by id, and any node generates the same manifests.
 
-use crate::cache::{ENTRY_REFRESH, Entry, SourceObject};
+use crate::cache::{ENTRY_REFRESH, Entry, SourceObject, name_of};
 use crate::copies::{FOOTER_DEADLINE, Job, Written, reads_dates};
 use crate::downloads::gone;
 use crate::output::{COPIED_BYTES_MIN, listed_stats, schema_of};
@@ -30,8 +30,6 @@ use serde_json::Value;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-/// Part of every id. Change it when the same input must give other bytes, or fewer files may be spliced.
-const FORMAT: &[u8] = b"spliced 1";
 /// Memory for the footers of the files that are being read. Most have a few kilobytes.
 const LAYOUTS_BYTES: u64 = 64 << 20;
 /// Bytes of a layout besides its parts.
@@ -194,13 +192,11 @@ impl Job {
         // Such a file may only need other names or field ids.
         let is_decided =
             plan.is_filtered && file.decision.is_some() && self.object.size >= COPIED_BYTES_MIN;
-        rules.splices
-            && file.keeps_rows()
-            && (plan.only_drops_columns(rules) || is_decided && plan.keeps_values())
+        file.keeps_rows() && (plan.only_drops_columns(rules) || is_decided && plan.keeps_values())
     }
 
     fn spliced_id(&self, allows_int96: bool) -> blake3::Hash {
-        self.context.hash(&[FORMAT, self.id.as_bytes(), &[u8::from(allows_int96)]])
+        self.context.hash(&[b"spliced", self.id.as_bytes(), &[u8::from(allows_int96)]])
     }
 
     /// Whether an id is that of its spliced form.
@@ -319,7 +315,7 @@ impl Job {
             return Ok(None);
         }
         let id = hash.to_hex().to_string();
-        let name = rewriter.cache.name(&self.context.source, &id).await?;
+        let name = name_of(&self.context.source, &id);
         let written = match rewriter.cache.entry(&name).await {
             Ok(Some((entry, age))) if age <= ENTRY_REFRESH => return Ok(Some((id, entry, true))),
             Ok(Some((old, _))) => old.into(),
@@ -362,8 +358,7 @@ impl Rewriter {
     ) -> Result<Body, Error> {
         let name = format!("{id}-{}", entry.etag);
         let parts = self.layouts.0.get_or_insert_async(&name, layout).await?;
-        let SourceObject { bucket, key, identity, .. } =
-            entry.object.clone().ok_or_else(|| gone(id))?;
+        let SourceObject { bucket, key, identity, .. } = entry.object.clone();
         let store = self.reader.table_store().with_view(ReadView::CommitOrder(identity));
         let open = move |range: Range<u64>| -> Opening {
             if range.start >= PATCH_START {

@@ -1,7 +1,7 @@
 //! Checks once whether a source file holds values that none of its rows has, such as other tenants' categories. Where copies are
 //! plain, that includes the stored form of early dates in Spark's legacy calendar.
 
-use crate::cache::{Entry, SourceObject};
+use crate::cache::{Entry, FORMAT, SourceObject, name_of};
 use crate::copies::{FOOTER_DEADLINE, Found, reads_dates};
 use crate::internal;
 use crate::plan::Plan;
@@ -81,7 +81,7 @@ impl Context {
         drop(permit);
         // An entry without a file tells other nodes, and this one after a restart, that there is no surplus.
         let cache = &self.rewriter.cache;
-        let name = cache.name(&self.source, &id.to_hex()).await?;
+        let name = name_of(&self.source, &id.to_hex());
         if matches!(cache.entry(&name).await, Ok(Some(_))) {
             return Ok(false);
         }
@@ -93,9 +93,10 @@ impl Context {
         drop(permit);
         // It has only the object's name, so it needs no encryption.
         let entry = Entry {
+            format: FORMAT,
             version: plan.version,
             source: SourceFile { path: file.path.clone(), ..SourceFile::default() },
-            object: Some(SourceObject { bucket, key: object.key, identity, is_encrypted: false }),
+            object: SourceObject { bucket, key: object.key, identity, is_encrypted: false },
             ..Entry::default()
         };
         if let Err(error) = cache.put_entry(&name, &entry, None).await {
@@ -104,7 +105,7 @@ impl Context {
         Ok(false)
     }
 
-    pub(crate) async fn inspect<T: Send + 'static>(
+    async fn inspect<T: Send + 'static>(
         &self,
         (bucket, object, identity): (&str, &StoredFile, u64),
         deadline: Duration,

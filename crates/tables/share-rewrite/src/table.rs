@@ -313,8 +313,12 @@ impl SourceTable {
             return reader.commits_for(&source, start..=end, wanted, client).await;
         }
         let find = |found: CatalogTable<'_>| {
-            let last_legacy_version =
-                if table.timeline.epoch == 0 { found.last_before_history()? } else { None };
+            let keeps_positions = table.stream.is_some() || table.rules.is_for_iceberg;
+            let refused_until = if keeps_positions && table.timeline.epoch == 0 {
+                found.last_before_history()?
+            } else {
+                None
+            };
             let found = table.rules.catalog(found);
             let (described_by, states) =
                 found.range(latest.version, start.saturating_sub(1)..=end)?;
@@ -323,7 +327,7 @@ impl SourceTable {
             let first = start.saturating_sub(TableReader::UNDONE_MAX).max(table.start_version);
             let snapshot_of = |n| Some((n, found.row_to_pin(n).ok()?.snapshot_id?));
             let readable = (first..end).filter_map(snapshot_of).collect();
-            let undo = UndoContext { readable, last_legacy_version };
+            let undo = UndoContext { readable, refused_until };
             Ok((described_by, ((before, undo), states.collect::<Vec<_>>())))
         };
         let read = |latest, (before, versions)| {

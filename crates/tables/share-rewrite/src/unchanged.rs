@@ -3,7 +3,6 @@
 //!
 //! The result depends on the commit alone: clients count files within a version, and ask for it in different ranges.
 
-use crate::cache::unavailable;
 use crate::copies::Job;
 use crate::internal;
 use crate::plan::Plan;
@@ -11,8 +10,6 @@ use crate::rewriter::Context;
 use crate::source::SourceFile;
 use arrow::array::RecordBatch;
 use arrow::row::{RowConverter, SortField};
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::SHARING_RULES;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_table_read::{Changed, Commits, Error, FileAction, FileRow, StoreError};
 use std::collections::{BTreeMap, HashMap};
@@ -54,11 +51,7 @@ impl Unchanged {
         client: Uuid,
         candidate: &Candidate<'_>,
     ) -> Result<Self, Error> {
-        let view = context.rewriter.cache.gateway.metadata().control(Freshness::Confirmed).await;
         let (mut all, start) = (Self::default(), commits.first.version);
-        if !view.map_err(unavailable)?.has_level(SHARING_RULES)? {
-            return Ok(all);
-        }
         let (mut end, mut commit, mut bytes) = (start, Commit::default(), 0);
         let mut changes = context.reader.changes_for(commits, client).await?;
         while let Some(change) = changes.next().await.transpose()? {

@@ -59,9 +59,6 @@ struct Mapped {
     file: ViewFile,
     /// What identifies its bytes, unless it is the source file.
     content: Option<String>,
-    /// Its label where there are no slots, if it was copied only for its surplus. Earlier releases listed the source
-    /// file, and a stream may have a position in that order.
-    unordered: Option<Label>,
 }
 
 /// A table as its recipients see it.
@@ -225,9 +222,7 @@ impl TableView {
         rows: Vec<usize>,
     ) -> BoxFuture<'static, Result<ListedFiles, Error>> {
         let mapping = self.mapping.clone();
-        let slots = self.slots.clone().and_then(|slots| slots.of_version(batch.version));
-        // A stream from before the store kept a history has a position that depends on the bytes of copies.
-        let may_splice = slots.is_some() || self.slots.is_none();
+        let slots = self.slots.clone();
         let is_for_stream = slots.as_ref().is_some_and(|slots| slots.is_for_stream);
         Box::pin(async move {
             if mapping.is_none() && slots.is_none() {
@@ -236,23 +231,15 @@ impl TableView {
             let commit = (batch.version, batch.commit.map(|(_, action)| action));
             let (mut batch, mut labels) = (batch.files.take(&rows)?, Vec::new());
             if let Some(mapping) = mapping {
-                let mut files = Arc::clone(&mapping)
-                    .files(commit, batch.clone(), (may_splice, is_for_stream))
-                    .await?;
+                let mut files =
+                    Arc::clone(&mapping).files(commit, batch.clone(), is_for_stream).await?;
                 if let Some(slots) = slots {
                     labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
                 }
                 let listed = batch.rows().zip(&files).filter(|(_, file)| file.is_some());
                 let sources = listed.map(|(row, _)| row.path().to_owned()).collect();
-                let (files, unordered): (Vec<_>, Vec<_>) =
-                    files.into_iter().flatten().map(|m| (m.file, m.unordered)).unzip();
+                let files = files.into_iter().flatten().map(|mapped| mapped.file).collect();
                 batch = FileBatch::of_view(files, sources)?;
-                if labels.is_empty() && unordered.iter().any(Option::is_some) {
-                    let all = batch.rows().zip(unordered);
-                    labels = all
-                        .map(|(row, own)| own.unwrap_or_else(|| Label::unordered(&row)))
-                        .collect();
-                }
             } else if let Some(slots) = slots {
                 let label = |row| slots.label(commit, &row)?.ok_or_else(lacks_slot);
                 labels = batch.rows().map(label).collect::<Result<_, _>>()?;
@@ -417,7 +404,6 @@ impl TableMapping {
         let whole = has_surplus.then(|| SourceFile { deleted: None, ..file.clone() });
         let mut mapped = Mapped { file: self.as_it_is(file, row)?, ..Mapped::default() };
         if let Some(whole) = whole {
-            mapped.unordered = Some(Label::unordered(row));
             Box::pin(self.list_copy(plan, whole, None, &mut mapped)).await?;
             if row.stats().is_none() {
                 mapped.file.stats.clear();
@@ -446,10 +432,9 @@ impl TableMapping {
                 job.entry().await.map(|(entry, is_stored)| (job.id.clone(), entry, is_stored))?
             }
         };
-        let name = self.context.rewriter.url_name(&id, &entry, is_stored)?;
+        let name = self.context.url_name(&id, &entry, is_stored)?;
         mapped.file.path = ViewFile::rewritten_path(&name);
         (mapped.file.size, mapped.file.stats) = (entry.served_size(), entry.stats);
-        mapped.unordered.iter_mut().for_each(|label| label.add_content(&entry.etag));
         mapped.content = Some(entry.etag);
         Ok(entry.size > 0)
     }
@@ -459,7 +444,7 @@ impl TableMapping {
         (version, action): (u64, Option<FileAction>),
         batch: Arc<FileBatch>,
         at: usize,
-        (may_splice, is_for_stream): (bool, bool),
+        is_for_stream: bool,
     ) -> Result<Option<Mapped>, Error> {
         let (plan, row) = (self.plan_of(version), batch.row(at));
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
@@ -482,19 +467,18 @@ impl TableMapping {
         };
         let mut mapped = Mapped { file: listed, ..Mapped::default() };
         let has_rows = async {
-            let (mut file, mut all_pass) = (file.clone(), all_pass);
-            if may_splice && self.context.options.decides_files {
-                all_pass = Box::pin(self.context.decide(plan, &mut file, &row)).await?;
+            let mut file = file.clone();
+            let all_pass = Box::pin(self.context.decide(plan, &mut file, &row)).await?;
+            if all_pass
+                && let Some(found) = self.context.plain_object(plan, &file).await?
+                && !self.context.has_surplus(plan, &file, Some(found)).await?
+            {
+                mapped.file.path.clone_from(&file.path);
+                mapped.file.size = row.size();
+                row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
+                return Ok(true);
             }
-            if all_pass && let Some(found) = self.context.plain_object(plan, &file).await? {
-                if !self.context.has_surplus(plan, &file, Some(found)).await? {
-                    (mapped.file.path, mapped.file.size) = (file.path.clone(), row.size());
-                    row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
-                    return Ok(true);
-                }
-                mapped.unordered = Some(Label::unordered(&row));
-            }
-            let to_splice = (may_splice && all_pass).then(|| row.stats().unwrap_or_default());
+            let to_splice = all_pass.then(|| row.stats().unwrap_or_default());
             self.list_copy(plan, file, to_splice, &mut mapped).await
         };
         let has_rows = match has_rows.await {
@@ -561,7 +545,7 @@ impl TableMapping {
             };
             if let (None, Some(placeholder)) = (&file, &placeholder) {
                 let (empty, content) = placeholder.in_slot(&label, action);
-                *file = Some(Mapped { file: empty, content, unordered: None });
+                *file = Some(Mapped { file: empty, content });
             }
             if let Some(Mapped { content: Some(content), .. }) = file {
                 // The two sides of a pair have one path, and their order must not depend on their bytes.
@@ -579,17 +563,13 @@ impl TableMapping {
         self: Arc<Self>,
         (version, action): (u64, Option<FileAction>),
         batch: FileBatch,
-        (may_splice, is_for_stream): (bool, bool),
+        is_for_stream: bool,
     ) -> Result<Vec<Option<Mapped>>, Error> {
         let (n_files, batch) = (batch.len(), Arc::new(batch));
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
-            let file = Arc::clone(&self).file(
-                (version, action),
-                Arc::clone(&batch),
-                at,
-                (may_splice, is_for_stream),
-            );
+            let file =
+                Arc::clone(&self).file((version, action), Arc::clone(&batch), at, is_for_stream);
             let progress = Arc::clone(&self.progress);
             file.inspect(move |_| progress.count_file()).map_ok(move |file| (at, file)).boxed()
         };
@@ -629,11 +609,8 @@ impl TableMapping {
         };
         let mut totals = Totals::default();
         for batch in small {
-            for Mapped { file, .. } in Arc::clone(&self)
-                .files((version, None), batch, (true, false))
-                .await?
-                .iter()
-                .flatten()
+            for Mapped { file, .. } in
+                Arc::clone(&self).files((version, None), batch, false).await?.iter().flatten()
             {
                 totals.n_files += 1;
                 totals.bytes += file.size;

@@ -93,8 +93,7 @@ impl<'a> Calendar<'a> {
         Some(KeyValue::new(VERSION.to_owned(), version.to_owned()))
     }
 
-    /// The footer entries for a shared copy. Unless Spark [would misread](Self::would_misread) it, it keeps the source's, as
-    /// in earlier releases: the position of a running stream can depend on a copy's bytes.
+    /// The footer entries for a shared copy. Unless Spark [would misread](Self::would_misread) it, it keeps the source's.
     pub fn marks_of_copy(&self, is_misread: bool) -> Vec<KeyValue> {
         let marks = self.footer.file_metadata().key_value_metadata().into_iter().flatten();
         let is_kept =

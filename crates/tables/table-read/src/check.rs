@@ -77,7 +77,8 @@ impl TableReader {
             let is_plain = is_rewritten && !snapshot.schema.has_type("timestamp_ntz");
             let mut report = self.check_view(&snapshot, is_plain).await?;
             if is_rewritten {
-                let warning = "to avoid that failure, recipients get rewritten copies of such files, from feature level 9 on";
+                let warning =
+                    "to avoid that failure, recipients get rewritten copies of such files";
                 report.warnings.push(warning.to_owned());
                 report.tableau = self.for_tableau(&snapshot).await;
             }

@@ -19,8 +19,6 @@ use lakeport_types::TimestampMs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Begins the refusal to delete such a file, which a vacuum takes for no failure.
-pub const KEPT_FOR_PUBLISHING: &str = "This object is kept for the published version of table";
 /// Other snapshots at which a read can go on after a branch or tag has moved.
 const RECENT_SNAPSHOTS: usize = 1_000;
 

@@ -8,7 +8,7 @@ use crate::authn::error::AuthError;
 use crate::files::file_url::{HOLDER, is_file_url};
 use crate::files::grant::Grant;
 use crate::files::short_reads::ShortReads;
-use crate::files::virtual_files::{self, VirtualFiles, is_virtual};
+use crate::files::virtual_files::{self, REWRITTEN_FILES, VirtualFiles, is_virtual};
 use crate::gateway::Gateway;
 use crate::http::request::Ingress;
 use crate::limits::Arrival;
@@ -111,7 +111,15 @@ impl DataFiles {
         if is_virtual(parts.uri.path()) {
             let files = self.virtual_files.as_ref();
             let at = self.at(parts);
-            return virtual_files::answer(files, &self.gateway, grant, parts, at).await;
+            let answer = virtual_files::answer(files, &self.gateway, grant, parts, at).await;
+            if answer.as_ref().is_err_and(|refusal| refusal.status == StatusCode::NOT_FOUND)
+                && parts.uri.path().starts_with(REWRITTEN_FILES)
+                && let Some(redirect) =
+                    Box::pin(self.gateway.redirect_to_previous_release(parts, self.node)).await
+            {
+                return Ok(redirect);
+            }
+            return answer;
         }
         let (bucket, key) = object_of(parts.uri.path())?;
         let object = (bucket.as_str().to_owned(), key.as_str().to_owned());

@@ -137,7 +137,7 @@ impl Gateway {
                 properties_epoch: recipient.attributes.epoch,
                 client: Some(recipient.address),
             };
-            counted(self.vend_for(&grant, recipient, context, false).await)
+            counted(self.vend_for(&grant, recipient, context).await)
         })
     }
 

@@ -11,7 +11,7 @@
 //! | 49 | 8 | generation of the shared table |
 //! | 57 | 8 | last commit order of the bucket's group at the query; 0: not bound |
 //! | 65 | 16 | query id |
-//! | 81 | 4 | epoch of the recipient's properties; 0 below feature level 13 |
+//! | 81 | 4 | epoch of the recipient's properties |
 //!
 //! It is authenticated by the signature of the URL it is a signed parameter of, so it carries no
 //! code of its own.

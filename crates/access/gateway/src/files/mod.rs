@@ -8,6 +8,7 @@ pub(crate) mod file_url;
 pub(crate) mod grant;
 pub(crate) mod neighbours;
 pub(crate) mod prepared_urls;
+mod previous_release;
 pub(crate) mod retained_files;
 pub(crate) mod shared_files;
 mod short_reads;

@@ -11,7 +11,7 @@
 
 use crate::authn::error::AuthError;
 use crate::authn::principal::{Principal, RecipientInfo};
-use crate::authn::sessions::{SessionError, TemporaryCredentials};
+use crate::authn::sessions::TemporaryCredentials;
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::authz::vending::{VendError, counted};
@@ -26,9 +26,6 @@ use lakeport_metadata::control::{ControlView, ReadError, SharedTable, TableSourc
 use lakeport_proto::control::EntryRow;
 use lakeport_types::{ErrorClass, HasClass};
 use uuid::Uuid;
-
-/// Feature level of the cluster from which on every node opens files of Delta tables by their names.
-const DELTA_LEVEL: u32 = 4;
 
 impl Gateway {
     /// Makes credentials with which a recipient reads the files of a table in a share, good for an hour
@@ -67,8 +64,7 @@ impl Gateway {
                 properties_epoch: recipient.attributes.epoch,
                 client: Some(recipient.address),
             };
-            let is_delta = matches!(table.source, TableSource::Delta { .. });
-            counted(self.vend_for(&grant, recipient, context, is_delta).await)
+            counted(self.vend_for(&grant, recipient, context).await)
         })
     }
 
@@ -77,13 +73,9 @@ impl Gateway {
         grant: &Grant,
         recipient: &RecipientInfo,
         context: &Context,
-        is_delta: bool,
     ) -> Result<TemporaryCredentials, VendError> {
         if !self.may_vend(context) {
             return Err(VendError::Insecure);
-        }
-        if is_delta && !self.knows_file_names().await? {
-            return Err(SessionError::NotYet.into());
         }
         let holds = self.check_grant(grant).await;
         holds.map_err(|error| match error.class() {
@@ -91,14 +83,6 @@ impl Gateway {
             _ => VendError::Denied,
         })?;
         Ok(self.new_reader_session(grant, recipient.expires).await?)
-    }
-
-    /// Whether every node does: an older one would refuse the files.
-    async fn knows_file_names(&self) -> Result<bool, VendError> {
-        let view = self.metadata.control(Freshness::Confirmed).await;
-        let view = view.map_err(|_| VendError::Unavailable)?;
-        let cluster = view.cluster().map_err(|_| VendError::Unavailable)?;
-        Ok(cluster.is_some_and(|cluster| cluster.feature_level >= DELTA_LEVEL))
     }
 
     /// The object that somebody means by a key. Who reads a shared Delta table knows its files by other names; `None`

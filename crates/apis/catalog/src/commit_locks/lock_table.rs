@@ -18,7 +18,7 @@ const SERVICE: &str = "turns";
 const TAKE: &str = "take";
 const RENEW: &str = "renew";
 const END: &str = "end";
-/// These two return when a client's response is due. A leader of an older release refuses them.
+/// These two return when a client's response is due.
 const SUCCEED: &str = "succeed";
 const CONFLICT: &str = "conflict";
 
@@ -119,7 +119,6 @@ pub(super) async fn ask_to_report(
     let _ = peers.call(leader, Lane::Calls, method, request, DELAY_MAX + END_TIMEOUT).await;
 }
 
-/// A leader of an older release refuses the call, and releases the lock after [`LOCK_TIME_MAX`].
 async fn keep_renewing(peers: Arc<Peers>, leader: NodeId, number: [u8; NUMBER_BYTES]) {
     loop {
         sleep(RENEW_EVERY).await;

@@ -26,10 +26,7 @@ use lakeport_iceberg_format::{
     Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestList,
     Snapshot, TableMetadata, read_listed_manifests,
 };
-use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{
-    ControlView, SHARE_HISTORY, SHARE_RULE, SharedTable, TableSource,
-};
+use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_object::{
     BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, ReadView,
     SourceEncryption, body_of,
@@ -47,7 +44,7 @@ use std::time::Duration;
 
 /// The folder of the copies, in the table's location.
 const FOLDER: &str = ".lakeport-current";
-/// The suffix of the folders of [`Form::AllAdded`].
+/// The suffix of each snapshot's folder.
 const ADDED: &str = "-added";
 /// The name of a copied manifest list.
 const LIST: &str = "list.avro";
@@ -71,13 +68,13 @@ pub(crate) struct Served {
     has_delete_files: bool,
 }
 
-/// Which manifests are copied, and how.
+/// Whose manifests a list has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
-    /// Those with deleted entries. Nodes below [`SHARE_HISTORY`] know only this form.
-    WithoutDeleted,
-    /// All data manifests too, for a new snapshot that adds every file.
-    AllAdded,
+enum Origin {
+    /// An Iceberg table's. Recipients get copies, for a new snapshot that adds every file.
+    Iceberg,
+    /// Those that were generated for a Delta table. They have no deleted entries, so none is copied.
+    Converted,
 }
 
 #[derive(Clone)]
@@ -101,20 +98,13 @@ fn site<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle, location: &'a Locatio
     Site { engine: &api.engine, bucket, location, owner: &bucket.owner }
 }
 
-async fn form_in_use(api: &CatalogApi) -> Result<Form, Error> {
-    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-    Ok(if view.has_level(SHARE_HISTORY)? { Form::AllAdded } else { Form::WithoutDeleted })
+/// If the list has no counts, a delete manifest may have deleted entries and is copied too.
+fn needs_copy(listed: &ListedManifest) -> bool {
+    !listed.manifest.has_deletes || listed.counts.is_none_or(|counts| counts.files[2] != 0)
 }
 
-/// If the list has no counts, the manifest may have deleted entries and is copied too.
-fn needs_copy(listed: &ListedManifest, form: Form) -> bool {
-    (form == Form::AllAdded && !listed.manifest.has_deletes)
-        || listed.counts.is_none_or(|counts| counts.files[2] != 0)
-}
-
-fn folder_of(location: &Location, list: &str, form: Form) -> Result<Location, Error> {
-    let suffix = if form == Form::AllAdded { ADDED } else { "" };
-    location.join(&format!("{FOLDER}/{:016x}{suffix}", fingerprint(list.as_bytes())))
+fn folder_of(location: &Location, list: &str) -> Result<Location, Error> {
+    location.join(&format!("{FOLDER}/{:016x}{ADDED}", fingerprint(list.as_bytes())))
 }
 
 fn copy_name(index: usize) -> String {
@@ -137,9 +127,9 @@ async fn served(
     api: &CatalogApi,
     site: Site<'_>,
     list: &str,
-    form: Form,
+    origin: Origin,
 ) -> Result<Arc<Served>, Error> {
-    let folder = folder_of(site.location, list, form)?;
+    let folder = folder_of(site.location, list)?;
     let key = folder.url();
     let read = async move {
         let permit = api.conversions.acquire().await;
@@ -149,9 +139,10 @@ async fn served(
         let (mut copies, mut files, mut has_delete_files) = (Vec::new(), Vec::new(), false);
         for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
             has_delete_files |= listed.manifest.has_deletes && !listed.manifest.is_empty();
-            match needs_copy(&listed, form) {
-                true => copies.push(copy_name(index)),
-                false => files.extend(key_in(bucket, &listed.manifest.path).map(name_of)),
+            if origin == Origin::Iceberg && needs_copy(&listed) {
+                copies.push(copy_name(index));
+            } else {
+                files.extend(key_in(bucket, &listed.manifest.path).map(name_of));
             }
             let bucket = bucket.to_owned();
             let live = move |entry: &Entry<'_>| {
@@ -169,9 +160,9 @@ async fn served(
                 ));
             }
         }
-        match copies.is_empty() && form == Form::WithoutDeleted {
-            true => files.extend(key_in(bucket, list).map(name_of)),
-            false => copies.push(LIST.to_owned()),
+        match origin {
+            Origin::Iceberg => copies.push(LIST.to_owned()),
+            Origin::Converted => files.extend(key_in(bucket, list).map(name_of)),
         }
         files.extend(copies.iter().map(|name| name_of(&format!("{}/{name}", folder.key()))));
         files.sort_unstable();
@@ -205,27 +196,21 @@ pub(super) async fn metadata(
     };
     let (bucket, location) = (api.bucket(warehouse).await?, Location::parse(table.location())?);
     let site = site(api, &bucket, &location);
-    let form = form_in_use(api).await?;
-    let served = match served(api, site, list, form).await {
+    let served = match served(api, site, list, Origin::Iceberg).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
         // The metadata of a damaged snapshot is still served, but its credentials open no files.
         read => if_readable(read)?,
     };
-    if let Some(served) = served.filter(|served| !served.copies.is_empty()) {
-        let copies = Copies { site, table, snapshot, list, form };
+    if let Some(served) = served {
+        let copies = Copies { site, table, snapshot, list };
         let folder = match Box::pin(copies.store(api, &served)).await? {
             true => served.folder.clone(),
             false => copies.generated_folder()?,
         };
         json["snapshots"][0]["manifest-list"] =
             with_scheme_of(table.location(), &format!("{}/{LIST}", folder.url())).into();
-        if form == Form::AllAdded {
-            make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
-        }
-        if served.has_delete_files
-            && form == Form::AllAdded
-            && api.view().await?.has_level(SHARE_RULE)?
-        {
+        make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
+        if served.has_delete_files {
             refuse_streams(&mut json, copies.snapshot_id() ^ 1, &location);
         }
     }
@@ -288,17 +273,13 @@ struct Copies<'a> {
     table: &'a TableMetadata,
     snapshot: &'a Snapshot,
     list: &'a str,
-    form: Form,
 }
 
 impl Copies<'_> {
     /// A stream's position in the table's own snapshot means nothing in one that adds other files,
     /// so that has another id.
     fn snapshot_id(&self) -> i64 {
-        match self.form {
-            Form::WithoutDeleted => self.snapshot.id,
-            Form::AllAdded => (fingerprint(self.list.as_bytes()) >> 1).cast_signed(),
-        }
+        (fingerprint(self.list.as_bytes()) >> 1).cast_signed()
     }
 
     async fn are_stored(&self, served: &Served) -> Result<bool, Error> {
@@ -343,7 +324,7 @@ impl Copies<'_> {
     /// version and schema ID, on which their bytes also depend.
     fn generated_folder(&self) -> Result<Location, Error> {
         let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
-        let folder = folder_of(self.site.location, self.list, self.form)?;
+        let folder = folder_of(self.site.location, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
 
@@ -356,7 +337,7 @@ impl Copies<'_> {
             return self.manifest_list(&folder, false).await;
         }
         let all = manifests(self.site, self.list).await?;
-        let is_named = |at: &usize| copy_name(*at) == name && needs_copy(&all[*at], self.form);
+        let is_named = |at: &usize| copy_name(*at) == name && needs_copy(&all[*at]);
         let first = (0..all.len()).find(is_named).ok_or_else(no_such_file)?;
         Ok(self.manifest(&all, first).await?.0)
     }
@@ -374,11 +355,9 @@ impl Copies<'_> {
         all: &[ListedManifest],
         first: usize,
     ) -> Result<(Vec<u8>, ListedManifest, usize), Error> {
-        let adds_files = self.form == Form::AllAdded;
         // Where delete files apply, each manifest keeps its own sequence number.
-        let merges = adds_files && !all.iter().any(|listed| listed.manifest.has_deletes);
-        let mut copier =
-            ManifestCopier::new(self.table, self.snapshot_id(), adds_files, self.sync());
+        let merges = !all.iter().any(|listed| listed.manifest.has_deletes);
+        let mut copier = ManifestCopier::new(self.table, self.snapshot_id(), true, self.sync());
         let mut n_copied = 0;
         for listed in all[first..].iter().take(if merges { usize::MAX } else { 1 }) {
             let (path, listed) = (&listed.manifest.path, listed.clone());
@@ -401,7 +380,7 @@ impl Copies<'_> {
         let originals = manifests(self.site, self.list).await?;
         let (mut all, mut index) = (Vec::new(), 0);
         while let Some(listed) = originals.get(index) {
-            if !needs_copy(listed, self.form) {
+            if !needs_copy(listed) {
                 all.push(listed.clone());
                 index += 1;
                 continue;
@@ -420,7 +399,7 @@ impl Copies<'_> {
         let head = ManifestList {
             format_version: self.table.format_version(),
             snapshot_id: self.snapshot_id(),
-            parent_id: self.snapshot.parent_id.filter(|_| self.form == Form::WithoutDeleted),
+            parent_id: None,
             sequence_number: self.snapshot.sequence_number,
         };
         let sync = self.sync();
@@ -503,10 +482,11 @@ fn lists_since(table: &TableMetadata, pin: i64) -> Vec<&str> {
 async fn has_file(
     api: &CatalogApi,
     site: Site<'_>,
-    (list, form): (&str, Form),
+    list: &str,
+    origin: Origin,
     key: &str,
 ) -> Result<bool, Error> {
-    let served = if_readable(served(api, site, list, form).await)?;
+    let served = if_readable(served(api, site, list, origin).await)?;
     Ok(served.is_some_and(|served| served.files.binary_search(&name_of(key)).is_ok()))
 }
 
@@ -540,9 +520,10 @@ impl CatalogApi {
                     }
                     None => lists_since(metadata, pin),
                 };
-                let form = form_in_use(self).await?;
                 for list in lists {
-                    if has_file(self, site(self, &bucket, &location), (list, form), key).await? {
+                    if has_file(self, site(self, &bucket, &location), list, Origin::Iceberg, key)
+                        .await?
+                    {
                         return Ok(true);
                     }
                 }
@@ -577,9 +558,8 @@ impl CatalogApi {
                 unwritten.push(version);
                 continue;
             };
-            // Converted manifests have no deleted entries, so in this form none is copied.
-            let list = (list.as_str(), Form::WithoutDeleted);
-            if has_file(self, site(self, &bucket, &location), list, key).await? {
+            if has_file(self, site(self, &bucket, &location), &list, Origin::Converted, key).await?
+            {
                 return Ok(true);
             }
         }
@@ -622,13 +602,12 @@ impl CatalogApi {
         let (table, bucket) = (&loaded.metadata, self.bucket(&warehouse).await?);
         let location = Location::parse(table.location())?;
         let (folder, _) = split_generated(key).ok_or_else(no_such_file)?;
-        let form = if folder.ends_with(ADDED) { Form::AllAdded } else { Form::WithoutDeleted };
         let found = table.snapshots().iter().find_map(|snapshot| {
             let list = snapshot.manifest_list()?;
-            (folder_of(&location, list, form).ok()?.key() == folder).then_some((snapshot, list))
+            (folder_of(&location, list).ok()?.key() == folder).then_some((snapshot, list))
         });
         let (snapshot, list) = found.ok_or_else(no_such_file)?;
-        let copies = Copies { site: site(self, &bucket, &location), table, snapshot, list, form };
+        let copies = Copies { site: site(self, &bucket, &location), table, snapshot, list };
         let permit = self.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         Ok(copies.generate(key).await?.into())
@@ -708,9 +687,8 @@ mod tests {
     #[test]
     fn golden() {
         let location = Location::parse("s3://lake/t").unwrap();
-        let folder = |form| folder_of(&location, "s3://lake/t/metadata/snap-1.avro", form).unwrap();
+        let folder = folder_of(&location, "s3://lake/t/metadata/snap-1.avro").unwrap();
         let expected = include_str!("../../tests/data/v1/current-snapshot.txt");
-        assert_eq!(folder(Form::WithoutDeleted).url(), expected.trim_end());
-        assert_eq!(folder(Form::AllAdded).url(), format!("{}-added", expected.trim_end()));
+        assert_eq!(folder.url(), format!("{}-added", expected.trim_end()));
     }
 }

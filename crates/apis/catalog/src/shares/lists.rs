@@ -9,7 +9,6 @@ use crate::tables::answer::{empty, json};
 use axum::response::Response;
 use http::StatusCode;
 use lakeport_metadata::control::Share;
-use lakeport_table_read::needs_view;
 use serde_json::json as object;
 
 /// `GET /config`
@@ -98,7 +97,6 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
             // Tables that can't be loaded here are omitted, because engines load every table that
             // they list.
             let (mut tables, mut after) = (Vec::new(), after.map(str::to_owned));
-            let has_copies = view.has_level(lakeport_metadata::control::SHARING_RULES)?;
             while tables.len() < n_max {
                 let wanted = n_max - tables.len();
                 let found =
@@ -107,9 +105,7 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
                     break;
                 };
                 after = Some(last.name.clone());
-                tables.extend(found.into_iter().filter(|table| {
-                    !table.awaits_publishing() && (has_copies || !needs_view(&table.options))
-                }));
+                tables.extend(found.into_iter().filter(|table| !table.awaits_publishing()));
             }
             let named = tables.into_iter().map(|table| {
                 let item = object!({"namespace": [table.schema], "name": table.name});

@@ -7,7 +7,7 @@ use crate::names::no_such_namespace;
 use crate::request::CatalogRequest;
 use lakeport_gateway::{Principal, RecipientInfo, Resource};
 use lakeport_metadata::control::{
-    ControlView, SHARING_RULES, Schema, Share, SharedTable, TableLocations, TableSource, ViewState,
+    ControlView, Schema, Share, SharedTable, TableLocations, TableSource, ViewState,
 };
 use lakeport_proto::control::EntryRow;
 use lakeport_share_rewrite::SnapshotChain;
@@ -109,13 +109,6 @@ impl CatalogRequest {
                 "Table does not exist: the bucket of {schema}.{name} was removed by its provider. Ask the provider to share it again"
             );
             return Err(Error::new(Kind::NoSuchTable, message));
-        }
-        if table.is_filtered() && !view.has_level(SHARING_RULES)? {
-            let message = format!(
-                "Table {schema}.{name} is shared with a column list, a filter or rewritten files, which the Iceberg endpoint \
-                 enforces only once its provider's upgrade is complete. Read it with a Delta Sharing client"
-            );
-            return Err(Error::new(Kind::Forbidden, message));
         }
         if let TableSource::Delta { bucket, location } = &table.source {
             let source =

@@ -8,7 +8,7 @@ use crate::files::Loaded;
 use crate::tables::validated::file_of;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Publishing, SHARE_HISTORY, SharedTable, TableSource,
+    ControlView, IcebergSource, Publishing, SharedTable, TableSource,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
 use lakeport_share_rewrite::{SnapshotChain, iceberg_sources};
@@ -81,7 +81,7 @@ pub(crate) fn outlives_drop(
             || matches!(table.publishing, Publishing::Delayed(_)))
             && iceberg_sources(&table).iter().any(is_it);
     })?;
-    Ok(is_served && view.has_level(SHARE_HISTORY)?)
+    Ok(is_served)
 }
 
 /// A commit came between two lookups, or the table was registered again without that version.
@@ -212,11 +212,9 @@ impl Published {
             return Ok(());
         }
         let mut all = Self::of(view, entry, Duration::ZERO)?;
-        if view.has_level(SHARE_HISTORY)? {
-            all.snapshots.clear();
-            // The next schema would take such an ID again.
-            all.schemas.retain(|id, _| *id > table.current_schema().id());
-        }
+        all.snapshots.clear();
+        // The next schema would take such an ID again.
+        all.schemas.retain(|id, _| *id > table.current_schema().id());
         let needed = updates.iter().find_map(|update| match update {
             TableUpdate::RemoveSnapshots(ids) => ids
                 .iter()

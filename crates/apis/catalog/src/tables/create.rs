@@ -17,7 +17,7 @@ use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{
     CreateTable, DELETE_OLD_METADATA, NewTable, TableMetadata, TableUpdate,
 };
-use lakeport_metadata::control::{ControlView, PROTECTION, TableLocations};
+use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::StageTable;
 use lakeport_proto::control::command::Kind as Command;
 use std::sync::Arc;
@@ -86,15 +86,13 @@ impl Creation<'_> {
         if view.is_taken(self.warehouse.id, &location)? {
             return Err(location_taken(&location));
         }
-        if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= PROTECTION) {
-            // Staging the location in control state makes lifecycle rules spare its files.
-            let stage = StageTable {
-                warehouse_id: self.warehouse.row.warehouse_id.clone(),
-                location,
-                ..StageTable::default()
-            };
-            decide(&self.req.api, Command::StageTable(stage)).await?;
-        }
+        // Staging the location in control state makes lifecycle rules spare its files.
+        let stage = StageTable {
+            warehouse_id: self.warehouse.row.warehouse_id.clone(),
+            location,
+            ..StageTable::default()
+        };
+        decide(&self.req.api, Command::StageTable(stage)).await?;
         if self.is_used {
             // The marker must precede the files that the client is about to write.
             let api = &self.req.api;

@@ -1,7 +1,6 @@
 //! Listing, adding and removing the additional locations of a table.
 
 use super::answer;
-use super::relocate::check_feature_level;
 use super::validated::{change, location_of};
 use crate::api::Warehouse;
 use crate::body::Body;
@@ -100,7 +99,6 @@ impl Request for LocationEdit<'_> {
     async fn validate(&self, view: &ControlView) -> Result<Plan<EntryRow>, Error> {
         let row = self.req.entry(view, self.warehouse, &self.name, A::UpdateTable);
         let row = row.await?;
-        check_feature_level(view, "change the locations of a table")?;
         let mut edit = ChangeLocations { uuid: row.uuid.clone(), ..ChangeLocations::default() };
         match self.edit {
             Edit::Add => edit.add.extend(self.addition(&row).await?),

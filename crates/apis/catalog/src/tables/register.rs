@@ -2,7 +2,6 @@
 //! unregistered ones.
 
 use super::answer::{self, TableResponse, tag};
-use super::relocate::check_feature_level;
 use super::validated::{self, facts, file_of, swap};
 use crate::access::{Access, etag_suffix};
 use crate::api::Warehouse;
@@ -23,7 +22,7 @@ use lakeport_gateway::{Principal, Resource};
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
-use lakeport_metadata::control::{ControlView, SHARES_END_WITH_TABLE, TableLocations};
+use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
     ChangeLocations, CreateEntry, DeltaVersionRow, EntryChange, EntryFacts, EntryRow, TableLocation,
@@ -68,7 +67,6 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     }
     let mut added = Vec::new();
     for location in earlier.iter().filter(|location| !is_owned(location)) {
-        check_feature_level(&view, "register a table that has had another location")?;
         added.push(req.added_location(location, false).await?);
     }
     let loaded = match loaded.metadata.uuid() {
@@ -257,9 +255,7 @@ impl Registration<'_> {
                 may_share &= caller.allows_also(action, &Resource::NamedShare(share.name)).await?;
             }
         }
-        let is_known = view.cluster()?.is_some_and(|c| c.feature_level >= SHARES_END_WITH_TABLE);
-        let change =
-            if may_share && is_known { Change::Restore(table) } else { Change::Create(table) };
+        let change = if may_share { Change::Restore(table) } else { Change::Create(table) };
         Ok(validated::change(&self.name, change))
     }
 

@@ -14,7 +14,7 @@ use lakeport_gateway::NewLocations;
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
-use lakeport_metadata::control::{ControlView, PROTECTION, TABLE_LOCATIONS, location_remedy};
+use lakeport_metadata::control::{ControlView, location_remedy};
 use lakeport_object::ListObjects;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::{EntryRow, StageTable};
@@ -45,7 +45,6 @@ impl Relocation<'_> {
         table: &TableMetadata,
     ) -> Result<Option<NewFile>, Error> {
         let (req, to) = (self.req, self.to);
-        check_feature_level(self.view, "change the location of a table")?;
         for action in [A::GetObject, A::PutObject] {
             req.refuse_if_denied(action, On::Files(to)).await?;
         }
@@ -150,10 +149,6 @@ async fn stage(
     (bucket, folder): (&str, &str),
     table: Uuid,
 ) -> Result<(), Error> {
-    let cluster = view.cluster()?;
-    if cluster.is_none_or(|cluster| cluster.feature_level < PROTECTION) {
-        return Err(Error::invalid(format!("it needs feature level {PROTECTION}")));
-    }
     let (warehouse, target) = (Warehouse::find(view, bucket)?, Location::new(bucket, folder)?);
     let location = target.url();
     if view.is_taken(warehouse.id, &location)? {
@@ -215,15 +210,4 @@ pub(crate) fn location_taken(url: &str) -> Error {
     Error::invalid(format!(
         "Location {url} overlaps the location of another table or view: choose another folder"
     ))
-}
-
-/// Checks that all nodes support additional table locations.
-pub(super) fn check_feature_level(view: &ControlView, to_do: &str) -> Result<(), Error> {
-    if view.cluster()?.is_some_and(|cluster| cluster.feature_level >= TABLE_LOCATIONS) {
-        return Ok(());
-    }
-    let message = format!(
-        "Cannot {to_do} before all nodes are upgraded: it needs feature level {TABLE_LOCATIONS} (`lakeport admin cluster info`)"
-    );
-    Err(Error::new(Kind::Invalid, message))
 }

@@ -25,7 +25,7 @@ use http::StatusCode;
 use lakeport_diagnostics::Code;
 use lakeport_gateway::Resource;
 use lakeport_iam::Action as A;
-use lakeport_metadata::control::{ControlView, PROTECTION};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
@@ -49,12 +49,6 @@ pub(super) fn period_ms(view: &ControlView) -> Result<Option<u64>, Error> {
     let Some(period) = ICEBERG_UNDROP_PERIOD.try_get(view)? else {
         return Ok(None);
     };
-    if view.cluster()?.is_none_or(|c| c.feature_level < PROTECTION) {
-        return Err(Error::invalid(format!(
-            "Cannot drop: {} needs feature level {PROTECTION} (`lakeport admin cluster info`). Upgrade all nodes, or set it to off",
-            ICEBERG_UNDROP_PERIOD.name()
-        )));
-    }
     Ok(u64::try_from(period.as_millis()).ok())
 }
 

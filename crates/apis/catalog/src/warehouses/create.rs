@@ -48,7 +48,7 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
         name: name.as_str().to_owned(),
         owner: req.principal(),
         properties,
-        once: once(&req, &view)?,
+        once: once(&req),
     });
     match decide(&req.api, command).await {
         Ok(Outcome::Warehouse(row)) => {

@@ -76,7 +76,7 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     let command = RemoveWarehouse {
         warehouse_id: row.warehouse_id,
         based_on: Some(Basis { absent: false, revision: row.revision }),
-        once: once(&req, &view)?,
+        once: once(&req),
     };
     decide(&req.api, Command::RemoveWarehouse(command)).await?;
     if let Some(bucket) = bucket {

@@ -14,7 +14,6 @@ use crate::request::CatalogRequest;
 use crate::rights::On;
 use crate::tables::answer::json;
 use axum::response::Response;
-use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{Once, WarehouseRow};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json as object};
@@ -24,16 +23,9 @@ use uuid::Uuid;
 /// deleting warehouses, since the real one does not exist before or after such a request.
 const NO_WAREHOUSE: Uuid = Uuid::nil();
 
-/// The feature level from which creating and deleting warehouses support idempotency keys.
-const ONCE_LEVEL: u32 = 4;
-
-/// Returns the idempotency key for a command that creates or deletes a warehouse. Below
-/// [`ONCE_LEVEL`] there is none, and a retry is validated again.
-fn once(req: &CatalogRequest, view: &ControlView) -> Result<Option<Once>, Error> {
-    let cluster = view.cluster()?;
-    let is_known = cluster.is_some_and(|cluster| cluster.feature_level >= ONCE_LEVEL);
-    let once = req.once.filter(|_| is_known);
-    Ok(once.map(|once| once.to_command(&req.principal())))
+/// Returns the idempotency key for a command that creates or deletes a warehouse.
+fn once(req: &CatalogRequest) -> Option<Once> {
+    req.once.map(|once| once.to_command(&req.principal()))
 }
 
 /// `GET /warehouses`

@@ -147,6 +147,7 @@ impl Table {
     }
 
     /// Adds a file to a state, unless there is a newer one.
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     async fn commit(
         &self,
         state: &State,

@@ -17,6 +17,7 @@ const TABLE: &str = "/shares/Sales/namespaces/eu/tables/a";
 const CONVERTED: &str = "s3://lake/a/.lakeport-shared";
 
 /// Writes a data file of the table, and returns the line that adds it.
+#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 async fn file(world: &World, name: &str, column: ArrayRef) -> Value {
     let batch = RecordBatch::try_from_iter([("n", column)]).unwrap();
     let mut bytes = Vec::new();

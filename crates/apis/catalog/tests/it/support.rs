@@ -97,12 +97,7 @@ impl World {
     /// The same on a clock that a test may move. Tokens of the root end after an hour: see
     /// [`Self::log_in`].
     pub(crate) async fn on(clock: Arc<dyn Clock>) -> Self {
-        Self::at_level(clock, FEATURE_LEVEL).await
-    }
-
-    /// The same in a cluster whose upgrade is held at a feature level.
-    pub(crate) async fn at_level(clock: Arc<dyn Clock>, feature_level: u32) -> Self {
-        let world = Self::empty_on(clock, feature_level).await;
+        let world = Self::empty_on(clock).await;
         world.post("/warehouses", json!({"name": "lake"})).await.ok();
         world.post("/lake/namespaces", json!({"namespace": ["n"]})).await.ok();
         world
@@ -110,10 +105,10 @@ impl World {
 
     /// Without warehouses.
     pub(crate) async fn empty() -> Self {
-        Self::empty_on(Arc::new(SystemClock::new()), FEATURE_LEVEL).await
+        Self::empty_on(Arc::new(SystemClock::new())).await
     }
 
-    async fn empty_on(clock: Arc<dyn Clock>, feature_level: u32) -> Self {
+    async fn empty_on(clock: Arc<dyn Clock>) -> Self {
         let metadata = Arc::new(Lossy::on(Arc::clone(&clock)));
         let random = Arc::new(SeededRandom::new(1));
         let drive = DriveId(Uuid::from_u128(7));
@@ -153,7 +148,7 @@ impl World {
             root: String::new(),
             is_secure: true,
         };
-        world.propose(command::Kind::Initialize(bootstrap(drive, feature_level))).await;
+        world.propose(command::Kind::Initialize(bootstrap(drive))).await;
         world.log_in().await;
         world
     }
@@ -474,11 +469,11 @@ fn now_ms() -> u64 {
     SystemClock::new().wall().0
 }
 
-fn bootstrap(drive: DriveId, feature_level: u32) -> Initialize {
+fn bootstrap(drive: DriveId) -> Initialize {
     let drive = Bytes::copy_from_slice(drive.0.as_bytes());
     Initialize {
         cluster_id: Bytes::copy_from_slice(Uuid::from_u128(1).as_bytes()),
-        feature_level,
+        feature_level: FEATURE_LEVEL,
         nodes: vec![NodeRow { node_id: 1, feature_level: FEATURE_LEVEL, ..NodeRow::default() }],
         pools: vec![PoolRow { pool_id: 1, name: "all".into(), ..PoolRow::default() }],
         drives: vec![DriveRow {

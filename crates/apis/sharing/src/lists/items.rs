@@ -107,10 +107,7 @@ pub(crate) fn table(found: &FoundTable) -> Response {
         format: &'static str,
     }
     let options = &found.table.options;
-    let is_for_iceberg = match needs_view(options) {
-        true => found.view.has_level(lakeport_metadata::control::SHARING_RULES).unwrap_or(false),
-        false => options.allowed_locations.is_empty(),
-    };
+    let is_for_iceberg = needs_view(options) || options.allowed_locations.is_empty();
     let format = if is_for_iceberg { "delta,iceberg" } else { "delta" };
     let table = TableItem::of(&found.share, SharedTable::clone(&found.table));
     json(StatusCode::OK, &One { table, format })

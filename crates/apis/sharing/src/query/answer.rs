@@ -119,6 +119,7 @@ impl SharingApi {
                 .for_recipient(recipient, caller.info.ingress),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
             holders: map.holders(),
+            holders_of_copies: map.holders_of_copies(),
             node: self.settings.node,
             bucket: bucket.to_owned(),
             grant,

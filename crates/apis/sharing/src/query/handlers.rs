@@ -4,7 +4,6 @@ use super::asynchronous::{self, Outcome};
 use super::changes::ChangesRequest;
 use super::read::Read;
 use super::request::{BODY_MAX, QueryRequest};
-use super::tokens::are_understood;
 use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::Capabilities;
 use crate::error::Error;
@@ -60,7 +59,7 @@ pub(crate) async fn files(
     };
     let found = &*read.as_before().await?;
     let read = Read { found, ..read };
-    if is_async && are_understood(&found.view)? {
+    if is_async {
         return Box::pin(read.submit()).await;
     }
     Ok(Outcome::Files(read.prepare(None).await?))

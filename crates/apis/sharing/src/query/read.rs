@@ -6,7 +6,7 @@ use super::changes::ChangesRequest;
 use super::pages::{self, PageToken};
 use super::refresh::Pinned;
 use super::request::QueryRequest;
-use super::tokens::{QUERY_TTL_MS, Signer, are_understood, digest, scope_of};
+use super::tokens::{QUERY_TTL_MS, Signer, digest, scope_of};
 use crate::api::{FoundTable, SharingApi};
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
@@ -299,8 +299,7 @@ impl<'a> Read<'a> {
             let token = self.page_token()?;
             let token = token.as_ref();
             let pin = token.map(|token| token.pin).or(pin);
-            let is_paged = pin.is_some()
-                || (self.request.max_files.is_some() && are_understood(&self.found.view)?);
+            let is_paged = pin.is_some() || self.request.max_files.is_some();
             let open = || Box::pin(self.open_files(pin.as_ref(), token, is_paged));
             let opened = match open().await? {
                 // A cached snapshot may name log files that were cleaned up since. The failed scan has evicted it.

@@ -16,6 +16,8 @@ pub(crate) struct Signing {
     pub(crate) expires_s: u64,
     pub(crate) bucket: String,
     pub(crate) holders: Holders,
+    /// The holders that can generate the rewritten files which this node lists.
+    pub(crate) holders_of_copies: Holders,
     /// This node, which is named when no worker is known to be up.
     pub(crate) node: NodeId,
 }
@@ -43,7 +45,12 @@ impl BucketUrls {
 
     /// The URLs that name the holder of an object.
     fn at_holder(&self, signing: &Signing, bucket: &str, key: &str) -> &PreparedUrls {
-        let holder = signing.holders.of(bucket, key).unwrap_or(signing.node);
+        self.at_node(signing, signing.holders.of(bucket, key))
+    }
+
+    /// The URLs that name one of the holders, or else this node.
+    fn at_node(&self, signing: &Signing, holder: Option<NodeId>) -> &PreparedUrls {
+        let holder = holder.unwrap_or(signing.node);
         let prepare = || {
             Box::new(signing.signer.prepare(&FileUrl {
                 endpoint: &signing.endpoints.of(holder),
@@ -106,7 +113,8 @@ impl FileSigner {
         let (bucket, key) = table.in_other_bucket(source).unwrap_or_else(|| {
             (self.signing.bucket.as_str(), table.resolve(source).unwrap_or_default())
         });
-        self.own.at_holder(&self.signing, bucket, &key).write(out, &[REWRITTEN_FILES, path]);
+        let holder = self.signing.holders_of_copies.of(bucket, &key);
+        self.own.at_node(&self.signing, holder).write(out, &[REWRITTEN_FILES, path]);
     }
 
     /// Names the holder of the object that the vector is cut out of, or of the data file that it is computed for.

@@ -4,11 +4,9 @@
 //! A token grants nothing by itself: the request still needs the credential of the recipient that it was issued to.
 
 use crate::api::{FoundTable, SharingApi};
-use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use lakeport_gateway::Sealer;
-use lakeport_metadata::control::{ControlView, SHARING_OPTIONS};
 use lakeport_types::Secret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,12 +27,6 @@ pub(super) fn scope_of(found: &FoundTable, recipient: Uuid) -> Vec<u8> {
     scope.extend(recipient.as_bytes());
     scope.extend(found.table.token_scope());
     scope
-}
-
-/// Whether every node understands these tokens. Until then a query gets all its files in one response.
-pub(super) fn are_understood(view: &ControlView) -> Result<bool, Error> {
-    let cluster = view.cluster()?;
-    Ok(cluster.is_some_and(|cluster| cluster.feature_level >= SHARING_OPTIONS))
 }
 
 /// Signs and verifies tokens of one kind and scope.

@@ -42,8 +42,7 @@ impl SealingKeys {
         Ok(all)
     }
 
-    /// For a node that joins, and for backups: `ID:HEX,…`. The first key has no `ID:`, which is all that versions
-    /// without rotation know.
+    /// For a node that joins, and for backups: `ID:HEX,…`. The first key has no `ID:`.
     pub(crate) fn encode(&self) -> String {
         let keys: Vec<String> = self.all().iter().map(encode_key).collect();
         keys.join(",")

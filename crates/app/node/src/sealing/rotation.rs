@@ -20,7 +20,7 @@ use lakeport_cluster::ClusterNode;
 use lakeport_env::Randomness;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_kv::Kv;
-use lakeport_metadata::control::{ControlView, SEALING_KEY_ROTATED};
+use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, Plane};
 use lakeport_proto::control::{NodeState, ResealSecrets, SealingKeyRow, command, outcome};
 use lakeport_rpc::{Caller, Frame, Lane, Peers, Refusal, Service};
@@ -179,13 +179,13 @@ impl KeyRotation {
 impl SealingKeyRotation for KeyRotation {
     async fn rotate(&self) -> Result<SealingKeyRotated, AdminError> {
         let view = self.node.client().control(Freshness::Linearizable).await?;
-        let map = view.map()?;
-        let Some(map) = map.filter(|map| map.cluster.feature_level >= SEALING_KEY_ROTATED) else {
-            let message =
-                format!("rotating the sealing key needs feature level {SEALING_KEY_ROTATED}");
-            let remedy = "upgrade all nodes, and release the hold if `lakeport admin cluster info` shows one";
-            return Err(refuse("FeatureLevelTooLow", message).with_remedy(remedy));
-        };
+        let map = view.map()?.ok_or_else(|| {
+            AdminError::new(
+                ErrorClass::Unavailable,
+                "Unavailable",
+                "the store is not initialised yet",
+            )
+        })?;
         let members = map.nodes.values();
         let members = members.filter(|node| node.state != NodeState::NodeRemoved && !node.lost);
         let nodes: Vec<NodeId> = members.map(|node| node.id).collect();

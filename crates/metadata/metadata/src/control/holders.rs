@@ -1,5 +1,6 @@
 //! Which node serves the downloads of a shared file.
 
+use super::STABLE_COPY_IDS;
 use super::model::ClusterMap;
 use lakeport_types::NodeId;
 
@@ -16,6 +17,22 @@ impl ClusterMap {
         if nodes.is_empty() {
             nodes.extend(self.workers().map(|node| node.id));
         }
+        Holders(nodes)
+    }
+
+    /// The holders that generate rewritten files as this release does. They are all holders, except during an upgrade.
+    pub fn holders_of_copies(&self) -> Holders {
+        self.holders_where(|level| level >= STABLE_COPY_IDS)
+    }
+
+    /// The holders that still run 0.3.0, whose rewritten files have other bytes.
+    pub fn holders_of_previous_copies(&self) -> Holders {
+        self.holders_where(|level| level < STABLE_COPY_IDS)
+    }
+
+    fn holders_where(&self, has_level: fn(u32) -> bool) -> Holders {
+        let mut nodes = self.holders().0;
+        nodes.retain(|id| self.nodes.get(id).is_some_and(|node| has_level(node.feature_level)));
         Holders(nodes)
     }
 }

@@ -58,9 +58,8 @@ impl SnapshotChain {
             return Ok(Arc::new(Listing::new()));
         }
         let key = self.rewriter.cache.gateway.file_names().rotated_key().unwrap_or_default();
-        let (erased_below, level) =
-            (self.table.timeline.erased_below, self.table.rules.feature_level);
-        let name = self.uri(append, &format!("{} {key} {erased_below} {level}", append.id));
+        let erased_below = self.table.timeline.erased_below;
+        let name = self.uri(append, &format!("{} {key} {erased_below}", append.id));
         let hash = blake3::hash(name.as_bytes());
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
         let id = (id, matches!(self.source, Source::Copies(..)));

@@ -10,6 +10,7 @@ use super::lineage::Lineage;
 use super::links::{self, Append, changes_rows, hash_of};
 use super::names::{Load, Names};
 use super::{IcebergCopies, KEPT};
+use crate::cache::FORMAT;
 use crate::downloads::gone;
 use crate::files::{SourceBatch, SourceItem};
 use crate::internal;
@@ -24,9 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_gateway::{Attributes, CONVERTED_FOLDER, GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::{ManifestList, Snapshot, TableMetadata};
-use lakeport_metadata::control::{
-    BOUNDED_RETENTION, ControlView, PROMISE_RENEWALS, SHARE_RULE, SharedTable, TableSource,
-};
+use lakeport_metadata::control::{ControlView, PROMISE_RENEWALS, SharedTable, TableSource};
 use lakeport_proto::control::{
     AppendSize, ChainLink, IcebergChain, PromiseKind, ReaderRow, RecordRead,
 };
@@ -92,11 +91,6 @@ pub struct SnapshotChain {
 pub(super) fn is_transient(error: &Error) -> bool {
     matches!(error, Error::Deadline | Error::Busy)
         || matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled)
-}
-
-/// Whether all nodes know the operations and the snapshot ids of links.
-fn is_upgraded(view: &ControlView) -> bool {
-    view.has_level(SHARE_RULE).unwrap_or(false)
 }
 
 fn fields_of(snapshot: &TableSnapshot) -> Result<Vec<Value>, Error> {
@@ -212,11 +206,7 @@ impl SnapshotChain {
 
     /// Whether a table has a chain.
     pub fn exists(view: &ControlView, table: &SharedTable) -> bool {
-        let is_delta = matches!(table.source, TableSource::Delta { .. });
-        view.share_history().is_some()
-            && table.history
-            && !table.serves_reference()
-            && (is_delta || table.is_filtered() || !table.has_all_versions() || is_upgraded(view))
+        view.share_history().is_some() && table.history && !table.serves_reference()
     }
 
     /// Whether that consists of the table's own snapshots. Their manifests name deleted files, so no earlier version may be
@@ -224,7 +214,6 @@ impl SnapshotChain {
     pub fn has_own_snapshots(view: &ControlView, table: &SharedTable) -> bool {
         matches!(table.source, TableSource::Uniform(_))
             && Self::exists(view, table)
-            && is_upgraded(view)
             && !table.is_filtered()
             && table.start_version == 0
     }
@@ -340,8 +329,8 @@ impl SnapshotChain {
 
     pub(super) fn uri(&self, append: Append, name: &str) -> String {
         let location = match &self.source {
-            Source::Copies(_, names, Load(_, day, claims, is_lazy)) => {
-                return names.uri(&Load(append.version, *day, claims.clone(), *is_lazy), name);
+            Source::Copies(_, names, Load(_, day, claims)) => {
+                return names.uri(&Load(append.version, *day, claims.clone()), name);
             }
             Source::Iceberg(metadata) => metadata.location().trim_end_matches('/').to_owned(),
             Source::Delta(snapshot) => {
@@ -349,6 +338,14 @@ impl SnapshotChain {
             }
         };
         format!("{location}/{GENERATED_FOLDER}/{name}")
+    }
+
+    /// Begins the name of a snapshot's manifest list. A list of copies has other bytes in each of their formats.
+    fn list_prefix(&self, id: i64) -> String {
+        match self.source {
+            Source::Copies(..) => format!("{PREFIX}{id}-list{FORMAT}-"),
+            Source::Delta(_) | Source::Iceberg(_) => format!("{PREFIX}{id}-list-"),
+        }
     }
 
     /// The folder of a Delta source.
@@ -371,7 +368,7 @@ impl SnapshotChain {
             self.links().first().filter(|_| self.has_head() && is_append(metadata))
         {
             // Clients cache lists by their names, and a list changes when old links are dropped.
-            let name = |id| format!("{PREFIX}{id}-list-{}.avro", first.version);
+            let name = |id| format!("{}{}.avro", self.list_prefix(id), first.version);
             let list_of = |append: Append| self.uri(append, &name(append.id));
             links::add_snapshots(metadata, (self.seed(), self.links()), list_of);
             self.add_sizes(metadata);
@@ -440,7 +437,7 @@ impl SnapshotChain {
             let timestamp_ms = times.time_of(version, committed_ms);
             let Step { adds_rows, operation } =
                 step.unwrap_or(Step { adds_rows: true, operation: "" });
-            let operation = if is_upgraded(&self.view) { operation } else { "" }.to_owned();
+            let operation = operation.to_owned();
             links::push(
                 &mut links,
                 ChainLink { version, timestamp_ms, adds_rows, operation, snapshot_id: None },
@@ -490,7 +487,7 @@ impl SnapshotChain {
         if operation.is_empty() || is_promised {
             return Ok(step);
         }
-        let is_kept = is_upgraded(&self.view) && self.promise_compacted(links).await?;
+        let is_kept = self.promise_compacted(links).await?;
         Ok(step.filter(|_| is_kept))
     }
 
@@ -515,11 +512,11 @@ impl SnapshotChain {
         self.rewriter.record_promise((&self.view, &self.table.table, self.reader), read).await
     }
 
-    /// Whether the recipient may have read the table incrementally, which earlier feature levels did not record.
-    pub(super) fn may_be_followed(&self) -> Result<bool, Error> {
+    /// Whether the recipient may have read the table incrementally. Promises from before feature level 20 name no reader.
+    pub(super) fn may_be_followed(&self) -> bool {
         let has_earlier_promise =
             self.table.timeline.promises.iter().any(|promise| promise.reader.is_empty());
-        Ok(self.read_ms > 0 || has_earlier_promise || !self.view.has_level(BOUNDED_RETENTION)?)
+        self.read_ms > 0 || has_earlier_promise
     }
 
     fn was_read_within(&self, age_ms: u64) -> bool {
@@ -656,7 +653,9 @@ impl SnapshotChain {
                 Ok(()) => self.generate(&appends[first.unwrap_or(0)..=at], name).await,
                 Err(error) => Err(error),
             };
-            if rest.starts_with("list-") && file.as_ref().is_err_and(|error| !is_transient(error)) {
+            if name.starts_with(&self.list_prefix(appends[at].id))
+                && file.as_ref().is_err_and(|error| !is_transient(error))
+            {
                 self.drop_lost_links(appends[0]).await?;
             }
             file
@@ -676,9 +675,7 @@ impl SnapshotChain {
 
     /// If this fails, the next delete begins a new chain.
     pub(super) async fn record_stream(&self) {
-        if !is_upgraded(&self.view)
-            || self.was_read_within(self.view.history_window_ms() / PROMISE_RENEWALS)
-        {
+        if self.was_read_within(self.view.history_window_ms() / PROMISE_RENEWALS) {
             return;
         }
         let now_ms = self.view.clock().running_time().0;
@@ -697,7 +694,7 @@ impl SnapshotChain {
     /// A file of the last of `appends`, whose manifest list has the manifests of them all.
     pub(super) async fn generate(&self, appends: &[Append], name: &str) -> Result<Bytes, Error> {
         let of = *appends.last().ok_or_else(|| gone(name))?;
-        if !name.starts_with(&format!("{PREFIX}{}-list-", of.id)) {
+        if !name.starts_with(&self.list_prefix(of.id)) {
             let listing = self.listing(of, KEPT).await?;
             return listing.generated.get(name).cloned().ok_or_else(|| gone(name));
         }

@@ -8,7 +8,7 @@ use super::{KEPT, Listing};
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use lakeport_iceberg_format::ManifestCounts;
-use lakeport_metadata::control::{BOUNDED_RETENTION, SharedTable};
+use lakeport_metadata::control::SharedTable;
 use lakeport_proto::control::{AppendSize, ReaderRow};
 use lakeport_table_read::Error;
 use lakeport_table_write::AddedManifests;
@@ -30,11 +30,7 @@ impl SnapshotChain {
 
     /// Records how many files an append has. Fails if they were erased before that, since no position in it is known to be its end.
     pub(super) async fn record_size(&self, append: Append) -> Result<(), Error> {
-        if !append.has_files
-            || append.is_state
-            || self.size_of(append.id).is_some()
-            || !self.view.has_level(BOUNDED_RETENTION)?
-        {
+        if !append.has_files || append.is_state || self.size_of(append.id).is_some() {
             return Ok(());
         }
         let manifests = &self.listing(append, KEPT).await?.manifests;

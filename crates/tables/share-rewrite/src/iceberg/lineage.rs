@@ -191,7 +191,7 @@ impl Lineage {
         while !links.is_empty() && self.is_lost(chain, &links[0]).await? {
             links.remove(0);
         }
-        let is_followed = chain.may_be_followed()?;
+        let is_followed = chain.may_be_followed();
         let last = links.last().and_then(|last| self.position(last));
         let mut at = last.unwrap_or_else(|| self.start(chain));
         if let Some(link) = links.last() {

@@ -215,11 +215,11 @@ impl IcebergCopies {
         self.names.pin(&self.load)
     }
 
-    /// The URI and the content of its metadata file. Below feature level 14 that takes rewriting the
-    /// files that have no copy yet, and fails with [`Error::Deadline`] while that goes on.
+    /// The URI and the content of its metadata file. After a failed listing it makes the copies first, to report the cause,
+    /// and fails with [`Error::Deadline`] while that goes on.
     pub fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
         Box::pin(async move {
-            if self.load.3 && self.rewriter.listings.failed.get(&self.listing_id()).is_none() {
+            if self.rewriter.listings.failed.get(&self.listing_id()).is_none() {
                 let (view, uri_of) =
                     (self.source.view(None).await?, |name: &str| self.names.uri(&self.load, name));
                 let id = self.snapshot_id(&view)?;
@@ -257,14 +257,18 @@ impl IcebergCopies {
 
     /// A keyed hash of all that determines the rows and the order of its copies.
     fn snapshot_id(&self, view: &TableView) -> Result<[u8; 16], Error> {
-        let fingerprint = Plan::of(view.source(), &self.table.rules)?.fingerprint;
-        let hash = blake3::hash(self.names.uri(&self.load, &fingerprint.to_hex()).as_bytes());
+        let table = &self.table;
+        let fingerprint = Plan::of(view.source(), &table.rules)?.fingerprint_with_conditions();
+        let scope = format!("{} {} {} {}", table.id, table.generation, self.recipient, table.epoch);
+        let load = self.load.encode();
+        let parts: [&[u8]; 4] =
+            [b"snapshot", scope.as_bytes(), load.as_bytes(), fingerprint.as_bytes()];
+        let hash = self.rewriter.id_of(table.rules.share_history, &parts);
         Ok(std::array::from_fn(|at| hash.as_bytes()[at]))
     }
 
     fn listing_id(&self) -> ListingId {
-        self.source
-            .listing_id(&self.names.uri(&self.load, &self.table.rules.feature_level.to_string()))
+        self.source.listing_id(&self.names.uri(&self.load, ""))
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
@@ -324,7 +328,7 @@ impl IcebergCopies {
             check_size(bytes + listing.path_bytes)?;
         }
         let (names, load) = (self.names.clone(), self.load.clone());
-        let id = load.3.then(|| self.snapshot_id(&view)).transpose()?;
+        let id = Some(self.snapshot_id(&view)?);
         let write = move |_: &_| {
             CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
                 names.uri(&load, name)
@@ -379,12 +383,7 @@ impl Rewriter {
             if source.version() < table.start_version && !source.is_renumbered().await? {
                 return Err(Error::NotPublished { why: "it is shared from a later version" });
             }
-            let load = Load(
-                source.version(),
-                table.day(),
-                table.rules.arguments.claims.clone(),
-                table.rules.splices,
-            );
+            let load = Load(source.version(), table.day(), table.rules.arguments.claims.clone());
             if load.encode().len() > LOAD_BYTES_MAX {
                 let problem = "are too long for Iceberg clients, though not for Delta Sharing";
                 return Err(Error::Parameter { name: "claims".to_owned(), problem });
@@ -420,16 +419,14 @@ impl Rewriter {
             let pinned = parsed
                 .as_ref()
                 .and_then(|(load, _)| names.pinned_version(grant.commit_order, load));
-            let Some(((Load(version, day, claims, is_lazy), name), pinned)) = parsed.zip(pinned)
-            else {
+            let Some(((Load(version, day, claims), name), pinned)) = parsed.zip(pinned) else {
                 return Ok(None);
             };
             let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
             let attributes = &Attributes { properties: recipient.properties, epoch, claims };
             let open = |version| async move {
                 let table = self.resolve(view, (grant.share_id, table.clone()), attributes).await?;
-                let mut table = table.on_day(day).ok_or_else(|| gone(key))?;
-                table.rules.splices = is_lazy;
+                let table = table.on_day(day).ok_or_else(|| gone(key))?;
                 self.open_for_iceberg(table, id, At::Version(version)).await
             };
             // Without history, credentials open an earlier version's files only as far as their own has them too.

@@ -1,32 +1,31 @@
 //! The keys under which Iceberg clients read a restricted table. Format: `docs/internals/formats/rewrite-cache.md`.
 //!
 //! A key says what it is generated from, so any node can serve it. Its check binds it to one recipient and to the table as
-//! it is shared now.
+//! it is shared now. The check authorises, so it ends with the sealing key, as the credentials that read it do.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use lakeport_gateway::{CONVERTED_FOLDER, GENERATED_FOLDER, Sealer, split_generated};
 use lakeport_metadata::control::{Properties, SharedTable};
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The bits of a pin that hold its version. A time in milliseconds fits.
 const VERSION_BITS: u32 = 42;
 
 /// What differs between two loads of a table by one recipient: the version, the day and the claims.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Load(
-    pub(super) u64,
-    pub(super) Option<i32>,
-    pub(super) Properties,
-    /// Set from feature level 14: its metadata needs no copies, and its files may be spliced.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) bool,
-);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Load(pub(super) u64, pub(super) Option<i32>, pub(super) Properties);
 
 impl Load {
+    /// Encodes it as a JSON array, whose last element is always `true`.
     pub(super) fn encode(&self) -> String {
-        URL_SAFE_NO_PAD.encode(serde_json::json!(self).to_string())
+        URL_SAFE_NO_PAD.encode(serde_json::json!([self.0, self.1, self.2, true]).to_string())
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let json = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (version, day, claims, _): (_, _, _, bool) = serde_json::from_slice(&json).ok()?;
+        Some(Self(version, day, claims))
     }
 }
 
@@ -68,11 +67,11 @@ impl Names {
         let (check, name) = rest.split_once('/')?;
         // Hashes are compared in constant time.
         blake3::Hash::from_hex(check).ok().filter(|check| *check == self.check(load, name))?;
-        Some((serde_json::from_slice(&URL_SAFE_NO_PAD.decode(load).ok()?).ok()?, name))
+        Some((Load::decode(load)?, name))
     }
 
     /// What credentials record of a load: its version, and enough of its claims to tell a recipient's users apart.
-    pub(super) fn pin(&self, Load(version, _, claims, _): &Load) -> u64 {
+    pub(super) fn pin(&self, Load(version, _, claims): &Load) -> u64 {
         let hash = self.check("", &serde_json::json!(claims).to_string());
         let claims = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
         (claims << VERSION_BITS) ^ version
@@ -93,11 +92,11 @@ mod tests {
         let names =
             |key: &[u8]| Names { key: blake3::hash(key), location: "s3://lake/t".to_owned() };
         let load = |version, tenant: &str| {
-            Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into(), version > 3)
+            Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into())
         };
         let (own, uri) = (names(b"a"), names(b"a").uri(&load(3, "x"), "1.parquet"));
         assert_eq!(own.parse(&uri), Some((load(3, "x"), "1.parquet")));
-        assert_eq!(serde_json::json!(load(3, "x")).to_string(), r#"[3,9,{"tenant":["x"]}]"#);
+        assert_eq!(load(3, "x").encode(), URL_SAFE_NO_PAD.encode(r#"[3,9,{"tenant":["x"]},true]"#));
         assert_eq!(own.parse(&own.uri(&load(5, "x"), "a")), Some((load(5, "x"), "a")));
         assert_eq!(names(b"b").parse(&uri), None);
         assert_eq!(own.parse(&uri.replace("1.parquet", "2.parquet")), None);

@@ -7,7 +7,6 @@ use crate::internal;
 use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::rules::{ResolvedTable, Rules};
-use lakeport_metadata::control::SHARE_RULE;
 use lakeport_proto::control::{ReaderRow, WriteProperties};
 use lakeport_table_read::{At, CatalogTable, Error, TableSnapshot, rewrites_files};
 use lakeport_table_write::WriteSpec;
@@ -49,7 +48,7 @@ impl Rewriter {
         };
         let spec = WriteSpec::shared_copy(&head.metadata, &[], Some(facts));
         let current = serde_json::json!(spec.properties()).to_string();
-        if current.len() > JSON_BYTES_MAX || !self.history_view().await?.has_level(SHARE_RULE)? {
+        if current.len() > JSON_BYTES_MAX {
             return Ok(rules);
         }
         let versions = |found: CatalogTable<'_>| {

@@ -6,9 +6,7 @@ use crate::rewriter::Rewriter;
 use crate::rules::Rules;
 use crate::table::delta_table_ref;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::{
-    ControlView, Promised, Publishing, SHARE_HISTORY, SharedTable, TableSource,
-};
+use lakeport_metadata::control::{ControlView, Promised, Publishing, SharedTable, TableSource};
 use lakeport_object::ReadView;
 use lakeport_proto::control::PublishedVersion;
 use lakeport_table_read::{At, Error, Head, LogLife, PublishedFiles, TableRef, TableSnapshot};
@@ -53,7 +51,7 @@ impl Rewriter {
             let TableSource::Delta { bucket, location } = &table.source else {
                 return Ok(None);
             };
-            if !table.is_held_back() || !view.has_level(SHARE_HISTORY)? {
+            if !table.is_held_back() {
                 return Ok(None);
             }
             let live = delta_table_ref(bucket, location, &table.options);

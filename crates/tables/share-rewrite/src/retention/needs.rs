@@ -9,7 +9,7 @@ use crate::table::delta_table_ref;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use lakeport_gateway::{Grant, RetainedFiles};
-use lakeport_metadata::control::{ACCESS_INTENT, ControlView, Promised, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, Promised, SharedTable, TableSource};
 use lakeport_object::{ObjectInfo, ReadView};
 use lakeport_table_read::low_level::NeededFiles;
 use lakeport_table_read::{
@@ -299,11 +299,8 @@ impl Rewriter {
         let Some(until) = super::published::delayed_until(view, table) else {
             return Ok(false);
         };
-        let before = if view.has_level(ACCESS_INTENT)? {
-            ReadView::UpTo { order: order.saturating_sub(1), removed_after: TimestampMs(0) }
-        } else {
-            LogLife::default().until(TimestampMs(written.0.saturating_sub(1))).view()
-        };
+        let before =
+            ReadView::UpTo { order: order.saturating_sub(1), removed_after: TimestampMs(0) };
         Ok(written > until
             || self.find_object(before, object).await?.is_some_and(|found| found.identity < order))
     }

@@ -2,9 +2,7 @@
 
 use crate::cache::unavailable;
 use crate::rewriter::Rewriter;
-use lakeport_metadata::control::{
-    ACCESS_INTENT, ControlView, Publishing, SHARE_HISTORY, SharedTable, TableSource,
-};
+use lakeport_metadata::control::{ControlView, Publishing, SharedTable, TableSource};
 use lakeport_object::ReadView;
 use lakeport_table_read::{CatalogTable, Error, Head, LogLife, ObjectFacts, PublishedFiles};
 use lakeport_types::TimestampMs;
@@ -18,8 +16,7 @@ pub(super) fn delayed_files(
 ) -> Result<PublishedFiles, Error> {
     let bucket = table.source.bucket();
     // The key ranges of a split bucket count their commits separately.
-    let is_ordered = view.has_level(ACCESS_INTENT)?
-        && view.bucket(bucket)?.is_some_and(|found| found.range_epoch == 0);
+    let is_ordered = view.bucket(bucket)?.is_some_and(|found| found.range_epoch == 0);
     let order = commit.filter(|_| is_ordered).map(|commit| (bucket.to_owned(), commit.identity));
     Ok(PublishedFiles { order, time, late: delayed_until(view, table) })
 }
@@ -35,19 +32,19 @@ pub(super) fn delayed_until(view: &ControlView, table: &SharedTable) -> Option<T
 }
 
 impl Rewriter {
-    /// A commit order that separates the objects which a bucket has now from later ones; `None` if a pin can't record it.
+    /// A commit order that separates the objects which a bucket has now from later ones; `None` if the bucket is gone.
     pub async fn order_to_pin(
         &self,
         view: &ControlView,
         bucket: &str,
     ) -> Result<Option<u64>, Error> {
         match view.bucket(bucket)? {
-            Some(bucket) if view.has_level(ACCESS_INTENT)? => Ok(Some(
+            Some(bucket) => Ok(Some(
                 Box::pin(self.cache.engine.aligned_order(&view.range_map(&bucket)?))
                     .await
                     .map_err(unavailable)?,
             )),
-            _ => Ok(None),
+            None => Ok(None),
         }
     }
 
@@ -61,9 +58,6 @@ impl Rewriter {
         let (Some(mut head), bucket) = (head, table.source.bucket()) else {
             return Ok(None);
         };
-        if !view.has_level(SHARE_HISTORY)? {
-            return Ok(Some(head));
-        }
         if let Some(pin) = &table.published {
             head.files = Some(PublishedFiles::of_pin(bucket, pin, LogLife::default()));
         } else if let TableSource::Uniform(source) = &table.source

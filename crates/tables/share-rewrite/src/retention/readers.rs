@@ -6,9 +6,7 @@ use crate::reads::Reader;
 use crate::rewriter::Rewriter;
 use crate::rules::ResolvedTable;
 use lakeport_gateway::Grant;
-use lakeport_metadata::control::{
-    BOUNDED_RETENTION, ControlView, ReadError, SharedTable, TableSource,
-};
+use lakeport_metadata::control::{ControlView, ReadError, SharedTable, TableSource};
 use lakeport_object::ReadView;
 use lakeport_table_read::{At, CatalogTable, Error};
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
@@ -122,7 +120,6 @@ impl Rewriter {
             .and_then(|(_, name)| name.split('-').next()?.parse::<i64>().ok());
         if let (Some(id), TableSource::Uniform(source)) = (id, &table.source)
             && SnapshotChain::has_own_snapshots(view, table)
-            && view.has_level(BOUNDED_RETENTION)?
             && let Some(reader) = reader_of(view, grant)?
             && let Some(found) = CatalogTable::find(view, source)?
         {

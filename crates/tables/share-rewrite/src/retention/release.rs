@@ -8,7 +8,7 @@ use crate::rewriter::Rewriter;
 use futures::future::BoxFuture;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{PROMISE_RENEWALS, SHARE_HISTORY, TableSource};
+use lakeport_metadata::control::{PROMISE_RENEWALS, TableSource};
 use lakeport_object::{BucketHandle, Retained, RetainedName};
 use lakeport_table_read::{Error, StoreError};
 use lakeport_types::{BucketName, TimestampMs};
@@ -73,7 +73,7 @@ impl Rewriter {
         let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await?;
         let is_paused =
             view.is_read_only() || view.is_maintenance_suspended() || view.cluster_time().is_err();
-        if is_paused || !view.has_level(SHARE_HISTORY)? {
+        if is_paused {
             return Ok(());
         }
         let every =

@@ -89,7 +89,7 @@ async fn a_streamed_range_completes_only_with_the_listed_bytes() {
     let whole = world.download(&table, &shared, &files[0]).await;
     let (id, _) = files[0].rewritten.as_ref().unwrap().split_once('-').unwrap();
     let cache = &world.rewriter.cache;
-    let name = cache.name(&shared.source, id).await.unwrap();
+    let name = crate::cache::name_of(&shared.source, id);
     let (entry, _) = cache.entry(&name).await.unwrap().unwrap();
     let (snapshot, _) = world.source(&table).await;
     let rules = world.rules(&shared.options);

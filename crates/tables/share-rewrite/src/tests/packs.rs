@@ -58,7 +58,7 @@ impl Tenants {
 
     /// Downloads a copy with a range that is far too long.
     async fn check_download(&self, world: &World, at: usize, entry: &Entry) {
-        let name = world.rewriter.url_name(&self.jobs[at].id, entry, true).unwrap();
+        let name = self.jobs[at].context.url_name(&self.jobs[at].id, entry, true).unwrap();
         let granted = world.granted(&self.shares[at].1).await;
         let file = world.rewriter.download(granted, &name).await.unwrap();
         let body = file.read(ByteRange { start: 0, end: 1 << 30 }).await.unwrap();

@@ -2,13 +2,13 @@
 
 use super::lifetime::refuse_writes;
 use super::tables::{Cell, Column, Shape, Table};
-use super::world::{BUCKET, World};
+use super::world::World;
 use super::{Dice, Received, Restriction};
 use crate::plan::Plan;
 use crate::{ChangesView, SourceItem};
 use lakeport_metadata::control::{Publishing, SharedTable, TableOptions};
 use lakeport_proto::control::PublishedVersion;
-use lakeport_table_read::{At, ChangesOf, Error, TableRef};
+use lakeport_table_read::{At, ChangesOf, Error};
 use serde_json::json;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -216,7 +216,7 @@ async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_published_version_is_the_latest_and_its_files_are_needed() {
+async fn a_published_version_is_the_latest() {
     let (world, mut tables) =
         (World::new().await, (0..).map(|seed| Table::random(&Dice::new(seed))));
     let table = tables.find(|table| table.files.len() > 2).unwrap();
@@ -236,12 +236,4 @@ async fn a_published_version_is_the_latest_and_its_files_are_needed() {
         rewriter.open(&resolved, At::Version(2)).await,
         Err(Error::NoSuchVersion { latest: 1, .. })
     ));
-    let table_ref = TableRef::new(BUCKET, &table.location);
-    for with_later in [false, true] {
-        let needed =
-            rewriter.reader.published_files(&table_ref, None, (1, with_later)).await.unwrap();
-        let is_needed = [0, 1, 2]
-            .map(|at| needed.contains(&format!("{}/{}", table.location, table.files[at].path)));
-        assert_eq!(is_needed, [false, with_later, true]);
-    }
 }

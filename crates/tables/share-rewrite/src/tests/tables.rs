@@ -310,6 +310,7 @@ impl Table {
     }
 
     /// A data file with small row groups. Its footer names every column, as those of Iceberg, Spark and pandas do.
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
     pub(super) fn parquet(&self, file: &DataFile) -> Vec<u8> {
         let columns: Vec<usize> = (self.n_partitions..self.columns.len()).collect();
         let batch = self.batch(&columns, &file.rows.iter().collect::<Vec<_>>(), Side::Stored);

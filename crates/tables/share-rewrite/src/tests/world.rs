@@ -234,11 +234,7 @@ impl World {
 
     pub(super) async fn resolve(&self, shared: &SharedTable) -> ResolvedTable {
         let Granted { view, share, table, .. } = self.granted(shared).await;
-        let mut table =
-            self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap();
-        // A store's first share turns this on, and this store has none.
-        (table.rules.splices, table.rules.decides_files) = (true, true);
-        table
+        self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap()
     }
 
     /// Queries a version as the sharing API does.

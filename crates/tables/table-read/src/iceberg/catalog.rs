@@ -9,8 +9,7 @@ use crate::reader::At;
 use crate::retained::{ANCHOR_SPACINGS, EarlierVersions, SURVIVOR_DISTANCE_MAX, SURVIVOR_SPACING};
 use crate::table_ref::{needs_view, rewrites_files};
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Promised, ReadError, SHARING_OPTIONS, TableLocations, TableOptions,
-    table_path,
+    ControlView, IcebergSource, Promised, ReadError, TableLocations, TableOptions, table_path,
 };
 use lakeport_proto::control::{DeltaVersionRow, EntryRow};
 use std::collections::BTreeSet;
@@ -171,16 +170,11 @@ impl<'a> CatalogTable<'a> {
     /// Makes its states fit for a view with these options. They must not be listed without one.
     #[must_use]
     pub fn for_view(mut self, options: &TableOptions) -> Self {
-        let cluster = self.view.cluster().ok().flatten();
         self.has_column_list = !options.columns.is_empty();
         self.used = match needs_view(options) {
             true if rewrites_files(options) => IcebergUse::Rewritten,
             true => IcebergUse::Filtered,
-            // Older nodes could not serve rewritten files.
-            false if cluster.is_some_and(|c| c.feature_level >= SHARING_OPTIONS) => {
-                IcebergUse::Readable
-            }
-            false => IcebergUse::AsItIs,
+            false => IcebergUse::Readable,
         };
         self
     }

@@ -46,8 +46,9 @@ pub(crate) struct IcebergChanges {
 pub struct UndoContext {
     /// The snapshot ids of the shared versions, from [`TableReader::UNDONE_MAX`] before the listed ones.
     pub readable: BTreeMap<u64, i64>,
-    /// Versions up to this one list the compacted files too, as in 0.1.0: a stream may have a position in that list.
-    pub last_legacy_version: Option<u64>,
+    /// A rollback or branch swap up to this version is refused: 0.1.0 listed the compacted files too, and a stream may have a
+    /// position in that list.
+    pub refused_until: Option<u64>,
 }
 
 /// Two snapshots whose difference is a change. `None` is the empty table.
@@ -174,7 +175,6 @@ fn add_steps(
     };
     // One commit may hold several snapshots: an overwrite is often a delete and an append.
     let path = table.snapshots_between(before, state.snapshot_id);
-    let path = path.filter(|(base, _)| *base == before || Some(version) > undo.last_legacy_version);
     // The vectors of removed files are served by version, and the previous one lacks those of a
     // snapshot that it has compacted.
     let version_of = |id: i64| {
@@ -190,6 +190,11 @@ fn add_steps(
                 .is_some_and(|base| !has_deletes(base) || version_of(base.id).is_some())
     });
     let base = path.as_ref().map_or(before, |(base, _)| *base);
+    if base != before && Some(version) <= undo.refused_until {
+        let why = "the files of this rollback have changed since the provider's store was upgraded: reload the table as a \
+                   snapshot, or start the stream again with a new checkpoint and no starting version";
+        return Err(Error::ChangesUnavailable { version, why: why.to_owned() });
+    }
     let mut add = |from: Option<Snapshot>, after, kind| {
         let from_id = from.as_ref().map(|snapshot| snapshot.id);
         let is_first = from_id == before || from_id == base;

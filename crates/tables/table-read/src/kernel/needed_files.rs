@@ -31,8 +31,8 @@ pub struct NeededFiles {
     /// The last one whose files it has.
     version: u64,
     head: Option<u64>,
-    /// The published version that it begins with, and how often the log had been overwritten.
-    published: Option<(u64, u64)>,
+    /// Whether it begins with a named version, so that later checkpoints may exist.
+    is_of_named_version: bool,
     /// Of the last checkpoint, or 0.
     first_version: u64,
     /// Sorted hashes of keys. A collision only keeps an object that could go.
@@ -76,7 +76,7 @@ impl NeededFiles {
             Kind::Log(version) => version >= self.first_version,
             Kind::Optional => false,
             // Later checkpoints may name any of them.
-            Kind::Sidecar if self.published.is_some() => true,
+            Kind::Sidecar if self.is_of_named_version => true,
             Kind::Sidecar | Kind::Data => {
                 let hash = self.hasher.hash_one(key);
                 self.keys.binary_search(&hash).is_ok()
@@ -145,7 +145,7 @@ impl NeededFiles {
             version: kernel.version(),
             first_version: kernel.log_segment().checkpoint_version.unwrap_or(0),
             head: log.head,
-            published: version.map(|version| (version, log.overwrites())),
+            is_of_named_version: version.is_some(),
             keys: Vec::new(),
             hasher: RandomState::new(),
             table,
@@ -230,34 +230,6 @@ fn sidecars(engine: &dyn Engine, kernel: &KernelSnapshot) -> Result<Vec<String>,
 }
 
 impl TableReader {
-    /// What a published version of a Delta table needs, and `with_later` all versions after it. `known` is an earlier
-    /// result with the same `with_later`.
-    pub fn published_files<'a>(
-        &'a self,
-        table: &'a TableRef,
-        known: Option<Arc<NeededFiles>>,
-        (version, with_later): (u64, bool),
-    ) -> BoxFuture<'a, Result<Arc<NeededFiles>, Error>> {
-        Box::pin(async move {
-            let latest = self.open(table, At::Latest).await?;
-            let (log, table) = (latest.log()?.clone(), table.clone());
-            let last = if with_later { latest.version } else { version };
-            let known = known.filter(|known| known.published == Some((version, log.overwrites())));
-            if let Some(known) = known.as_ref().filter(|known| known.version == last) {
-                return Ok(Arc::clone(known));
-            }
-            let read = move |cancel: &_| {
-                let first = match known {
-                    Some(known) => Arc::unwrap_or_clone(known),
-                    None => NeededFiles::read(&log, table, (Some(version), true), cancel)?,
-                };
-                let versions = (first.version + 1, last);
-                first.extended(&*log.engine, versions, false, cancel)
-            };
-            self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
-        })
-    }
-
     /// What a version of a Delta table needs. With `last`, also all later versions up to that one, and their changes. Versions
     /// that were cleaned up are left out, and `None` means that all were.
     pub fn promised_files<'a>(

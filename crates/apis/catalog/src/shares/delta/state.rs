@@ -7,7 +7,7 @@ use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
 use crate::location::Location;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{SHARE_HISTORY, SharedTable};
+use lakeport_metadata::control::SharedTable;
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::{
     At, EngineTableStore, Error as TableError, StoreError, TableRef, TableSnapshot, commit_path,
@@ -45,10 +45,7 @@ pub(in crate::shares) struct State {
 
 async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
     let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-    let mut converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
-    if view.has_level(SHARE_HISTORY)? {
-        converted = converted.adding_all();
-    }
+    let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?.adding_all();
     // Manifests that came from another site depend on its sealing key, which may have the same ID
     // as this one's.
     if view.is_read_only() || view.site()?.epoch > 0 {

@@ -84,7 +84,6 @@ struct Purge {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     delay: Option<Delay>,
     /// Set if the drop has an undrop period: the catalog's record of that drop has the same key.
-    /// Feature level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     undrop_key: Option<Uuid>,
 }
