@@ -47,7 +47,8 @@ pub(crate) struct Stripe {
 
 impl Stripe {
     pub(crate) fn new(geometry: Geometry, shard_bytes: usize) -> Self {
-        let (k, m) = (geometry.k(), geometry.m());
+        let k = geometry.k();
+        let m = geometry.m();
         let mut cells: Vec<Aligned> =
             (1u64..).take(k).map(|seed| Aligned::random(shard_bytes, seed)).collect();
         let mut parity: Vec<Aligned> = (0..m).map(|_| Aligned::zeroed(shard_bytes)).collect();
@@ -68,7 +69,8 @@ impl Stripe {
 
 /// Coefficients are parity of unit vectors.
 fn parity_rows(codec: &Codec) -> Vec<Vec<u8>> {
-    let (k, m) = (codec.geometry().k(), codec.geometry().m());
+    let k = codec.geometry().k();
+    let m = codec.geometry().m();
     let unit = unit_vectors(k);
     let mut rows = vec![vec![0; k]; m];
     let mut outs: Vec<&mut [u8]> = rows.iter_mut().map(|row| &mut row[..]).collect();

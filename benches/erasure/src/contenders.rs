@@ -79,7 +79,9 @@ pub(crate) fn isal<'a>(case: &Case, isal: &'a Isal, stripe: &'a Stripe) -> Conte
 /// Another code (over GF(2^16)), so only its speed can be compared. Without cells that come in one by
 /// one, which it does not know.
 pub(crate) fn reed_solomon_simd<'a>(case: &Case, stripe: &'a Stripe) -> Option<Contender<'a>> {
-    let (k, m, len) = (case.geometry.k(), case.geometry.m(), case.shard_bytes);
+    let k = case.geometry.k();
+    let m = case.geometry.m();
+    let len = case.shard_bytes;
     let data: Vec<&[u8]> = slices(&stripe.cells)[..k].to_vec();
     let work: Work<'a> = match case.operation {
         Operation::Update => return None,

@@ -53,7 +53,8 @@ impl Isal {
     }
 
     pub(crate) fn tables(&self, rows: &[Vec<u8>]) -> Tables {
-        let (n_outs, n_srcs) = (rows.len(), rows[0].len());
+        let n_outs = rows.len();
+        let n_srcs = rows[0].len();
         let mut flat = rows.concat();
         let mut bytes = vec![0u8; TABLE_BYTES * n_srcs * n_outs];
         // SAFETY: `flat` holds n_srcs x n_outs coefficients, and `bytes` has the 32 bytes for each

@@ -49,7 +49,8 @@ pub(crate) fn run(case: &Case, isal: Option<&Isal>, settings: &Settings) -> Valu
         let cells = (0..n).map(|i| Aligned::random(case.shard_bytes, 1000 + i as u64));
         cells.collect()
     };
-    let (mut outs, mut copies) = (cells(n_outs), cells(case.geometry.k()));
+    let mut outs = cells(n_outs);
+    let mut copies = cells(case.geometry.k());
     let expected = contenders::expected(case, &stripe);
 
     let mut all: Vec<Contender<'_>> = Kernel::available()

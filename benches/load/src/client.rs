@@ -129,7 +129,9 @@ fn once(
     text += "\r\n";
 
     let right = shared.bodies.of(n);
-    let (mut at, mut same, mut said) = (0, true, Vec::new());
+    let mut at = 0;
+    let mut same = true;
+    let mut said = Vec::new();
     let verify = args.operation == Operation::Verify;
     let answer = connection.exchange(&text, body, &mut |part| {
         if verify {
@@ -142,7 +144,8 @@ fn once(
     });
     let answer = answer.map_err(|e| e.to_string())?;
     if (answer.status, answer.body_bytes) != wanted {
-        let (status, bytes) = (answer.status, answer.body_bytes);
+        let status = answer.status;
+        let bytes = answer.body_bytes;
         let said = String::from_utf8_lossy(&said).into_owned();
         return Err(format!("status {status}, {bytes} bytes: {said}"));
     }

@@ -62,7 +62,8 @@ pub(crate) fn prepare(args: &Args, index: usize) -> io::Result<File> {
 pub(crate) fn run(args: &Args, file: &File, index: usize, until: Instant) -> io::Result<Seen> {
     let mut buffer = Aligned::new(args.size);
     let places = (FILE_BYTES / args.size as u64).max(1);
-    let (mut seen, mut random) = (Seen::default(), (index as u64 + 1) * 0x2545_f491);
+    let mut seen = Seen::default();
+    let mut random = (index as u64 + 1) * 0x2545_f491;
     for n in 0u64.. {
         let begun = Instant::now();
         if begun >= until {

@@ -19,7 +19,8 @@ pub(crate) fn run(args: &Args) -> Result<Listed, String> {
     let mut signer = Signer::new(&args.access_key, &args.secret_key, &args.address);
     let mut connection = Connection::new(&args.address).with_tls(args.tls.clone());
     let mut listed = Listed { keys: 0, pages: Vec::new(), bytes: 0 };
-    let (mut token, mut last) = (None::<String>, String::new());
+    let mut token = None::<String>;
+    let mut last = String::new();
     loop {
         let begun = Instant::now();
         let mut query = String::new();

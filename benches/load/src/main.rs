@@ -141,7 +141,9 @@ fn progress(shared: &Shared<'_>, from: Instant) {
 
 fn summary(args: &Args, seen: Vec<Seen>, seconds: f64) -> Value {
     let mut took: Vec<Duration> = Vec::new();
-    let (mut bytes, mut faults, mut told) = (0, 0, Vec::new());
+    let mut bytes = 0;
+    let mut faults = 0;
+    let mut told = Vec::new();
     for one in seen {
         took.extend(one.took);
         bytes += one.bytes;
@@ -203,7 +205,9 @@ fn merge(into: &mut Value, more: Value) {
 
 fn per_gb(report: &mut Value) {
     let number = |name: &str| report[name].as_f64().unwrap_or(0.0);
-    let (cpu, bytes, n) = (number("server_cpu_seconds"), number("bytes"), number("operations"));
+    let cpu = number("server_cpu_seconds");
+    let bytes = number("bytes");
+    let n = number("operations");
     report["server_cpu_seconds_per_gb"] = json!(cpu / bytes * 1e9);
     report["server_cpu_us_per_operation"] = json!(cpu / n * 1e6);
 }

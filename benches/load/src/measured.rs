@@ -34,7 +34,8 @@ impl Used {
 
 /// What came of some work, which is told when it began; what was used meanwhile, and its seconds.
 pub(crate) fn measured<T>(pids: &[u32], work: impl FnOnce(Instant) -> T) -> (T, Value, f64) {
-    let (before, from) = (Used::now(pids), Instant::now());
+    let before = Used::now(pids);
+    let from = Instant::now();
     let done = work(from);
     let seconds = from.elapsed().as_secs_f64();
     (done, Used::now(pids).since(&before), seconds)

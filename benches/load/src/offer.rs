@@ -90,7 +90,10 @@ impl Client {
         };
         let mut head = self.signer.head(method, &path, "", UNSIGNED);
         head += &format!("content-length: {}\r\n\r\n", body.len());
-        let (mut at, mut in_window, mut is_same, mut start) = (0, 0, true, Vec::new());
+        let mut at = 0;
+        let mut in_window = 0;
+        let mut is_same = true;
+        let mut start = Vec::new();
         let response = self.connection.exchange(&head, body, &mut |part| {
             is_same &= expected.get(at..at + part.len()) == Some(part);
             at += part.len();
@@ -146,7 +149,8 @@ impl Pool<'_> {
         }
         self.unopened = self.unopened.checked_sub(1)?;
         let (worker, requests): (Worker, _) = channel();
-        let (own, idle) = (worker.clone(), Arc::clone(&self.idle));
+        let own = worker.clone();
+        let idle = Arc::clone(&self.idle);
         let mut client = Client::new(load, self.address);
         spawn(move || {
             let mut used = Instant::now();
@@ -204,7 +208,8 @@ fn until(time: Instant) -> Duration {
 }
 
 pub(crate) fn run(args: &Args) -> Value {
-    let (bodies, uploads) = (Bodies::new(args.size, false), Bodies::new(args.upload_size, false));
+    let bodies = Bodies::new(args.size, false);
+    let uploads = Bodies::new(args.upload_size, false);
     let (ended, results) = channel();
     let begun = Instant::now();
     let window = begun + args.warmup..begun + args.warmup + args.time;

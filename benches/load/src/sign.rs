@@ -87,16 +87,20 @@ pub(crate) fn seconds_since_1970() -> u64 {
 
 /// `20261120T120000Z`. Years begin in March here, so that a leap day is a year's last day.
 fn timestamp(seconds: u64) -> String {
-    let (days, in_day) = (seconds / 86_400, seconds % 86_400);
+    let days = seconds / 86_400;
+    let in_day = seconds % 86_400;
     let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let of_era = days % 146_097;
     let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let month = (5 * of_year + 2) / 153;
     let day = of_year - (153 * month + 2) / 5 + 1;
     let (month, year) =
         if month < 10 { (month + 3, year + era * 400) } else { (month - 9, year + era * 400 + 1) };
-    let (hour, minute, second) = (in_day / 3_600, in_day / 60 % 60, in_day % 60);
+    let hour = in_day / 3_600;
+    let minute = in_day / 60 % 60;
+    let second = in_day % 60;
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 

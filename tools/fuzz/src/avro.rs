@@ -69,7 +69,8 @@ fn uncompressed(file: &[u8]) -> Vec<u8> {
         let found = file.windows(part.len()).position(|window| window == part);
         found.expect("the writer's header has it")
     };
-    let (codec, block) = (find(b"\x0edeflate"), find(&SYNC) + SYNC.len());
+    let codec = find(b"\x0edeflate");
+    let block = find(&SYNC) + SYNC.len();
     let size_len = 1 + file[block + 1..].iter().take_while(|b| **b >= 0x80).count();
     let mut record = Vec::new();
     flate2::read::DeflateDecoder::new(&file[block + 1 + size_len..])

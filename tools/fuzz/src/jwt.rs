@@ -17,7 +17,8 @@ fn run(input: &[u8]) -> bool {
 
 fn seeds() -> Vec<Vec<u8>> {
     let claims = r#"{"iss":"https://idp.example","sub":"a","aud":["app"],"azp":"app","exp":4102444800,"nbf":1.5,"iat":1,"preferred_username":"a","realm":{"roles":["x","y,z"]}}"#;
-    let (point, modulus) = (URL_SAFE_NO_PAD.encode([2; 32]), URL_SAFE_NO_PAD.encode([0xc1; 256]));
+    let point = URL_SAFE_NO_PAD.encode([2; 32]);
+    let modulus = URL_SAFE_NO_PAD.encode([0xc1; 256]);
     let keys = format!(
         r#"{{"keys":[{{"kty":"RSA","kid":"k","use":"sig","n":"{modulus}","e":"AQAB"}},{{"kty":"EC","crv":"P-256","x":"{point}","y":"{point}"}}]}}"#
     );

@@ -112,7 +112,8 @@ impl Faults {
         let random = &mut self.random;
         let mut nodes: Vec<NodeId> = world.machines.keys().copied().collect();
         nodes.shuffle(random);
-        let (one, other) = (nodes[0], nodes[nodes.len().min(2) - 1]);
+        let one = nodes[0];
+        let other = nodes[nodes.len().min(2) - 1];
         match random.random_range(0..16) {
             0..3 => Fault::Down(vec![one]),
             3 => Fault::Down(nodes),

@@ -250,7 +250,8 @@ fn check_metrics(root: &Path, faults: &mut Vec<String>) -> Result<()> {
 
 fn check_spawns(crates: &[PathBuf], faults: &mut Vec<String>) -> Result<()> {
     for folder in crates {
-        let (name, src) = (folder_name(folder), folder.join("src"));
+        let name = folder_name(folder);
+        let src = folder.join("src");
         if MAY_SPAWN.contains(&name.as_str()) || !src.exists() {
             continue;
         }

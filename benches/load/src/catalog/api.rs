@@ -39,7 +39,8 @@ impl CatalogApi {
         more: &str,
         body: &str,
     ) -> Result<u16, String> {
-        let (headers, length) = (&self.headers, body.len());
+        let headers = &self.headers;
+        let length = body.len();
         let head = format!(
             "{method} {BASE}{path} HTTP/1.1\r\n{headers}{more}content-length: {length}\r\n\r\n"
         );
@@ -87,7 +88,8 @@ impl CatalogApi {
 /// # Errors
 /// The store gives none.
 pub(super) fn token(args: &Args) -> Result<String, String> {
-    let (id, secret) = (&args.access_key, &args.secret_key);
+    let id = &args.access_key;
+    let secret = &args.secret_key;
     let form = format!("grant_type=client_credentials&client_id={id}&client_secret={secret}");
     let kind = "content-type: application/x-www-form-urlencoded\r\n";
     let mut api = CatalogApi::new(args, "", 0);
@@ -103,7 +105,8 @@ pub(super) fn token(args: &Args) -> Result<String, String> {
 /// They can't be made.
 pub(super) fn make_namespace(args: &Args, token: &str) -> Result<Value, String> {
     let mut api = CatalogApi::new(args, token, 0);
-    let (warehouse, made) = (&args.warehouse, &[200_u16, 409]);
+    let warehouse = &args.warehouse;
+    let made = &[200_u16, 409];
     let body = json!({ "name": warehouse }).to_string();
     api.need("POST", "/warehouses", &body, made)?;
     let body = json!({ "namespace": [args.namespace] }).to_string();
@@ -113,6 +116,7 @@ pub(super) fn make_namespace(args: &Args, token: &str) -> Result<Value, String> 
 
 /// The path of the namespace's tables.
 pub(super) fn tables(args: &Args) -> String {
-    let (warehouse, namespace) = (&args.warehouse, &args.namespace);
+    let warehouse = &args.warehouse;
+    let namespace = &args.namespace;
     format!("/{warehouse}/namespaces/{namespace}/tables")
 }

@@ -59,7 +59,8 @@ struct Client<'a> {
 impl<'a> Client<'a> {
     fn new(shared: &'a Shared<'a>, index: usize) -> Self {
         let args = shared.args;
-        let (n, n_clients) = (index as u64, args.clients as u64);
+        let n = index as u64;
+        let n_clients = args.clients as u64;
         let own: Vec<u64> = match args.operation {
             Operation::Create => Vec::new(),
             _ if args.tables < n_clients => vec![n % args.tables],
@@ -145,7 +146,8 @@ impl<'a> Client<'a> {
             }
             Operation::Append => self.append(at, 1)?,
             Operation::Property => {
-                let (path, body) = (self.path_of(at), property(self.index, turn));
+                let path = self.path_of(at);
+                let body = property(self.index, turn);
                 self.api.need("POST", &path, &body, &[200])?;
             }
             _ => self.load(at)?,
@@ -161,7 +163,8 @@ impl<'a> Client<'a> {
     fn append(&mut self, at: usize, n_new: i64) -> Result<(), String> {
         let path = self.path_of(at);
         for _ in 0..CONFLICTS_MAX {
-            let (kept, now_ms) = (self.args.snapshots, 1_000 * seconds_since_1970());
+            let kept = self.args.snapshots;
+            let now_ms = 1_000 * seconds_since_1970();
             let body = self.tables[at].append(n_new, kept, now_ms);
             match self.api.ask("POST", &path, "", &body)? {
                 200 => {

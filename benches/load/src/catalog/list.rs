@@ -17,7 +17,9 @@ pub(super) struct Listed {
 /// When an answer is no list, or tables come out of order.
 pub(super) fn run(args: &Args, token: &str) -> Result<Listed, String> {
     let mut api = CatalogApi::new(args, token, 0);
-    let (mut listed, mut next, mut last) = (Listed::default(), String::new(), String::new());
+    let mut listed = Listed::default();
+    let mut next = String::new();
+    let mut last = String::new();
     loop {
         let path = match args.page {
             0 => tables(args),

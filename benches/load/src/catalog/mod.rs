@@ -70,8 +70,11 @@ fn load(args: &Args, token: &str) -> Value {
 }
 
 fn summary(args: &Args, done: Vec<Done>, seconds: f64) -> Value {
-    let (mut took, mut told) = (Vec::new(), Vec::new());
-    let (mut bytes, mut faults, mut conflicts) = (0, 0, 0);
+    let mut took = Vec::new();
+    let mut told = Vec::new();
+    let mut bytes = 0;
+    let mut faults = 0;
+    let mut conflicts = 0;
     for Done { seen, conflicts: n } in done {
         took.extend(seen.took);
         bytes += seen.bytes;

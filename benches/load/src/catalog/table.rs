@@ -55,7 +55,8 @@ impl Table {
 
     /// The summary is that of PyIceberg for one new file.
     fn snapshot(&self, number: i64, now_ms: u64) -> Value {
-        let (id, location) = (ID_BASE + number, &self.location);
+        let id = ID_BASE + number;
+        let location = &self.location;
         let mut snapshot = json!({
             "snapshot-id": id,
             "sequence-number": number,

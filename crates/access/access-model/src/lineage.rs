@@ -220,7 +220,8 @@ pub fn own_names(
     if is_delta(source) {
         return Ok(Vec::from_iter(name_in(view, source, &table.source)?));
     }
-    let (all, namespace) = (extended(view, table, Vec::new())?.names, source_location(source));
+    let all = extended(view, table, Vec::new())?.names;
+    let namespace = source_location(source);
     let in_source =
         |name: &String| Some(name.strip_prefix(&namespace)?.strip_prefix('/')?.to_owned());
     Ok(all.iter().filter_map(in_source).collect())

@@ -107,7 +107,9 @@ pub fn is_excluded(source: &SchemaSource, name: &str) -> bool {
 
 /// Matches `*` and `?`, backtracking only to the last `*`.
 fn is_match(pattern: &[char], name: &[char]) -> bool {
-    let (mut p, mut n, mut retry) = (0, 0, None);
+    let mut p = 0;
+    let mut n = 0;
+    let mut retry = None;
     while n < name.len() {
         match (pattern.get(p), retry) {
             (Some('*'), _) => {

@@ -219,7 +219,8 @@ impl Withheld {
     ) -> Result<Option<Lineage>, ReadError> {
         let place = place_in((schema, source), table).filter(|_| !is_removed);
         let cause = Cause { label: format!("{}.{}", table.schema, table.name), is_removed, place };
-        let (own_id, mut successors) = (own_id(table), Vec::new());
+        let own_id = own_id(table);
+        let mut successors = Vec::new();
         for name in own_names(view, source, table)? {
             if !is_delta(source) {
                 let now = view.shared_entry(&named(&source.bucket, &source.namespace, &name))?;

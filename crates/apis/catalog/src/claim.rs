@@ -97,7 +97,8 @@ impl CatalogRequest {
         location: &Location,
         uuid: Option<Uuid>,
     ) -> Result<bool, Error> {
-        let (claims, principal) = (&self.api.claims, self.principal());
+        let claims = &self.api.claims;
+        let principal = self.principal();
         let is_claimed =
             uuid.is_some_and(|id| claims.is_claimed(id, &principal, location, self.api.now()));
         if is_claimed || self.is_empty(warehouse, location).await? {
@@ -120,7 +121,8 @@ impl CatalogRequest {
         let (Some(Ok(uuid)), Some(Ok(location))) = (uuid, location) else {
             return Ok(None);
         };
-        let (principal, now) = (self.principal(), self.api.now());
+        let principal = self.principal();
+        let now = self.api.now();
         if !self.api.claims.is_claimed(uuid, &principal, &location, now) {
             return Ok(None);
         }
@@ -136,7 +138,8 @@ impl CatalogRequest {
             let may = self.may(action, On::Files(location)).await;
             may.map_err(|error| match error.kind {
                 Kind::Forbidden => {
-                    let (action, url) = (action.as_str(), location.url());
+                    let action = action.as_str();
+                    let url = location.url();
                     let why = format!("a table at {url} would give access to the files already there, and you are not allowed to perform {action} on all of them");
                     Error::new(Kind::Forbidden, why).with_code(Code::DeniedByPolicy)
                 }

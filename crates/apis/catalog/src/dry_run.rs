@@ -122,7 +122,9 @@ pub(crate) async fn check_files(
         location: &Location::parse(table.location())?,
         owner: &warehouse.row.owner,
     };
-    let (snapshots, mut outside, mut next) = (named_snapshots(table), None, None);
+    let snapshots = named_snapshots(table);
+    let mut outside = None;
+    let mut next = None;
     if let Some((snapshot, name)) = snapshots.get(number) {
         let before = number.checked_sub(1).map(|before| snapshots[before].0);
         let page = check_snapshot(req, site, locations, (before, snapshot), first).await;
@@ -162,7 +164,9 @@ async fn check_snapshot(
             site.manifests(before).await?.into_iter().map(|one| one.path).collect();
         manifests.retain(|manifest| !checked.contains(&manifest.path));
     }
-    let (mut n_files, mut outside, mut next) = (0, None, None);
+    let mut n_files = 0;
+    let mut outside = None;
+    let mut next = None;
     for (at, manifest) in manifests.into_iter().enumerate().skip(first) {
         if n_files >= FILES_PER_PAGE || at - first >= MANIFESTS_PER_PAGE {
             next = Some(at);
@@ -192,7 +196,8 @@ async fn check_file(
     let key = key.ok_or_else(|| Error::invalid(format!("{path} is outside the warehouse")))?;
     let is_outside = locations.kind_of(key).is_none();
     if is_outside {
-        let (bucket, key) = (bucket.to_owned(), key.to_owned());
+        let bucket = bucket.to_owned();
+        let key = key.to_owned();
         req.caller.authorize_also(A::GetObject, &Resource::Object { bucket, key }).await?;
     }
     let key = ObjectKey::new(key).map_err(|error| Error::invalid(format!("{path}: {error}")))?;

@@ -101,7 +101,8 @@ async fn set_table(req: &CatalogRequest, key: String) -> Result<Response, Error>
         name: Name::table(&levels, req.param("table")),
         key: &key,
     };
-    let (principal, once) = (req.principal(), req.once.as_ref());
+    let principal = req.principal();
+    let once = req.once.as_ref();
     let changed = req.api.change(&warehouse, &principal, once, &request);
     changed.await?;
     propagate(&req.api).await;
@@ -120,7 +121,8 @@ impl Request for SetTableKey<'_> {
     type Validated = ();
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
-        let (req, name) = (self.req, &self.name);
+        let req = self.req;
+        let name = &self.name;
         let row = req.entry(view, self.warehouse, name, req.action).await?;
         let is_change = row.kms_key != self.key;
         let set = Change::KmsKey(SetKmsKey { uuid: row.uuid, kms_key: self.key.to_owned() });

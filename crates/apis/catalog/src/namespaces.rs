@@ -156,7 +156,8 @@ pub(crate) async fn update_properties(req: CatalogRequest) -> Result<Response, E
     let on = On::Namespace(warehouse.name(), &levels);
     req.may(req.action, on).await?;
     let body = Body::parse(&req.body)?;
-    let (set, unset) = (body.properties("updates")?, body.texts("removals")?);
+    let set = body.properties("updates")?;
+    let unset = body.texts("removals")?;
     let unset: BTreeSet<String> = unset.into_iter().collect();
     if let Some(both) = set.iter().find(|p| unset.contains(&p.name)) {
         let message =

@@ -165,7 +165,8 @@ mod tests {
 
     #[tokio::test]
     async fn pages() {
-        let (mut found, mut token) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut token = String::new();
         let mut n_pages = 0;
         loop {
             let page = Page::parse(Some(&token), Some("3"), "a".into()).unwrap();

@@ -209,7 +209,8 @@ impl CatalogRequest {
     /// Returns a current view, and the warehouse and namespace levels in the request path.
     pub(crate) async fn namespace(&self) -> Result<(ControlView, Warehouse, Vec<String>), Error> {
         let view = self.api.view().await?;
-        let (warehouse, levels) = (self.warehouse(&view).await?, self.levels(&view)?);
+        let warehouse = self.warehouse(&view).await?;
+        let levels = self.levels(&view)?;
         Ok((view, warehouse, levels))
     }
 

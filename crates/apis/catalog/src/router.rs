@@ -115,7 +115,8 @@ impl Mounts {
         let route = Arc::clone(&path);
         let handler =
             move |State(served): State<Served>, caller: Caller, request: Request<Body>| {
-                let (work, route) = (Arc::clone(&work), Arc::clone(&route));
+                let work = Arc::clone(&work);
+                let route = Arc::clone(&route);
                 async move {
                     let observed = Observed::begin(name);
                     let method = request.method().clone();
@@ -196,7 +197,8 @@ async fn keyed(req: CatalogRequest, work: Work) -> Result<Response, Error> {
         return work(req).await;
     };
     let api = Arc::clone(&req.api);
-    let (warehouse, principal) = (req.param("prefix").to_owned(), req.principal());
+    let warehouse = req.param("prefix").to_owned();
+    let principal = req.principal();
     api.keyed.run(&warehouse, &principal, once, work(req)).await
 }
 

@@ -67,7 +67,8 @@ impl Console {
     /// Handles the requests of the console's port. `apis` handles those of the main one.
     pub fn into_dispatch(self: Arc<Self>, apis: Dispatch) -> Dispatch {
         Arc::new(move |request| {
-            let (console, apis) = (Arc::clone(&self), Arc::clone(&apis));
+            let console = Arc::clone(&self);
+            let apis = Arc::clone(&apis);
             Box::pin(async move {
                 let handled = console.handle(request, &apis).await;
                 response::secured(handled.unwrap_or_else(response::Refusal::into_response))

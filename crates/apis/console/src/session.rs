@@ -215,7 +215,8 @@ pub(crate) async fn sign_in(
 }
 
 async fn check_credentials(console: &Console, request: Request<Body>) -> Result<Response, Refusal> {
-    let (address, is_secure) = (address_of(&request)?, is_secure(&request));
+    let address = address_of(&request)?;
+    let is_secure = is_secure(&request);
     let ingress = lakeport_gateway::Ingress::of(request.extensions());
     let body = axum::body::to_bytes(request.into_body(), SIGN_IN_BYTES_MAX);
     let body = tokio::time::timeout(BODY_TIME_MAX, body).await.ok().and_then(Result::ok);

@@ -114,7 +114,8 @@ impl S3Api {
             let path = request.uri().path().to_owned();
             let started = std::time::Instant::now();
             let is_sts = Sts::takes(&request);
-            let (method, is_head) = (request.method().clone(), request.method() == Method::HEAD);
+            let method = request.method().clone();
+            let is_head = request.method() == Method::HEAD;
             let id = info.map(|info| info.id.to_string()).unwrap_or_default();
             let (parts, body) = request.into_parts();
             let target = wire::target(&parts, &self.hosts);
@@ -137,7 +138,8 @@ impl S3Api {
                 return response;
             }
             let is_listening = target.is_bucket && Listeners::takes(&parts);
-            let (class, range) = (class_of(&parts, &target), parts.headers.get(RANGE).cloned());
+            let class = class_of(&parts, &target);
+            let range = parts.headers.get(RANGE).cloned();
             let body = RequestBody::new(&parts, Body::new(body));
             let prepared =
                 wire::prepare(&self.auth, &self.xml_memory, parts, body.clone(), &target).await;

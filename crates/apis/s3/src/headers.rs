@@ -119,7 +119,8 @@ fn range(text: &str) -> Option<String> {
         ("", last) => Some(format!("bytes=-{}", number(last)?)),
         (first, "") => Some(format!("bytes={}-", number(first)?)),
         (first, last) => {
-            let (first, last) = (number(first)?, number(last)?);
+            let first = number(first)?;
+            let last = number(last)?;
             (first <= last).then(|| format!("bytes={first}-{last}"))
         }
     }

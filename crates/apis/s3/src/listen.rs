@@ -66,8 +66,8 @@ impl Listeners {
         let info = parts.extensions.get::<RequestInfo>();
         let mut context = info.map(|info| self.gateway.context(info)).unwrap_or_default();
         (context.over_s3, context.prefix) = (true, Some(text("prefix")));
-        let (action, resource) =
-            (Action::ListenBucketNotification, Resource::Bucket(bucket.to_owned()));
+        let action = Action::ListenBucketNotification;
+        let resource = Resource::Bucket(bucket.to_owned());
         self.gateway
             .authorize(&principal, action, &resource, &context)
             .await

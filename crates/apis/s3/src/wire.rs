@@ -114,8 +114,10 @@ async fn whole<B>(body: B, idle: Duration, memory: &Semaphore) -> S3Result<Bytes
 where
     B: http_body::Body<Data = Bytes, Error = BodyError>,
 {
-    let (mut body, mut document) = (pin!(body), Vec::new());
-    let (started, mut held) = (Instant::now(), Vec::new());
+    let mut body = pin!(body);
+    let mut document = Vec::new();
+    let started = Instant::now();
+    let mut held = Vec::new();
     loop {
         let earned = Duration::from_secs(document.len() as u64 / MIN_BODY_BYTES_PER_S);
         let deadline = Instant::now().min(started + idle + earned) + idle;

@@ -26,7 +26,9 @@ async fn drain(world: &World) -> (Duration, usize, usize) {
     let began = Instant::now();
     let response = world.router.clone().oneshot(request).await;
     let mut body = response.expect("never fails").into_body().into_data_stream();
-    let (mut first, mut lines, mut bytes) = (None, 0, 0);
+    let mut first = None;
+    let mut lines = 0;
+    let mut bytes = 0;
     while let Some(chunk) = body.next().await {
         let chunk = chunk.expect("the answer is whole");
         first.get_or_insert_with(|| began.elapsed());

@@ -142,7 +142,8 @@ impl SharingApi {
         view: &ControlView,
         asset: SharedAsset,
     ) -> Result<Value, Error> {
-        let (recipient, context) = (recipient_of(caller)?, caller.context());
+        let recipient = recipient_of(caller)?;
+        let context = caller.context();
         let vended = self.gateway.vend_directory(recipient, &context, asset).await;
         let credentials = vended.map_err(|error: VendError| match error.class() {
             ErrorClass::Forbidden => forbidden(error.to_string()),

@@ -66,7 +66,8 @@ impl Error {
     /// An error of a table, without the paths, column names and values that a restricted one may withhold. The log has them.
     pub(crate) fn of_table(table: &SharedTable, error: lakeport_table_read::Error) -> Self {
         use lakeport_table_read::Error as Table;
-        let (schema, name) = (&table.schema, &table.name);
+        let schema = &table.schema;
+        let name = &table.name;
         match error {
             // Whatever has its name by now is not shared.
             Table::NotATable { .. } if matches!(table.source, TableSource::Uniform(_)) => {
@@ -106,7 +107,8 @@ impl Error {
     }
 
     pub(crate) fn view_closed(table: &SharedTable) -> Self {
-        let (schema, table) = (table.schema.as_str(), table.name.as_str());
+        let schema = table.schema.as_str();
+        let table = table.name.as_str();
         let message = format!(
             "'{schema}.{table}' is closed, because its view or the view's table has changed: ask its provider"
         );

@@ -82,7 +82,8 @@ pub(crate) fn check_announced_features(
     view: &TableView,
     has_vectors: bool,
 ) -> Result<(), Error> {
-    let (client, table) = (capabilities.client, view.snapshot());
+    let client = capabilities.client;
+    let table = view.snapshot();
     let cause = if has_vectors && client.has(Quirk::IgnoresVectors) {
         "it would show deleted rows"
     } else if client.has(Quirk::IgnoresFieldIds)
@@ -114,7 +115,8 @@ pub(crate) fn protocol_for(
         capabilities.reader_features.contains(&name) || !newer.iter().any(is_unused)
     };
     // Delta 4.0 knows shredding only by the name of its preview.
-    let (stable, preview) = ("variantShredding", "variantShredding-preview");
+    let stable = "variantShredding";
+    let preview = "variantShredding-preview";
     let is_listed = |name: &str| capabilities.reader_features.contains(&name.to_ascii_lowercase());
     let mut protocol = protocol.clone();
     let lists = [&mut protocol.reader_features, &mut protocol.writer_features];

@@ -122,7 +122,8 @@ pub fn routes(api: &Arc<SharingApi>) -> Router {
         }
     }
     // For extra slashes in and after the first base; the last base covers the second.
-    let (below, nothing) = ("/_delta-sharing/{*rest}", handler(OTHER, Endpoint::Nothing));
+    let below = "/_delta-sharing/{*rest}";
+    let nothing = handler(OTHER, Endpoint::Nothing);
     routes = routes.on(M::GET.or(M::POST), below, A::SharingGetShare, nothing);
     let router = routes.with_state(Arc::clone(api)).merge(sign_in::routes(api));
     ignore_empty_segments(router.method_not_allowed_fallback(wrong_method))
@@ -142,10 +143,12 @@ async fn serve(
         }
         (Err(_), _) => return Err(Error::malformed("the request path is malformed")),
     };
-    let (share, schema) = (names.share.as_str(), names.schema.as_str());
+    let share = names.share.as_str();
+    let schema = names.schema.as_str();
     let volume = (share, schema, names.volume.as_str());
     let (parts, body) = request.into_parts();
-    let (headers, query) = (&parts.headers, parts.uri.query());
+    let headers = &parts.headers;
+    let query = parts.uri.query();
     let name = names.table.as_str();
     let table = || async move {
         api.table(caller, share, schema, name).await?.for_client(api, headers).await

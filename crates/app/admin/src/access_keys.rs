@@ -166,7 +166,8 @@ pub(crate) async fn store_key(
     row: AccessKeyRow,
     based_on: Option<Basis>,
 ) -> Result<(), AdminError> {
-    let (id, key) = (row.access_key_id.clone(), Some(row));
+    let id = row.access_key_id.clone();
+    let key = Some(row);
     let put = command::Kind::PutAccessKey(PutAccessKey { key, based_on });
     admin.propose(put, &id).await.map(drop)
 }

@@ -186,8 +186,10 @@ async fn source_readers(
     if !source.has_location() {
         source.ids = former_tables(admin, view, filter, query).await?;
     }
-    let (mut found, now) = (Vec::new(), view.now(admin.gateway.clock().wall()));
-    let (named, visible) = (query.share.as_deref().map(fold_name), filter.share_ids.as_ref());
+    let mut found = Vec::new();
+    let now = view.now(admin.gateway.clock().wall());
+    let named = query.share.as_deref().map(fold_name);
+    let visible = filter.share_ids.as_ref();
     for share in view.shares(None, usize::MAX)? {
         if named.as_ref().is_none_or(|name| *name == fold_name(&share.name))
             && visible.is_none_or(|ids| ids.contains(&share.id.to_string()))
@@ -305,7 +307,8 @@ pub(crate) fn note_change(command: &command::Kind) -> bool {
             format!("description={:?}", token.description)
         }
         Kind::PutUser(put) => put.user.as_ref().map_or_else(String::new, |user| {
-            let (policies, groups) = (user.policies.join(","), user.groups.join(","));
+            let policies = user.policies.join(",");
+            let groups = user.groups.join(",");
             let detail = format!("enabled={} policies={policies}", user.enabled);
             if groups.is_empty() { detail } else { format!("{detail} groups={groups}") }
         }),

@@ -41,8 +41,10 @@ pub(crate) async fn may_see(
     caller: &Caller,
     name: &str,
 ) -> Result<bool, AdminError> {
-    let (bucket, context) = (Resource::Bucket(name.to_owned()), caller.context());
-    let (who, action) = (&caller.principal, Action::DataUsageInfo);
+    let bucket = Resource::Bucket(name.to_owned());
+    let context = caller.context();
+    let who = &caller.principal;
+    let action = Action::DataUsageInfo;
     Ok(caller.allows_also(action, &bucket).await?
         || caller.allows_also(Action::ListBucketVersions, &bucket).await?
             && !admin.gateway.denies(who, action, &bucket, &context).await?)
@@ -83,7 +85,8 @@ async fn get(
     if !may_see(&admin, &caller, &name).await? {
         caller.authorize(&Resource::Bucket(name.clone())).await?;
     }
-    let (bucket, deadline) = (find(&admin, &name).await?, Instant::now() + COUNTING_MAX);
+    let bucket = find(&admin, &name).await?;
+    let deadline = Instant::now() + COUNTING_MAX;
     Ok(Json(usage_of(&admin, &bucket, deadline).await?))
 }
 
@@ -132,7 +135,8 @@ pub(crate) async fn page(
     mut after: Option<String>,
     max: usize,
 ) -> Result<api::BucketUsagePage, AdminError> {
-    let (engine, mut names) = (&admin.engine, Vec::new());
+    let engine = &admin.engine;
+    let mut names = Vec::new();
     let is_listed = |bucket: &BucketEntry| !BucketName::is_internal(&bucket.name);
     while names.len() <= max {
         let listed = engine.list_buckets("", after.as_deref(), PAGE_MAX, is_listed).await?;

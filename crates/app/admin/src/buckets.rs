@@ -88,7 +88,8 @@ pub(crate) async fn set_quota(
     name: &str,
     bytes: Result<u64, AdminError>,
 ) -> Result<Json<api::Quota>, AdminError> {
-    let (bucket, bytes) = (open(admin, caller, name).await?, bytes?);
+    let bucket = open(admin, caller, name).await?;
+    let bytes = bytes?;
     audit::detail(&format_args!("bucket={name} quota={bytes}"));
     let change = SettingsChange::Quota(bytes);
     let required = crate::condition::required().map(|revision| (Configuration::Quota, revision));
@@ -130,7 +131,8 @@ async fn put_policy(
     let action = if removes { Action::DeleteBucketPolicy } else { Action::PutBucketPolicy };
     audit::action(action);
     caller.authorize_also(action, &Resource::Bucket(name.clone())).await?;
-    let (bucket, policy) = (find(&admin, &name).await?, policy?);
+    let bucket = find(&admin, &name).await?;
+    let policy = policy?;
     let view = admin.control(Freshness::Linearizable).await?;
     if !removes {
         check_bucket_policy(&view, &name, &policy).map_err(|refusal| match refusal {
@@ -184,7 +186,8 @@ async fn lifecycle_status(
 ) -> Result<Json<api::LifecycleStatus>, AdminError> {
     let bucket = open_for_lifecycle(&admin, &caller, &name).await?;
     let settings = admin.engine.bucket_settings(&bucket).await?;
-    let (status, rules) = (Status::of(&settings), (admin.lifecycle.rules_of)(&settings));
+    let status = Status::of(&settings);
+    let rules = (admin.lifecycle.rules_of)(&settings);
     let rules =
         rules.iter().filter(|rule| rule.is_enabled && rule.expires_versions()).count() as u64;
     Ok(Json(api::LifecycleStatus {

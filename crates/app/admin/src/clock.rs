@@ -56,7 +56,8 @@ async fn confirm(
     let mut attempt = 1;
     loop {
         let view = admin.control(Freshness::Linearizable).await?;
-        let (status, row) = (view.clock().status(), view.clock().confirmation());
+        let status = view.clock().status();
+        let row = view.clock().confirmation();
         let Some(row) = row else {
             audit::detail(&"the clock already agrees with the cluster time");
             return Ok(describe(status));
@@ -69,7 +70,8 @@ async fn confirm(
                 .with_remedy("correct the clocks, and confirm the time they then show"));
         }
         if attempt == 1 {
-            let (from, to) = (print_time(status.trusted), print_time(status.wall));
+            let from = print_time(status.trusted);
+            let to = print_time(status.wall);
             audit::detail(&format_args!("from={from} to={to}"));
             audit::before_change().await;
         }
@@ -78,7 +80,8 @@ async fn confirm(
             Err(error) if error.is_stale() && attempt < CONFIRM_ATTEMPTS => attempt += 1,
             Err(error) => return Err(error),
             Ok(_) => {
-                let (from, to) = (print_time(status.trusted), print_time(status.wall));
+                let from = print_time(status.trusted);
+                let to = print_time(status.wall);
                 tracing::warn!(from, to, "an operator confirmed a jump of the cluster time");
                 let view = admin.control(Freshness::Linearizable).await?;
                 return Ok(describe(view.clock().status()));
@@ -106,7 +109,8 @@ async fn repair(
     };
     groups.retain(|group| group.0 >= first);
     drop(view);
-    let (started, mut total) = (Instant::now(), api::ClockRepairPage::default());
+    let started = Instant::now();
+    let mut total = api::ClockRepairPage::default();
     let mut result = Ok(());
     'groups: for group in groups {
         loop {

@@ -173,7 +173,8 @@ mod tests {
                 ..DriveRow::default()
             };
             let node = NodeRow { node_id: 2, state: node.into(), ..NodeRow::default() };
-            let (drive, node) = (Drive::try_from(drive), Node::try_from(node));
+            let drive = Drive::try_from(drive);
+            let node = Node::try_from(node);
             let found = state_of(&drive.unwrap(), Some(&node.unwrap()));
             assert_eq!(found, (state.to_owned().into(), reason.to_owned()));
         };

@@ -106,7 +106,8 @@ async fn locate(
             Some(there) if there.config_url == spec.config_url => &there.issuer,
             _ => &spec.config_url,
         };
-        let (config_url, issuer) = (spec.config_url.clone(), issuer.clone());
+        let config_url = spec.config_url.clone();
+        let issuer = issuer.clone();
         return Ok(ProviderFound { config_url, issuer, access_token_issuer: None });
     }
     let known = there.filter(|there| there.config_url == spec.config_url && there.jwks.is_empty());

@@ -56,13 +56,15 @@ async fn list(
     let map = admin.map().await?;
     let up = map.nodes.values().filter(|n| n.state == NodeState::NodeUp);
     let requested = up.map(|node| {
-        let (board, node) = (Arc::clone(&admin.jobs), node.id);
+        let board = Arc::clone(&admin.jobs);
+        let node = node.id;
         async move { (node, jobs_on(&*board, node).await) }
     });
     // Made before they are polled, so that no borrow of the map is left in them.
     let requested: Vec<_> = requested.collect();
     let mut answers = futures::stream::iter(requested).buffer_unordered(REQUESTED_AT_ONCE);
-    let (mut jobs, mut silent) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut silent = Vec::new();
     while let Some((node, answer)) = answers.next().await {
         match answer {
             Ok(found) => jobs.extend(found),
@@ -103,10 +105,8 @@ async fn stop(
         None => Ok(StatusCode::NO_CONTENT),
         Some(NotStopped::Unknown) => Err(no_such_job(&id)),
         Some(NotStopped::ByItself) => {
-            let (class, message) = (
-                ErrorClass::PreconditionFailed,
-                format!("job {id} is automatic and can't be stopped"),
-            );
+            let class = ErrorClass::PreconditionFailed;
+            let message = format!("job {id} is automatic and can't be stopped");
             Err(
                 AdminError::new(class, "RunsByItself", message).with_remedy(
                     "`lakeport admin config set ALIAS heal.speed 100MB` slows it down, and `rebalance off` stops rebalancing",
@@ -179,7 +179,8 @@ mod tests {
             let row = NodeRow { node_id, incarnation, state: state.into(), ..NodeRow::default() };
             Node::try_from(row).unwrap()
         };
-        let (up, down) = (NodeState::NodeUp, NodeState::NodeDown);
+        let up = NodeState::NodeUp;
+        let down = NodeState::NodeDown;
         let gone = NodeState::NodeRemoved;
         let nodes = [node(1, 4, up), node(2, 9, up), node(3, 5, down), node(4, 7, gone)];
         let found = |id: &str| match find(nodes.iter(), id) {

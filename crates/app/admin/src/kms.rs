@@ -42,7 +42,8 @@ async fn list(
         stored.iter().map(|key| (key.name.clone(), describe(&key.name, key.version))).collect();
     // From the newest version down, which stands for a key that the KMS does not list.
     for needed in inventory.needed.into_iter().rev() {
-        let (name, number) = (&needed.version.name, needed.version.number);
+        let name = &needed.version.name;
+        let number = needed.version.number;
         let key = keys.entry(name.clone()).or_insert_with(|| describe(name, number));
         let version = describe_version(needed);
         if version.error.is_some() && key.state.as_deref() != Some("missing") {
@@ -114,7 +115,8 @@ async fn rotate(
     body: Body<api::MasterKeyRotation>,
 ) -> Result<Json<api::MasterKeyRotated>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let (spec, kms) = (body.parse_or_default()?, admin.engine.kms()?);
+    let spec = body.parse_or_default()?;
+    let kms = admin.engine.kms()?;
     match spec.rewrap_only {
         true => admin.engine.probe_encryption(&Sse::Kms(name.clone())).await?,
         false => kms.rotate(&admin.engine, &name).await.map_err(of_storage)?,

@@ -76,7 +76,8 @@ impl Admin {
             return Ok(());
         }
         let sync = LdapSync::new(Arc::clone(&self.gateway), Arc::new(self.audit.clone()));
-        let (began, mut result) = (Instant::now(), Ok(false));
+        let began = Instant::now();
+        let mut result = Ok(false);
         while result == Ok(false)
             && let Some(left) = REQUEST_WAIT.checked_sub(began.elapsed())
         {
@@ -158,7 +159,8 @@ impl LdapSync {
 
     /// Returns `false` if the time ran out or a row changed meanwhile. A failure for one user does not stop the round.
     async fn round(&self, pass: Pass, time: Duration) -> Result<bool, AdminError> {
-        let (began, mut after) = (Instant::now(), ldap_name(""));
+        let began = Instant::now();
+        let mut after = ldap_name("");
         let mut result = match pass {
             Pass::Status => Ok(true),
             Pass::Groups => self.follow_groups(time).await,
@@ -196,7 +198,8 @@ impl LdapSync {
 
     /// Records the ID and the current DN of each group that has policies.
     async fn follow_groups(&self, time: Duration) -> Result<bool, AdminError> {
-        let (view, mut is_done) = (self.view().await?, true);
+        let view = self.view().await?;
+        let mut is_done = true;
         if self.is_enabled(&view)? {
             let Ok(found) = timeout(time, self.gateway.follow_ldap_groups(&view)).await else {
                 return Ok(false);
@@ -204,10 +207,8 @@ impl LdapSync {
             for (group, entry) in
                 found?.into_iter().filter(|(group, entry)| group.ldap.as_ref() != Some(entry))
             {
-                let (based_on, group) = (
-                    basis_revision(group.revision),
-                    Some(GroupRow { ldap: Some(entry), ..group.into() }),
-                );
+                let based_on = basis_revision(group.revision);
+                let group = Some(GroupRow { ldap: Some(entry), ..group.into() });
                 is_done &= self
                     .apply(command::Kind::PutGroup(PutGroup {
                         group,
@@ -252,8 +253,8 @@ impl LdapSync {
                 active.filter_map(|user| suspend_ldap_user(user, LdapState::LdapUnchecked));
             return Ok(updates.map(Ok).collect());
         }
-        let (lookups, mut updates) =
-            (self.gateway.find_ldap_users(view, users, pass == Pass::Groups).await?, Vec::new());
+        let lookups = self.gateway.find_ldap_users(view, users, pass == Pass::Groups).await?;
+        let mut updates = Vec::new();
         for (user, found) in users.iter().zip(lookups) {
             if pass == Pass::Status
                 && matches!(found, Err(LdapError::StatusHidden(_)))
@@ -291,7 +292,8 @@ impl LdapSync {
             && user.updated.plus(UNUSED_RETENTION) < view.now(self.gateway.clock().wall())
             && view.access_keys_of(&user.name)?.is_empty()
         {
-            let (name, based_on) = (user.name.clone(), basis_revision(user.revision));
+            let name = user.name.clone();
+            let based_on = basis_revision(user.revision);
             return Ok(Some(command::Kind::DeleteUser(DeleteUser { name, based_on })));
         }
         Ok(suspend_ldap_user(user, LdapState::LdapMissing))
@@ -314,7 +316,8 @@ impl LdapSync {
 
     /// Proposes a command and records it in the audit log. Returns `false` if another change came first.
     async fn apply(&self, command: command::Kind) -> Result<bool, AdminError> {
-        let (view, now) = (self.view().await?, self.gateway.clock().wall());
+        let view = self.view().await?;
+        let now = self.gateway.clock().wall();
         // A row that can't be described must not prevent a revocation.
         let difference = Difference::of_command(&view, &command, now).ok().flatten();
         let (action, detail) = match &command {

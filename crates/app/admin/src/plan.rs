@@ -127,7 +127,8 @@ impl Rehearsal {
                 .extend(check.warnings.iter().map(|warning| format!("{}: {warning}", check.table)));
         }
         let views = [&self.before, self.scratch.view()];
-        let (mut named, mut hidden) = (BTreeSet::new(), BTreeSet::new());
+        let mut named = BTreeSet::new();
+        let mut hidden = BTreeSet::new();
         for object in &self.changed {
             let Some(subject) = self.subject(object)? else {
                 continue;

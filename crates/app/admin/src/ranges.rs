@@ -99,7 +99,8 @@ async fn begin(
     Path(name): Path<String>,
     body: Body<api::RangeMoveSpec>,
 ) -> Result<Json<api::BucketRanges>, AdminError> {
-    let (map, spec) = (open(&admin, &caller, &name).await?, body.parse()?);
+    let map = open(&admin, &caller, &name).await?;
+    let spec = body.parse()?;
     let selector = match (&spec.from, &spec.prefix, &spec.range_of) {
         (Some(key), None, None) => RangeSelector::From(key),
         (None, Some(prefix), None) => RangeSelector::Prefix(prefix),

@@ -93,7 +93,8 @@ async fn put(
     body: Body<api::RecoveryWindowSpec>,
 ) -> Result<Json<api::RecoveryWindow>, AdminError> {
     caller.authorize(&Resource::Bucket(name.clone())).await?;
-    let (bucket, seconds) = (find(&admin, &name).await?, body.parse()?.seconds);
+    let bucket = find(&admin, &name).await?;
+    let seconds = body.parse()?.seconds;
     audit::detail(&format_args!("bucket={name} seconds={seconds}"));
     admin.engine.set_recovery_window(&bucket, Duration::from_secs(seconds)).await?;
     Ok(Json(describe(name, &admin.engine.recovery_window(&bucket).await?)))

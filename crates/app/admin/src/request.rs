@@ -139,7 +139,8 @@ pub(crate) fn submit(
             return send(gateway, command, None).await;
         };
         let stale = Refused { reason: Reason::StaleRevision.into(), detail: String::new() };
-        let (mut outcome, mut tried) = (outcome::Kind::Refused(stale), None);
+        let mut outcome = outcome::Kind::Refused(stale);
+        let mut tried = None;
         for _ in 0..ATTEMPTS {
             let view = control(gateway, Freshness::Linearizable).await?;
             let guard = match condition::guard(&view) {

@@ -121,8 +121,8 @@ pub(crate) async fn may_read_source(
     );
     let refuse = |denied| forbidden(denied, &why, remedy);
     // A table of the namespace can have files anywhere in the warehouse.
-    let (tables, files) =
-        (Resource::Tables(source.bucket.clone()), Resource::folder(&source.bucket, ""));
+    let tables = Resource::Tables(source.bucket.clone());
+    let files = Resource::folder(&source.bucket, "");
     let context = Context { namespace: Some(source.namespace.clone()), ..caller.context() };
     for action in [Action::GetTable, Action::GetTableData] {
         caller.refuse_if_denied(action, &tables, &context).await.map_err(refuse)?;

@@ -100,8 +100,9 @@ impl Source {
         view: &ControlView,
         shared: &SharedTable,
     ) -> Result<Self, AdminError> {
-        let (schema, name, table) =
-            (shared.schema.clone(), shared.name.clone(), shared.source.clone());
+        let schema = shared.schema.clone();
+        let name = shared.name.clone();
+        let table = shared.source.clone();
         let retained = rewriter.retained_head(view, shared).await.map_err(of_storage)?;
         let (TableSource::Uniform(source), Some(head)) = (&table, &retained) else {
             return Ok(Self { retained, ..Self::find(view, &schema, &name, table)? });

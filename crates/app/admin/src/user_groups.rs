@@ -97,7 +97,8 @@ pub(crate) async fn change(
     change: api::UserGroupChange,
 ) -> Result<(), AdminError> {
     check_holder_name(name).map_err(|e| AdminError::invalid(format!("group '{name}': {e}")))?;
-    let (added, removed) = (&change.add_members, &change.remove_members);
+    let added = &change.add_members;
+    let removed = &change.remove_members;
     if ldap_dn(name).is_some() && added.len() + removed.len() > 0 {
         let error =
             AdminError::invalid(format!("group '{name}' gets its members from the directory"));

@@ -122,7 +122,9 @@ fn result_text(result: &ApplyResult) -> String {
     }
     let count =
         |action: &str| result.changes.iter().filter(|change| change.action == action).count();
-    let (created, updated, removed) = (count("create"), count("update"), count("remove"));
+    let created = count("create");
+    let updated = count("update");
+    let removed = count("remove");
     lines.push(match (result.changes.is_empty(), result.dry_run) {
         (true, _) => "No changes.".to_owned(),
         (false, true) => {
@@ -144,7 +146,8 @@ impl File {
     fn read(path: &Path) -> Result<Self, ClientError> {
         let is_stdin = path == Path::new("-");
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-        let (mut bytes, max) = (Vec::new(), FILE_BYTES_MAX as u64 + 1);
+        let mut bytes = Vec::new();
+        let max = FILE_BYTES_MAX as u64 + 1;
         let read = match is_stdin {
             true => std::io::stdin().take(max).read_to_end(&mut bytes),
             false => {
@@ -175,7 +178,9 @@ impl File {
     fn parse(&self) -> Result<SharingConfig, ClientError> {
         let syntax = |error: serde_norway::Error| match error.location() {
             Some(at) => {
-                let (line, column, hint) = (at.line(), at.column(), self.hint(at.line()));
+                let line = at.line();
+                let column = at.column();
+                let hint = self.hint(at.line());
                 let cause =
                     error.to_string().replacen(&format!(" at line {line} column {column}"), "", 1);
                 invalid(format!("{}:{line}:{column}: {cause}{hint}", self.name))

@@ -65,7 +65,8 @@ pub(crate) async fn run(mut args: DoctorArgs, context: &Context) -> Result<(), C
         for table in &mut args.table {
             *table = crate::share::names::with_slash(table, "");
         }
-        let (profile, options) = (read_profile(&file)?, options(&args, None, &context.trust)?);
+        let profile = read_profile(&file)?;
+        let options = options(&args, None, &context.trust)?;
         examine(&profile, &options, &mut |finding| printer.print(finding)).await;
     } else {
         let (name, _) =
@@ -94,8 +95,8 @@ async fn check_share(
     let mut trust = context.trust.clone();
     trust.ca_file = trust.ca_file.or(crate::alias_of(&name.alias)?.ca_file);
     let options = options(args, Some(&name.share), &trust)?;
-    let (description, expires) =
-        (TOKEN_DESCRIPTION.to_owned(), Some(format!("{}s", TOKEN_TTL.as_secs())));
+    let description = TOKEN_DESCRIPTION.to_owned();
+    let expires = Some(format!("{}s", TOKEN_TTL.as_secs()));
     let (id, profile) = if let Some(recipient) = &args.recipient {
         let request = api::RecipientTokenRequest { description, expires, ..Default::default() };
         let issued = store.call(&api::CREATE_RECIPIENT_TOKEN, [recipient], &request).await?;
@@ -130,7 +131,8 @@ fn options(args: &DoctorArgs, share: Option<&str>, trust: &Trust) -> Result<Opti
 }
 
 fn read_profile(file: &Path) -> Result<Profile, ClientError> {
-    let (path, mut content) = (file.display().to_string(), Vec::new());
+    let path = file.display().to_string();
+    let mut content = Vec::new();
     let read = std::fs::File::open(file)
         .and_then(|file| file.take(PROFILE_BYTES_MAX).read_to_end(&mut content));
     read.map_err(|error| ClientError::local(path.clone(), error))?;

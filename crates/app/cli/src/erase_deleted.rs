@@ -39,14 +39,12 @@ pub(crate) struct EraseArgs {
 
 pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), ClientError> {
     let (alias, table) = crate::table_path::resolve(&args.table, context).await?;
-    let (client, mut spec) = (
-        context.api(&alias)?,
-        api::TableErasureSpec {
-            dry_run: true,
-            uncommitted: args.uncommitted,
-            ..Default::default()
-        },
-    );
+    let client = context.api(&alias)?;
+    let mut spec = api::TableErasureSpec {
+        dry_run: true,
+        uncommitted: args.uncommitted,
+        ..Default::default()
+    };
     let bucket = match &table.source {
         TableRef::Delta { bucket, location } => {
             spec.location = Some(location.clone());
@@ -63,7 +61,8 @@ pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), Client
     };
     // This also finds a missing permission before anything is changed.
     let mut plan = client.call(&api::ERASE_TABLE, [bucket], &spec).await?;
-    let (uses, name) = (Uses::of(&alias, &table.source, context).await, &args.table);
+    let uses = Uses::of(&alias, &table.source, context).await;
+    let name = &args.table;
     if !args.dry_run && !args.yes {
         uses.ask(&format!("Erase the earlier versions of '{name}', and all that was deleted in its folder, for good?")).await?;
     }
@@ -100,7 +99,9 @@ async fn report(
     args: &EraseArgs,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let (client, name, began) = (context.api(alias)?, &args.table, Instant::now());
+    let client = context.api(alias)?;
+    let name = &args.table;
+    let began = Instant::now();
     let first_open =
         |done: &api::TableErasure| done.erasures.iter().position(|one| !one.remains.is_empty());
     while done.left.is_empty() && first_open(&done).is_some() && Some(began.elapsed()) < args.wait {

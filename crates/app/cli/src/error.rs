@@ -109,12 +109,14 @@ impl ClientError {
     }
 
     pub(crate) fn malformed(path: impl Display, message: impl Display) -> Self {
-        let (path, message) = (path.to_string(), message.to_string());
+        let path = path.to_string();
+        let message = message.to_string();
         Self::Malformed { path, message }
     }
 
     pub(crate) fn job_failed(job: impl Into<String>, message: impl Into<String>) -> Self {
-        let (job, message) = (job.into(), message.into());
+        let job = job.into();
+        let message = message.into();
         Self::JobFailed { job, message }
     }
 
@@ -414,7 +416,8 @@ mod tests {
         ] {
             assert_eq!(refused(status, code).exit_code(), expected, "{status} {code}");
         }
-        let (url, cause) = (String::new(), String::new());
+        let url = String::new();
+        let cause = String::new();
         let network = ClientError::Network { url: url.clone(), cause: cause.clone() };
         assert_eq!(network.exit_code(), 3);
         assert_eq!(ClientError::OutcomeUnknown { url, cause }.exit_code(), 1);

@@ -141,8 +141,8 @@ impl Output {
         if self.quiet {
             return;
         }
-        let (label, lines) =
-            (self.paint("33", &format!("{direction} access:")), crate::change::grouped(lines));
+        let label = self.paint("33", &format!("{direction} access:"));
+        let lines = crate::change::grouped(lines);
         for line in lines.iter().take(WIDENINGS_MAX) {
             complain(&format!("{label} {}", escaped(line, &[])));
         }

@@ -51,7 +51,8 @@ impl ProfileFile {
         issued: &impl Serialize,
         out: Output,
     ) -> Result<(), ClientError> {
-        let (Self(mut file, path), mut issued) = (self, json!(issued));
+        let Self(mut file, path) = self;
+        let mut issued = json!(issued);
         let write = || -> io::Result<()> {
             writeln!(file, "{:#}", issued["profile"])?;
             file.as_file().sync_all()?;

@@ -255,8 +255,8 @@ async fn create(mut args: CreateArgs, context: &Context) -> Result<(), ClientErr
     };
     args.options.refuse_empty_filters()?;
     let rule = args.options.take_rule()?;
-    let (mut spec, options) =
-        (parse_spec(&to_spec(spec, &name.alias, context).await?)?, args.options.options());
+    let mut spec = parse_spec(&to_spec(spec, &name.alias, context).await?)?;
+    let options = args.options.options();
     let store = context.api(&name.alias)?;
     if let Spec::Source(source) = &spec
         && let Some(table) = asterisk::table_at(&store, source).await

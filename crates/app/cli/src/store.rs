@@ -240,7 +240,8 @@ impl Store {
     /// A request that makes something again each time must not be called retryable once it may
     /// have arrived.
     fn unanswered(&self, error: &reqwest::Error, is_repeatable: bool) -> ClientError {
-        let (url, cause) = (self.alias.url.clone(), chain(error));
+        let url = self.alias.url.clone();
+        let cause = chain(error);
         if error.is_connect() || error.is_builder() || is_repeatable {
             ClientError::Network { url, cause }
         } else {

@@ -58,7 +58,8 @@ fn joined(words: &[String]) -> String {
 }
 
 pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
-    let (is_url, path) = (args.words[0].starts_with(SCHEME), with_alias(&joined(&args.words))?);
+    let is_url = args.words[0].starts_with(SCHEME);
+    let path = with_alias(&joined(&args.words))?;
     let parts: Vec<&str> = path.split('/').collect();
     let mut found = match parts.len() > 2 && !is_url {
         true => match iceberg::list(&args.words, context).await {
@@ -79,7 +80,9 @@ pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), Clien
 
 /// The tables below an alias, a bucket and folders.
 async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryItem>, ClientError> {
-    let (store, mut found, mut is_denied) = (context.api(parts[0])?, Vec::new(), false);
+    let store = context.api(parts[0])?;
+    let mut found = Vec::new();
+    let mut is_denied = false;
     let mut query = InventoryQuery {
         bucket: parts.get(1).map(|name| (*name).to_owned()),
         ..InventoryQuery::default()

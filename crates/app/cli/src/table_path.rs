@@ -146,7 +146,8 @@ async fn check_exists(
         _ => return Ok(()),
     };
     let list = |path: &str| format!("`lakeport table list {}` lists the tables", shell_word(path));
-    let (catalog, path) = (context.catalog(alias)?, format!("{alias}/{bucket}/{location}"));
+    let catalog = context.catalog(alias)?;
+    let path = format!("{alias}/{bucket}/{location}");
     let levels: Vec<String> = location.split(['/', '.']).map(str::to_owned).collect();
     let namespace = async {
         let joined = catalog.joined(bucket, &levels).await?;

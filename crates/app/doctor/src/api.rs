@@ -40,7 +40,8 @@ impl Session<'_> {
         &self,
         path: &[&str],
     ) -> Result<(Vec<serde_json::Value>, HeaderMap), Failure> {
-        let (mut items, mut page_token) = (Vec::new(), None::<String>);
+        let mut items = Vec::new();
+        let mut page_token = None::<String>;
         for _ in 0..PAGES_MAX {
             let mut url = below(&self.profile.endpoint, path);
             if let Some(token) = &page_token {
@@ -167,7 +168,8 @@ fn check_clock(headers: &HeaderMap) -> Finding {
     let Some(server) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) else {
         return check.skipped("the response has no Date header");
     };
-    let (server, here) = (server.as_secs(), now_s().unsigned_abs());
+    let server = server.as_secs();
+    let here = now_s().unsigned_abs();
     let side = if server > here { "ahead of" } else { "behind" };
     let skew = server.abs_diff(here);
     let message = format!("the server is {skew} s {side} this machine");
@@ -226,7 +228,8 @@ mod tests {
     use lakeport_diagnostics::Diagnostic;
 
     fn remedy(status: u16, diagnostics: Option<Vec<Diagnostic>>) -> String {
-        let (status, message) = (status.try_into().unwrap(), Some("reworded".to_owned()));
+        let status = status.try_into().unwrap();
+        let message = Some("reworded".to_owned());
         let failure = Failure::Status { status, message, diagnostics };
         let check = Check("token", "https://host/_delta-sharing/v1");
         not_signed_in(check, &Credential::Bearer(String::new()), &failure).remedy.unwrap()

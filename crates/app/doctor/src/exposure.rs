@@ -56,7 +56,8 @@ async fn probe(
 ) -> Result<Option<&'static str>, reqwest::Error> {
     let request = session.client.get(url).header("x-amz-security-token", "probe");
     let response = request.timeout(STEP_TIME).send().await?;
-    let (status, headers) = (response.status(), response.headers());
+    let status = response.status();
+    let headers = response.headers();
     if status.is_server_error() {
         response.error_for_status_ref()?;
     }

@@ -94,7 +94,8 @@ fn is_private(address: IpAddr) -> bool {
 
 async fn connect(origin: &str, addresses: &[SocketAddr], run: &mut Run<'_>) -> Option<TcpStream> {
     let attempts = addresses.iter().map(|address| timeout(STEP_TIME, TcpStream::connect(*address)));
-    let (mut stream, mut failures) = (None, Vec::new());
+    let mut stream = None;
+    let mut failures = Vec::new();
     for (address, attempt) in addresses.iter().zip(futures::future::join_all(attempts).await) {
         match attempt {
             Ok(Ok(connected)) => stream = stream.or(Some(connected)),
@@ -102,7 +103,8 @@ async fn connect(origin: &str, addresses: &[SocketAddr], run: &mut Run<'_>) -> O
             Err(_) => failures.push(format!("{address}: timed out")),
         }
     }
-    let (check, failures) = (Check("connect", origin), failures.join("; "));
+    let check = Check("connect", origin);
+    let failures = failures.join("; ");
     run.add(match &stream {
         None => check.failed(
             format!("no connection: {failures}"),

@@ -110,7 +110,8 @@ impl Profile {
         let Some(at) = self.expires_s else {
             return;
         };
-        let (check, day) = (Check("profile", ""), date(at));
+        let check = Check("profile", "");
+        let day = date(at);
         run.add(match at - now_s() {
             ..=0 => check.failed(format!("it expired on {day}"), NEW_PROFILE),
             1..EXPIRY_WARNING_S => check.warning(format!("it expires soon, on {day}"), NEW_PROFILE),

@@ -126,7 +126,9 @@ async fn check_table(
 ) {
     let name = format!("{}.{}.{}", table.share, table.schema, table.name);
     let check = Check("table", &name);
-    let (mut readers, mut refusals, mut listed) = (Vec::new(), Vec::new(), None);
+    let mut readers = Vec::new();
+    let mut refusals = Vec::new();
+    let mut listed = None;
     let names = [&*table.share, &*table.schema, &*table.name];
     for client in clients() {
         match query(session, table, client, listed.is_none()).await {
@@ -252,7 +254,8 @@ async fn report_refused(
 
 /// The finding about a table whose filter needs what only a recipient's own token has.
 fn needs_recipient(check: Check<'_>, session: &Session<'_>, failure: &Failure) -> Option<Finding> {
-    let (profile, code) = (&session.profile, Code::RecipientAttributeNeeded);
+    let profile = &session.profile;
+    let code = Code::RecipientAttributeNeeded;
     let remedy = match failure.to_string().contains("claim '") {
         true if !profile.has_claims => {
             "its filter uses a claim, so check it with the recipient's own profile"
@@ -348,7 +351,9 @@ async fn query(
     }
     let body = if all_files { json!({}) } else { json!({"limitHint": 1}) };
     let mut response = send(request.json(&body)).await?;
-    let (mut listed, mut pending, hasher) = (Listed::default(), Vec::new(), RandomState::new());
+    let mut listed = Listed::default();
+    let mut pending = Vec::new();
+    let hasher = RandomState::new();
     let broken = |what: &str| Failure::Transport(format!("the response {what}"));
     let mut has_metadata = false;
     while let Some(chunk) = response.chunk().await? {
@@ -433,14 +438,16 @@ mod tests {
             (404, Code::TableNotPublished, "publishes the share"),
         ] {
             let finding = |diagnostics| {
-                let (status, message) = (status.try_into().unwrap(), Some("reworded".to_owned()));
+                let status = status.try_into().unwrap();
+                let message = Some("reworded".to_owned());
                 unreadable(
                     Check("table", ""),
                     &table,
                     &Failure::Status { status, message, diagnostics },
                 )
             };
-            let (new, old) = (finding(Some(vec![code.into()])), finding(None));
+            let new = finding(Some(vec![code.into()]));
+            let old = finding(None);
             assert!(new.diagnostics[0].is(code) && new.remedy.unwrap().contains(expected));
             assert!(
                 old.diagnostics.is_empty() && old.remedy.unwrap().contains("the message names")

@@ -270,7 +270,9 @@ mod tests {
 
     /// Words as a shell would make them of an example; a pipe or redirection ends them.
     fn words(line: &str) -> Vec<String> {
-        let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
+        let mut words = Vec::new();
+        let mut word = None::<String>;
+        let mut is_quoted = false;
         for c in line.chars() {
             match c {
                 '"' => {

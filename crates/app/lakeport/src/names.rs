@@ -44,8 +44,10 @@ fn wants_value(word: &str, arg: &Arg) -> bool {
 
 /// The command line in the form that its command declares; `None` if it needs no change.
 pub(crate) fn in_declared_form(root: &Command, line: &[OsString]) -> Option<Vec<OsString>> {
-    let (mut command, mut words) = (root, line.iter().cloned());
-    let (mut rewritten, mut values) = (vec![words.next()?], Vec::new());
+    let mut command = root;
+    let mut words = line.iter().cloned();
+    let mut rewritten = vec![words.next()?];
+    let mut values = Vec::new();
     while let Some(word) = words.next() {
         let text = word.to_string_lossy().into_owned();
         if text == "--" {

@@ -49,7 +49,8 @@ pub(crate) fn catalog(
     budgets: &Budgets,
 ) -> (Maintenance, Router, Arc<CatalogApi>) {
     let settings = lakeport_catalog::Settings { cache_bytes: budgets.catalog_cache_bytes as u64 };
-    let (gateway, tables) = (Arc::clone(gateway), Arc::clone(tables));
+    let gateway = Arc::clone(gateway);
+    let tables = Arc::clone(tables);
     let neighbours = links.map(|links| {
         let member = Arc::clone(node);
         Neighbours {

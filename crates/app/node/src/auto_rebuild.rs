@@ -79,7 +79,8 @@ impl AutoRebuild {
     }
 
     async fn round(&self, observed: &mut Observed) -> Result<(), Failure> {
-        let (previous, leads) = (observed.at.take(), self.node.leads(Plane::Control));
+        let previous = observed.at.take();
+        let leads = self.node.leads(Plane::Control);
         if !leads {
             *observed = Observed::default();
             set_waiting(&[]);
@@ -132,12 +133,14 @@ impl AutoRebuild {
         let probes = self.probe(earlier).await;
         // After the probes, which take seconds: a hold or a return in that time counts.
         let (rules, map) = self.read(Freshness::Linearizable).await?;
-        let (responding, now) = (self.responding(), Instant::now());
+        let responding = self.responding();
+        let now = Instant::now();
         let step = previous.map_or(Duration::ZERO, |previous| now - previous);
         observed.timers.observe(&map, &responding, &probes, step);
         observed.at = Some(now);
         let backlog = self.health.heal_backlog();
-        let (timers, observed_map) = (observed.timers.clone(), Arc::clone(&map));
+        let timers = observed.timers.clone();
+        let observed_map = Arc::clone(&map);
         let decision: Decision = tokio::task::spawn_blocking(move || {
             let facts = Facts {
                 map: &observed_map,
@@ -174,7 +177,8 @@ impl AutoRebuild {
             let nodes = map.nodes.values().filter(|n| n.state == state && !n.lost);
             nodes.map(|node| node.id).collect()
         };
-        let (down, mut probes) = (&in_state(NodeState::NodeDown), Probes::default());
+        let down = &in_state(NodeState::NodeDown);
+        let mut probes = Probes::default();
         let Some(peers) = self.peers.as_ref().filter(|_| !down.is_empty()) else {
             return probes;
         };

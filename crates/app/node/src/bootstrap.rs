@@ -198,7 +198,8 @@ mod tests {
         let golden = include_str!("../tests/data/v1/founding.json");
         let paths = |names: &[&str]| names.iter().map(PathBuf::from).collect::<Vec<_>>();
         let cluster = ClusterId(uuid::Uuid::from_u128(1));
-        let (drives, meta) = (paths(&["/data/d2", "/data/d1"]), paths(&["/fast/meta"]));
+        let drives = paths(&["/data/d2", "/data/d1"]);
+        let meta = paths(&["/fast/meta"]);
         let bootstrap = Bootstrap::new(cluster, &drives, &meta).unwrap();
         assert_eq!(serde_json::to_string_pretty(&bootstrap).unwrap(), golden);
 

@@ -57,7 +57,8 @@ impl DamageWatch {
     async fn stamp_drives(&self, drives: Vec<Arc<Drive>>) -> Result<(), Failure> {
         let mut stamping = Vec::new();
         for drive in drives {
-            let (kv, id) = (Arc::clone(&self.kv), drive.identity().drive);
+            let kv = Arc::clone(&self.kv);
+            let id = drive.identity().drive;
             let last = tokio::task::spawn_blocking(move || DriveStamp::read(&*kv, id)).await??;
             // A drive reports its own failure.
             stamping.push(async move {

@@ -162,7 +162,9 @@ impl DriveSet {
 
     /// Opens the drive at a path on a thread of its own, since it may hang. Its map is rebuilt later, if need be.
     pub(crate) fn start_opening(self: &Arc<Self>, layout: &Layout) -> DriveCall<Result<Unserved>> {
-        let (set, layout, runtime) = (Arc::clone(self), layout.clone(), Handle::current());
+        let set = Arc::clone(self);
+        let layout = layout.clone();
+        let runtime = Handle::current();
         DriveCall::start(layout.mount.clone(), move || {
             layout.probe();
             runtime.block_on(set.open_apart(&layout))
@@ -176,7 +178,9 @@ impl DriveSet {
 
     /// A copy is not opened again, so it can't stand in for the drive when that goes offline.
     fn serve_unless_copy(&self, mut opened: Unserved) -> Result<DriveId> {
-        let (id, layout, folder) = (opened.drive.identity().drive, &opened.layout, opened.folder);
+        let id = opened.drive.identity().drive;
+        let layout = &opened.layout;
+        let folder = opened.folder;
         let mut state = self.state.lock();
         if let Some(in_use) = state.open.get(&id).map(|location| location.layout.mount.clone()) {
             state.unwanted.insert(layout.mount.clone(), folder);

@@ -39,7 +39,9 @@ impl Target {
 pub(crate) async fn watch(gateway: Arc<Gateway>, job: Job) {
     let expiry = metrics::gauge!("lakeport_public_certificate_expiry_timestamp_seconds", "source" => "endpoint");
     let failed = metrics::gauge!("lakeport_public_certificate_check_failed");
-    let (mut target, mut due, mut has_failed) = (None, Instant::now(), false);
+    let mut target = None;
+    let mut due = Instant::now();
+    let mut has_failed = false;
     loop {
         job.round_after(POLL_EVERY, async {
             let current = Target::of(&gateway, &gateway.metadata().control(Freshness::Confirmed).await?);

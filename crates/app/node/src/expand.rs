@@ -43,7 +43,8 @@ fn expand(pattern: &str) -> Result<Vec<String>, ExpandError> {
         let is_digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         if is_digits { text.parse().map_err(|_| malformed()) } else { Err(malformed()) }
     };
-    let (from, to) = (number(first)?, number(last)?);
+    let from = number(first)?;
+    let to = number(last)?;
     if from > to {
         return Err(ExpandError::Descending(pattern.to_owned()));
     }

@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn partitions_and_volumes_count_as_their_disks() {
         let home = tempfile::tempdir().unwrap();
-        let (sys, devices) = (home.path().join("block"), home.path().join("devices"));
+        let sys = home.path().join("block");
+        let devices = home.path().join("devices");
         std::fs::create_dir(&sys).unwrap();
         for (number, name) in [
             ("8:1", "sda/sda1"),

@@ -274,7 +274,8 @@ impl NodeHealth {
         let up = up.filter(|node| node.state == control::NodeState::NodeUp);
         let suspects = up.filter(|node| self.is_suspect(node.id));
         let suspects = suspects.map(|node| {
-            let (id, address) = (node.id, &node.api_address);
+            let id = node.id;
+            let address = &node.api_address;
             format!("node {id} ({address}) is suspect: it does not respond to this node")
         });
         suspects.collect()
@@ -295,9 +296,11 @@ impl NodeHealth {
                 return not_ready;
             }
             let voters = self.node.control_voters();
-            let (metadata, drives) = (self.node.client(), self.shards.drives());
+            let metadata = self.node.client();
+            let drives = self.shards.drives();
             let usable = &usable(&drives, &map) - &unchecked(&drives);
-            let (me, behind) = (self.node.node(), statuses.behind());
+            let me = self.node.node();
+            let behind = statuses.behind();
             let mut reasons = match zone {
                 Some(zone) => {
                     against_stopping_zone(zone, metadata.as_ref(), &voters, behind, usable).await

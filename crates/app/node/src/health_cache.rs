@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn only_what_has_changed_is_looked_at_again() {
-        let (last, mut map) = (HealthCache::default(), map());
+        let last = HealthCache::default();
+        let mut map = map();
         let known = Known {
             control_voters: vec![NodeId(1)],
             behind: Some(Behind::default()),

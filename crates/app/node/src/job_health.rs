@@ -80,7 +80,8 @@ impl JobHealth {
 
     /// This node's jobs in the Prometheus text format. The recorder would keep the series of a job that has finished.
     pub(crate) fn metrics(&self, now: TimestampMs) -> String {
-        let (jobs, mut text) = (self.local(), String::new());
+        let jobs = self.local();
+        let mut text = String::new();
         let mut family = |name: &str, kind, value: &dyn Fn(&BackgroundJob) -> Option<u64>| {
             let _ = writeln!(text, "# TYPE {name} {kind}");
             for job in &jobs {

@@ -86,7 +86,8 @@ pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> R
         bail!("{why}");
     }
     let others = links.map(|links| {
-        let (peers, metadata) = (Arc::clone(&links.peers), store.node.client());
+        let peers = Arc::clone(&links.peers);
+        let metadata = store.node.client();
         Arc::new(Others { node: store.node.node(), peers, metadata })
             as Arc<dyn lakeport_kms::Peers>
     });

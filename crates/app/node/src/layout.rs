@@ -171,7 +171,8 @@ pub(crate) fn on_drives<T: Send + 'static>(
         match result.unwrap_or_else(|error| Err(error.into())) {
             Ok(value) => done.push((layout.clone(), value)),
             Err(error) => {
-                let (drive, error) = (layout.mount.display(), format!("{error:#}"));
+                let drive = layout.mount.display();
+                let error = format!("{error:#}");
                 tracing::warn!(%drive, error, "skipping a drive");
             }
         }

@@ -43,7 +43,8 @@ pub(crate) fn join_cluster(
     health: &Arc<NodeHealth>,
 ) {
     lifecycle.worker.join_cluster(node, Arc::new(SliceClient(Arc::clone(&links.peers))));
-    let (lifecycle, health) = (Arc::clone(lifecycle), Arc::clone(health));
+    let lifecycle = Arc::clone(lifecycle);
+    let health = Arc::clone(health);
     let service = SliceService { lifecycle, health, runtime: Handle::current() };
     Router::new(service).on(RUN_SLICE, SliceService::run).register(&links.services);
 }

@@ -40,7 +40,8 @@ pub(crate) fn start(jobs: &mut JobSet, engine: &Engine, store: &Store, named: Ve
     let state =
         (engine.clone(), Arc::clone(&store.drives), named, store.node.client(), store.node.node());
     jobs.spawn("local-copies", &state, |(engine, drives, named, metadata, node), job| async move {
-        let (mut limit, mut pause) = (None, EVERY);
+        let mut limit = None;
+        let mut pause = EVERY;
         loop {
             // Without a quorum the last limit holds, since copies must still give way.
             limit = read_limit(&*metadata, node, !named.is_empty()).await.or(limit);
@@ -81,7 +82,9 @@ async fn maintain(
     let Some(limit) = limit else {
         return Ok(());
     };
-    let (shards, mut drives, mut total_bytes) = (set.shards(), named.to_vec(), 0);
+    let shards = set.shards();
+    let mut drives = named.to_vec();
+    let mut total_bytes = 0;
     for (drive, layout) in set.open_drives() {
         if let Some(status) = shards.status(drive) {
             total_bytes += status.total_bytes;

@@ -33,7 +33,8 @@ fn memory_bytes(root: &Path) -> u64 {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
         kib.trim().parse::<u64>().ok()?.checked_mul(1024)
     });
-    let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
+    let groups = read("proc/self/cgroup");
+    let mounts = read("proc/self/mountinfo");
     let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups));
     // No limit is written as "max" in v2, and as a huge number in v1.
     let limits = files.flatten().filter_map(|file| {
@@ -47,7 +48,8 @@ fn memory_bytes(root: &Path) -> u64 {
 fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (place, file_system) = mount.split_once(" - ")?;
     let mut place = place.split(' ').skip(3);
-    let (mounted_group, mount_point) = (place.next()?, Path::new(place.next()?));
+    let mounted_group = place.next()?;
+    let mount_point = Path::new(place.next()?);
     let mut file_system = file_system.split(' ');
     let (controller, names) = match (file_system.next()?, file_system.nth(1)?) {
         ("cgroup2", _) => ("", &["memory.max", "memory.high"][..]),

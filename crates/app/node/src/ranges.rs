@@ -74,7 +74,8 @@ impl RangeJobs {
         failing: &mut HashMap<String, Instant>,
         has_more: &mut bool,
     ) -> Result<(), Failure> {
-        let (before, mut result) = (std::mem::take(failing), Ok(()));
+        let before = std::mem::take(failing);
+        let mut result = Ok(());
         for map in self.maps().await? {
             let Some(moving) = &map.moving else {
                 continue;
@@ -106,7 +107,8 @@ impl RangeJobs {
     }
 
     async fn sync_once(&self, delivered: &mut Instant) -> Result<(), Failure> {
-        let (maps, mut result) = (self.maps().await?, Ok(()));
+        let maps = self.maps().await?;
+        let mut result = Ok(());
         for map in &maps {
             let row = self.metadata.control(Freshness::Confirmed).await?.bucket(&map.bucket)?;
             if row.is_some_and(|row| row.state == BucketState::BucketReady)

@@ -190,7 +190,8 @@ fn show(plan: &RecoveryPlan) -> Result<()> {
             Some(group) => format!("index group {group}"),
         };
         let lost: Vec<String> = step.lost_voters.iter().map(u64::to_string).collect();
-        let (node, lost) = (step.node, lost.join(", "));
+        let node = step.node;
+        let lost = lost.join(", ");
         say(&format!("{group}: nodes {lost} are lost, node {node} has the newest copy"))?;
     }
     for group in &plan.lost_index_groups {

@@ -54,8 +54,9 @@ impl Windows {
         (store, replication, health): (&Arc<Lifecycle>, &Arc<Replication>, &Arc<NodeHealth>),
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
-        let (store, replication, health) =
-            (Arc::clone(store), Arc::clone(replication), Arc::clone(health));
+        let store = Arc::clone(store);
+        let replication = Arc::clone(replication);
+        let health = Arc::clone(health);
         let windows = Self { store, replication, health, is_leader };
         jobs.spawn("recovery-expiry", &windows, Self::expire);
         jobs.spawn("recovery-watch", &windows, Self::watch);
@@ -83,8 +84,8 @@ impl Windows {
             *last = Progress::default();
             return Ok(());
         }
-        let (engine, view) =
-            (&self.store.engine, self.store.metadata.control(Freshness::Confirmed).await?);
+        let engine = &self.store.engine;
+        let view = self.store.metadata.control(Freshness::Confirmed).await?;
         let site = view.site()?;
         let wanted = Some((REPLICA_RECOVERY_WINDOW.try_get(&view)?, site.revision));
         if site.role() == SiteRole::Standby && last.followed != wanted {
@@ -93,7 +94,8 @@ impl Windows {
             }
             last.followed = wanted;
         }
-        let (before, mut result) = (std::mem::take(&mut last.unfinished), Ok(()));
+        let before = std::mem::take(&mut last.unfinished);
+        let mut result = Ok(());
         for row in view.erasures(0)? {
             if row.applied_ms == 0 {
                 last.unfinished.push(row.id);

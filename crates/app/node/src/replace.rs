@@ -52,12 +52,14 @@ impl DriveReplacer for Replacer {
     }
 
     async fn add(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
-        let (replacer, path) = (self.clone(), path.to_owned());
+        let replacer = self.clone();
+        let path = path.to_owned();
         to_its_end(async move { replacer.add_drive(node, &path).await }).await
     }
 
     async fn attach(&self, node: NodeId, path: &str) -> Result<DriveId, AdminError> {
-        let (replacer, path) = (self.clone(), path.to_owned());
+        let replacer = self.clone();
+        let path = path.to_owned();
         to_its_end(async move { replacer.attach_drive(node, &path).await }).await
     }
 }
@@ -154,7 +156,8 @@ fn told_again(known: &Drive, layout: &Layout) -> Result<DriveId, AdminError> {
         return Ok(known.id);
     }
     let state = super::state_name(known.state);
-    let (id, path) = (known.id, &known.label);
+    let id = known.id;
+    let path = &known.label;
     let message = format!("drive {id} belongs at {path}, and is {state}");
     Err(refuse(ErrorClass::AlreadyExists, "DriveExists", message).with_remedy(
         "use another path, or replace a lost drive with `lakeport admin drive replace ALIAS DRIVE`",

@@ -33,7 +33,8 @@ pub(crate) fn root_mark(root: Option<&(String, Secret<String>)>, join_secret: &s
     };
     let mut mark = [0; 16];
     let given = format!("{user}\n{}", password.expose());
-    let (salt, given) = (join_secret.trim().as_bytes(), given.as_bytes());
+    let salt = join_secret.trim().as_bytes();
+    let given = given.as_bytes();
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, salt, given, &mut mark);
     hex::encode(mark)
 }

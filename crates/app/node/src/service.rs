@@ -171,7 +171,8 @@ impl Service {
         let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
         let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();
-        let (gate, vectors) = (Arc::clone(&gateway), rewriter.virtual_files());
+        let gate = Arc::clone(&gateway);
+        let vectors = rewriter.virtual_files();
         let sharing = super::apis::sharing(gate, Arc::clone(&rewriter), engine.clone(), node);
         let audit = super::audit::audit(setup, &store, &gateway, links.as_deref());
         let auto_rebuild = Arc::new(AutoRebuild {
@@ -198,7 +199,8 @@ impl Service {
         );
         let voters = Arc::clone(&store.node);
         let member = links.is_some().then(|| {
-            let (cluster, node) = (store.cluster, store.node.node());
+            let cluster = store.cluster;
+            let node = store.node.node();
             setup.member(NodeIdentity { cluster, node }, &store.sealing_key)
         });
         let audit_table = TableAccess {
@@ -565,7 +567,8 @@ fn replication(
     gateway: &Arc<Gateway>,
     engine: &Engine,
 ) -> Arc<Replication> {
-    let (links, node) = (setup.cluster.map(|(_, links)| links), Arc::clone(&store.node));
+    let links = setup.cluster.map(|(_, links)| links);
+    let node = Arc::clone(&store.node);
     let replication = Replication::new(lakeport_replication::Deps {
         gateway: Arc::clone(gateway),
         engine: engine.clone(),

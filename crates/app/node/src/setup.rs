@@ -164,7 +164,8 @@ impl Setup<'_> {
             is_witness: self.args.zones.witness,
             ..NewNode::default()
         };
-        let (n_groups, makes_root) = (self.args.index_groups, self.choices.makes_root);
+        let n_groups = self.args.index_groups;
+        let makes_root = self.choices.makes_root;
         let new = new_store::plan(&[node], n_groups, makes_root, cluster, self.random)?;
         self.prepare(&new.package(0), layouts).await?;
         new.show_root();
@@ -205,7 +206,8 @@ impl Setup<'_> {
         let command = Bytes::from(hex::decode(&package.command).context("command")?);
         let command = Initialize::decode(command).context("command")?;
         let kv = self.meta_store(layouts).create(new_store::first_copies(&command))?;
-        let (cluster, node) = (package.cluster, package.node);
+        let cluster = package.cluster;
+        let node = package.node;
         match package.joins {
             true => ClusterNode::join(NodeIdentity { cluster, node }, &command, &*kv)?,
             false => {

@@ -280,7 +280,8 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
         Either::Left(api_listener) => api_listener,
         Either::Right(listener) => ApiListener::open(listener, None, &runner)?,
     };
-    let (origin, banner) = (nodes.map(|_| endpoint), choices.banner(args.log_format));
+    let origin = nodes.map(|_| endpoint);
+    let banner = choices.banner(args.log_format);
     service.run((api_listener, public, console), tls, origin, started, banner).await
 }
 

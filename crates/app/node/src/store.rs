@@ -108,7 +108,8 @@ impl Opener {
 
     /// Reads which drive is at a path, without starting it. Fails when a server is using it.
     pub(crate) async fn identify(&self, layout: &Layout) -> Result<Identity> {
-        let (data, label) = (layout.data(), layout.mount.display().to_string());
+        let data = layout.data();
+        let label = layout.mount.display().to_string();
         let opened = tokio::task::spawn_blocking(move || {
             let settings =
                 lakeport_uring::Settings { label, ..lakeport_uring::Settings::default() };

@@ -83,8 +83,10 @@ fn metadata_on_data_drives(map: &ClusterMap, nodes: &[&Node]) -> Option<String> 
     let (drive, n_copies) = affected.next()?;
     // As many copies as now, so that the node survives as many failures.
     let flash: Vec<String> = (1..=n_copies).map(|n| format!("--meta-dir FLASH{n}")).collect();
-    let (flash, n_live) = (flash.join(" "), n_copies + 1);
-    let (node, n_others) = (drive.node, affected.count());
+    let flash = flash.join(" ");
+    let n_live = n_copies + 1;
+    let node = drive.node;
+    let n_others = affected.count();
     let others = if n_others > 0 { format!(" and {n_others} more") } else { String::new() };
     let copy = Layout::new(&drive.label).meta().display().to_string();
     Some(format!(

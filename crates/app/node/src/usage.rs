@@ -51,7 +51,8 @@ async fn count(
     }
     let buckets =
         store.metadata.control(Freshness::Confirmed).await?.buckets("", None, usize::MAX)?;
-    let (before, mut result) = (std::mem::take(counted), Ok(()));
+    let before = std::mem::take(counted);
+    let mut result = Ok(());
     'buckets: for bucket in buckets {
         let (mark, Ok(name)) = ((bucket.id, bucket.range_epoch), BucketName::new(bucket.name))
         else {

@@ -28,7 +28,8 @@ pub(crate) fn local() -> Build {
 pub(crate) fn of_nodes(this_node: NodeId, own: Build, links: Option<&Links>) -> NodeBuilds {
     let peers = links.map(|links| Arc::clone(&links.peers));
     Arc::new(move |node: NodeId| {
-        let (peers, own) = (peers.clone(), own.clone());
+        let peers = peers.clone();
+        let own = own.clone();
         async move {
             match peers {
                 _ if node == this_node => Some(own),

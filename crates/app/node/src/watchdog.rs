@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn threads_that_hang_are_told_from_those_that_work() {
-        let (works, hangs) = (runtime(), runtime());
+        let works = runtime();
+        let hangs = runtime();
         let (release, held) = channel::<()>();
         let (found, finds) = channel();
         let both = [("works", &works), ("hangs", &hangs)];

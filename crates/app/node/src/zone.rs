@@ -68,7 +68,8 @@ impl Label {
         let Some(map) = map else {
             return Ok(());
         };
-        let (zone, stored) = (self.args.zone(), map.zone_of(self.node));
+        let zone = self.args.zone();
+        let stored = map.zone_of(self.node);
         if !zone.is_none() && zone != stored {
             let set = command::Kind::SetNodeZone(SetNodeZone {
                 node_id: self.node.0,

@@ -111,7 +111,8 @@ impl<'de> Visitor<'de> for Location<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
-        let (mut has_source, mut has_blank_tables) = (false, false);
+        let mut has_source = false;
+        let mut has_blank_tables = false;
         while let Some(key) = map.next_key::<String>()? {
             let is_blank = map.next_value_seed(Location::Key(&key))?;
             has_source |= key == "source" && !is_blank;

@@ -97,7 +97,8 @@ impl LdapSpec {
     /// Parses `KEY=VALUE KEY=VALUE` as mc and MinIO write it. A value may contain spaces and `=` without being quoted,
     /// so it ends only before the next key. Returns `None` if the text does not begin with a key.
     pub fn from_minio(text: &str) -> Option<Self> {
-        let (mut spec, mut rest) = (Self::default(), text.trim());
+        let mut spec = Self::default();
+        let mut rest = text.trim();
         while !rest.is_empty() {
             let (key, tail) = split_key(rest)?;
             let ends = || {

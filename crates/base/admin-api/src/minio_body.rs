@@ -72,7 +72,8 @@ impl Stream {
         size: usize,
         step: impl Fn(Nonce, Aad<Vec<u8>>, &mut Vec<u8>) -> Option<()>,
     ) -> Option<Vec<u8>> {
-        let (mut all, mut chunks) = (Vec::new(), bytes.chunks(size).zip(1..).peekable());
+        let mut all = Vec::new();
+        let mut chunks = bytes.chunks(size).zip(1..).peekable();
         while let Some((chunk, number)) = chunks.next() {
             let flag = if chunks.peek().is_none() { 0x80 } else { 0 };
             let mut chunk = chunk.to_vec();

@@ -71,7 +71,8 @@ impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Respons
 }
 
 pub(crate) const fn count_params(path: &str) -> usize {
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     while at < path.len() {
         if path.as_bytes()[at] == b'{' {
             count += 1;

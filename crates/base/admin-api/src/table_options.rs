@@ -74,7 +74,8 @@ macro_rules! combine {
     ($a:expr, $b:expr, $x:ident, $y:ident, $value:expr; $($field:ident)+) => {
         TableOptionsView {
             $($field: {
-                let ($x, $y) = ($a.$field.as_ref(), $b.$field.as_ref());
+                let $x = $a.$field.as_ref();
+                let $y = $b.$field.as_ref();
                 $value.cloned()
             },)+
         }

@@ -29,7 +29,8 @@ fn checksums() {
         let write = WriteId::from_bytes(&hex::decode(line[1]).unwrap()).unwrap();
         let mut roots = Vec::new();
         while let Some(line) = lines.next_if(|line| line[0] == "shard") {
-            let (index, len): (u8, usize) = (line[1].parse().unwrap(), line[2].parse().unwrap());
+            let index: u8 = line[1].parse().unwrap();
+            let len: usize = line[2].parse().unwrap();
             let mut hashes = Vec::new();
             while let Some(block) = lines.next_if(|line| line[0] == "block") {
                 assert_eq!(block[1].parse(), Ok(hashes.len()));

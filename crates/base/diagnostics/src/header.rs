@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn any_name_survives_and_a_long_one_is_left_out() {
         let about = |property| vec![Diagnostic::inline(Code::MissingProperty { property })];
-        let (odd, long) = (about("ä\"\\\r\n\u{7f}😀"), "ä".repeat(255));
+        let odd = about("ä\"\\\r\n\u{7f}😀");
+        let long = "ä".repeat(255);
         assert_eq!(sent(&odd), Some(odd));
         assert_eq!(sent(&[]), Some(Vec::new()));
         assert_eq!(sent(&about(&long)), None);

@@ -137,7 +137,8 @@ mod tests {
     /// Retries an operation whose tenth attempt succeeds. Returns the number of the last attempt,
     /// and the seconds that have passed.
     async fn run(backoff: Backoff, fatal: u32) -> (Result<u32, u32>, u64) {
-        let (began, mut n) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut n = 0;
         let attempt = || {
             n += 1;
             ready(if n == 10 { Ok(n) } else { Err(n) })

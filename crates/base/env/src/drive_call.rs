@@ -46,9 +46,11 @@ pub struct DriveCall<T> {
 impl<T: Send + 'static> DriveCall<T> {
     /// Starts `work`, which uses what is under `path`. The call fails at once if an earlier one has just hung there.
     pub fn start(path: impl Into<PathBuf>, work: impl FnOnce() -> T + Send + 'static) -> Self {
-        let (path, (done, result)) = (path.into(), channel());
+        let path = path.into();
+        let (done, result) = channel();
         let counters = Arc::new(Counters::new());
-        let (thread, report) = (Arc::downgrade(&counters), done.clone());
+        let thread = Arc::downgrade(&counters);
+        let report = done.clone();
         let started = match is_backing_off(&path) {
             true => Err(hung(&path)),
             false => std::thread::Builder::new().name("drive-call".into()).spawn(move || {
@@ -188,7 +190,8 @@ mod tests {
         if File::open("/proc/thread-self/io").is_err() {
             return;
         }
-        let ((orders, ordered), (done, finished)) = (channel(), channel());
+        let (orders, ordered) = channel();
+        let (done, finished) = channel();
         let mut call = DriveCall::start("/slow/d1", move || {
             for () in ordered {
                 std::fs::read("/proc/self/stat").unwrap();

@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn a_leftover_lends_neither_content_nor_permissions() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, leftover) = (dir.path().join("a.json"), dir.path().join("a.json.new"));
+        let path = dir.path().join("a.json");
+        let leftover = dir.path().join("a.json.new");
         fs::write(&path, "old").unwrap();
         fs::write(&leftover, "left by a crash").unwrap();
         replace_file(&path, b"new", 0o600).unwrap();

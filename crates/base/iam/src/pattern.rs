@@ -198,7 +198,8 @@ fn variable(name: &str) -> Result<Token, String> {
 /// Goes back to the last `*` only, never to an earlier one: at most one step for each pair of a
 /// token and a character.
 fn fits(tokens: &[Token], text: &[char]) -> bool {
-    let (mut t, mut c) = (0, 0);
+    let mut t = 0;
+    let mut c = 0;
     let mut last_any: Option<(usize, usize)> = None;
     while c < text.len() {
         match tokens.get(t) {

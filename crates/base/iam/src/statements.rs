@@ -273,7 +273,8 @@ fn document(statements: &Value) -> String {
 
 /// The narrower of two documents, or else their intersection as `write` prints it.
 pub fn intersect(old: &str, new: &str, write: impl Fn(&Statements) -> String) -> String {
-    let (before, after) = (Statements::of(old), Statements::of(new));
+    let before = Statements::of(old);
+    let after = Statements::of(new);
     if after.is_within(&before) {
         new.to_owned()
     } else if before.is_within(&after) {

@@ -140,7 +140,8 @@ impl JobSet {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (runner, entry) = (self.runner.clone(), self.runner.register(name));
+        let runner = self.runner.clone();
+        let entry = self.runner.register(name);
         let running = run(Job(Arc::clone(&entry))).boxed();
         self.tasks.push(tokio::spawn(exit_on_panic(runner, entry, running)));
     }
@@ -190,7 +191,8 @@ async fn restart_on_end(entry: Arc<Entry>, may_finish: bool, mut start: Start) {
             n_crashes = 0;
         }
         entry.history.lock().record_crash();
-        let (job, pause) = (entry.name.as_str(), RESTARTS.pause(n_crashes));
+        let job = entry.name.as_str();
+        let pause = RESTARTS.pause(n_crashes);
         tracing::error!(job, cause, ?pause, "a background job crashed; restarting it");
         sleep(pause).await;
         n_crashes += 1;

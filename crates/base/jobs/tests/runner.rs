@@ -221,7 +221,8 @@ async fn a_caught_panic_keeps_its_message() {
 
 #[tokio::test(start_paused = true)]
 async fn jobs_wake_together_whenever_they_started_and_however_long_they_work() {
-    let (runner, wakes) = (Runner::default(), Arc::<Mutex<Vec<Instant>>>::default());
+    let runner = Runner::default();
+    let wakes = Arc::<Mutex<Vec<Instant>>>::default();
     let mut jobs = runner.job_set();
     for pause in [SECOND, SECOND / 2, SECOND] {
         jobs.every("polls", pause, &wakes, |wakes| async move {

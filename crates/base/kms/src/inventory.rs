@@ -209,7 +209,8 @@ impl Kms {
             scan_time: started.elapsed(),
             highest: uses.highest,
         };
-        let (mut admitted, mut outage) = (BTreeMap::new(), None);
+        let mut admitted = BTreeMap::new();
+        let mut outage = None;
         for (version, (sample, n_buckets)) in uses.forgotten {
             let is_needed = match version.fingerprint {
                 Some(_) if uses.samples.contains_key(&version) => true,

@@ -103,7 +103,8 @@ impl KeyFile {
         };
         let responses = peers.exchange(&self.encode()).await.map_err(Error::Unavailable)?;
         let n_nodes = responses.len() + 1;
-        let (mut theirs, mut failures) = (Keys::new(), Vec::new());
+        let mut theirs = Keys::new();
+        let mut failures = Vec::new();
         for response in responses {
             match response.and_then(|keys| parse(keys.expose())) {
                 Ok(keys) => theirs.extend(keys),
@@ -320,7 +321,8 @@ mod tests {
 
     #[tokio::test]
     async fn old_versions_unwrap_after_a_rotation_and_a_restart() {
-        let (dir, key) = (tempfile::tempdir().expect("a folder"), Secret::new([7; 32]));
+        let dir = tempfile::tempdir().expect("a folder");
+        let key = Secret::new([7; 32]);
         let file = open(dir.path(), "new/keys", Vec::new());
         file.add_version("k", true, 0).await.expect("created");
         let first = file.wrap("k", &key).await.expect("wrapped");
@@ -334,7 +336,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_key_is_used_only_once_a_majority_has_it() {
-        let (dir, key) = (tempfile::tempdir().expect("a folder"), Secret::new([7; 32]));
+        let dir = tempfile::tempdir().expect("a folder");
+        let key = Secret::new([7; 32]);
         let alone = open(dir.path(), "a", vec![None, None]);
         assert!(matches!(alone.add_version("k", true, 0).await, Err(Error::Unavailable(_))));
         let b = open(dir.path(), "b", Vec::new());

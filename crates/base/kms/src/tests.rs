@@ -19,7 +19,8 @@ struct Rows {
 
 impl Ledger for Store {
     fn uses(&self) -> LedgerFuture<'_, Uses> {
-        let (rows, mut uses) = (self.rows.lock(), Uses::default());
+        let rows = self.rows.lock();
+        let mut uses = Uses::default();
         for (name, wrapped) in &rows.records {
             uses.add(name, wrapped, false, false);
         }
@@ -85,7 +86,8 @@ async fn nothing_new_is_used_while_a_needed_version_is_missing() {
     // A store of an earlier release has only the keys of its buckets, and an unused key only its record.
     for (has_records, has_buckets) in [(true, true), (false, true), (true, false)] {
         for wrong in [&lost, &stale, &different] {
-            let (store, right) = (Store::new(), stale.clone() + &line(DEFAULT_KEY, 2, "2"));
+            let store = Store::new();
+            let right = stale.clone() + &line(DEFAULT_KEY, 2, "2");
             let kms = store.start(&right);
             store.add_bucket(&kms, DEFAULT_KEY).await.unwrap();
             store.rows.lock().records.retain(|_, _| has_records);
@@ -112,7 +114,8 @@ async fn nothing_new_is_used_while_a_needed_version_is_missing() {
 
 #[tokio::test]
 async fn a_version_in_use_still_wraps_while_another_key_is_missing() {
-    let (store, kept) = (Store::new(), line("kept", 1, "1"));
+    let store = Store::new();
+    let kept = line("kept", 1, "1");
     let kms = store.start(&(kept.clone() + &line("lost", 1, "2")));
     for name in ["kept", "lost"] {
         store.add_bucket(&kms, name).await.unwrap();
@@ -174,7 +177,8 @@ async fn a_recovered_bucket_key_counts_for_its_version() {
 
 #[tokio::test]
 async fn the_versions_of_recovered_bucket_keys_are_listed_while_vault_is_unusable() {
-    let (store, socket) = (Store::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let store = Store::new();
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     store.rows.lock().forgotten =
         ["a", "b"].map(|name| (name.to_owned(), "vault:v1:AAAA".to_owned())).into();
     let vault = Vault::new(VaultSettings {
@@ -202,7 +206,8 @@ fn key_ids_of_all_clients_name_the_same_key() {
 
 #[test]
 fn a_cached_key_outlasts_an_outage_but_not_its_lifetime() {
-    let (ttl, start) = (Duration::from_mins(1), tokio::time::Instant::now());
+    let ttl = Duration::from_mins(1);
+    let start = tokio::time::Instant::now();
     let is_usable_after = |seconds, error| {
         let known = crate::CacheEntry::refreshed(None, Ok(Key::new([7; 32])), ttl, start);
         assert_eq!(known.refresh_at, start + ttl / 2);

@@ -19,7 +19,8 @@ pub fn filter_implies(narrow: &str, wide: &str) -> bool {
 
 /// The conditions of a valid filter, without the `AND`, `OR` and `NOT` that join them.
 fn conditions(filter: &str) -> Vec<Predicate> {
-    let (mut pending, mut found) = (Vec::from_iter(parse_filter(filter)), Vec::new());
+    let mut pending = Vec::from_iter(parse_filter(filter));
+    let mut found = Vec::new();
     while let Some(predicate) = pending.pop() {
         match predicate {
             Predicate::And(all) | Predicate::Or(all) => pending.extend(all),
@@ -33,7 +34,9 @@ fn conditions(filter: &str) -> Vec<Predicate> {
 /// The top-level columns that a valid filter tests in a way that an `old` one does not, sorted. A part of one of its `IN`
 /// lists is no new test.
 pub fn newly_tested_columns(filter: &str, old: &str) -> Vec<String> {
-    let (old, mut proof, mut columns) = (conditions(old), Proof { n_steps: 0 }, Vec::new());
+    let old = conditions(old);
+    let mut proof = Proof { n_steps: 0 };
+    let mut columns = Vec::new();
     for condition in conditions(filter) {
         let covers = |known: &Predicate| {
             *known == condition

@@ -82,19 +82,22 @@ impl Literal {
             (Kind::Int, Number) => exactly(Kind::Int).or_else(|| exactly(Kind::Decimal)),
             (Kind::Single, Quoted | Number | Double | Json(V::Float | V::Double)) => {
                 // Engines compare in 32 or in 64 bits, and 0.1 differs between them.
-                let (single, double) = (f64::from(float::<f32>(text)?), float::<f64>(text)?);
+                let single = f64::from(float::<f32>(text)?);
+                let double = float::<f64>(text)?;
                 Some(LiteralRange::floats(single.min(double), single.max(double)))
             }
             (Kind::Float, Json(V::Float)) => {
                 // Every double that the cast rounds to this float.
                 let single = float::<f32>(text)?;
-                let (low, high) = (single.next_down(), single.next_up());
+                let low = single.next_down();
+                let high = single.next_up();
                 Some(LiteralRange::floats(low.into(), high.into()))
             }
             // Spark compares a decimal with a string as doubles.
             (Kind::Decimal, Quoted) => {
                 let double = float::<f64>(text)?;
-                let (low, high) = (double.next_down(), double.next_up());
+                let low = double.next_down();
+                let high = double.next_up();
                 Some(LiteralRange::floats(low, high))
             }
             (
@@ -154,7 +157,9 @@ mod tests {
     #[test]
     fn timestamps_cover_truncation_and_unknown_zones() {
         let json = Json(ValueType::Timestamp);
-        let (zoned, local, day) = (Kind::Timestamp, Kind::TimestampNtz, DAY_MICROS);
+        let zoned = Kind::Timestamp;
+        let local = Kind::TimestampNtz;
+        let day = DAY_MICROS;
         for (column, text, written_as, low, high) in [
             (zoned, "1970-01-01T00:00:00.123Z", json, 123_000, 123_999),
             (zoned, "1970-01-01T00:00:00Z", json, -999, 999),

@@ -126,7 +126,9 @@ fn date(text: &str) -> Option<i32> {
         let is_number = !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
         is_number.then_some(part)
     });
-    let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
+    let year = parts.next()??;
+    let month = parts.next()??;
+    let day = parts.next()??;
     if (year.len(), month.len(), day.len()) != (4, 2, 2) {
         return None;
     }
@@ -239,7 +241,8 @@ mod tests {
         assert_eq!(Value::Int(3).compare(&half), Some(Ordering::Greater));
         assert_eq!(decimal("2.50").compare(&half), Some(Ordering::Equal));
         assert_eq!(half.compare(&Value::Float(2.6)), Some(Ordering::Less));
-        let (large, small) = (Value::Decimal(i128::MAX, 0), Value::Decimal(1, 38));
+        let large = Value::Decimal(i128::MAX, 0);
+        let small = Value::Decimal(1, 38);
         assert_eq!(large.compare(&small), None);
     }
 

@@ -10,8 +10,9 @@ impl NotificationRule {
 
     /// As [`Self::matches`], with filters that are URL-encoded as in S3, or have MinIO's wildcards `*` and `?`.
     pub fn matches_as_pattern(&self, kind: ChangeKind, key: &str) -> bool {
-        let (prefix, suffix, key) =
-            (self.prefix.as_bytes(), self.suffix.as_bytes(), key.as_bytes());
+        let prefix = self.prefix.as_bytes();
+        let suffix = self.suffix.as_bytes();
+        let key = key.as_bytes();
         let has = |signs: &[u8]| prefix.iter().chain(suffix).any(|byte| signs.contains(byte));
         self.kinds & kind.bit() != 0
             && ((has(b"%+")
@@ -42,7 +43,8 @@ fn decoded(mut text: &[u8]) -> Vec<u8> {
 fn fits(pattern: &[u8], key: &[u8]) -> bool {
     let is_at = |part: &[u8], text: &[u8]| part.iter().zip(text).all(|(a, b)| a == b || *a == b'?');
     let mut parts = pattern.split(|byte| *byte == b'*');
-    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back().unwrap_or_default());
+    let first = parts.next().unwrap_or_default();
+    let last = parts.next_back().unwrap_or_default();
     if key.len() < first.len() + last.len() {
         return false;
     }

@@ -35,7 +35,8 @@ pub fn bound_table(binding: &str) -> Option<String> {
 
 /// Whether a name in both bindings stands for different columns; `None` if one of them can't be read.
 pub(crate) fn conflict(old: Text<'_>, new: Text<'_>) -> Option<bool> {
-    let (old, new) = (meaning(old)?, meaning(new)?);
+    let old = meaning(old)?;
+    let new = meaning(new)?;
     let differ = |old: &Identities, new: &Identities| {
         old.iter().any(|(name, was)| !was.is_empty() && new.get(name).is_some_and(|now| now != was))
     };

@@ -17,7 +17,8 @@ macro_rules! each_option {
     ($own:ident, $other:ident, $body:expr, $($field:ident)*) => {
         let OwnOptions { $($field: _,)* masks: _, absent_columns: _, has_start_version: _ } = $other;
         $({
-            let ($own, $other) = (&mut $own.$field, &$other.$field);
+            let $own = &mut $own.$field;
+            let $other = &$other.$field;
             $body;
         })*
     };
@@ -101,7 +102,8 @@ pub fn of_source(source: &SchemaSource) -> OwnOptions {
 /// Converts a row of feature level 18 or below, which has only effective options. With the same source, rule and view, the result
 /// [combines](crate::combine) to those again.
 pub fn convert(history: bool, options: &TableOptions, source: &OwnOptions) -> OwnOptions {
-    let (mut options, added) = (options.clone(), options.inherited.clone().unwrap_or_default());
+    let added = options.inherited.clone().unwrap_or_default();
+    let mut options = options.clone();
     if let Some(view) = &options.view {
         options.columns.clear();
         options.row_filter = remainder(&options.row_filter, &view.row_filter);

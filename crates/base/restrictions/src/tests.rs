@@ -43,7 +43,8 @@ fn each_option_is_classified() {
         (options(|o| o.lineage = Some(Default::default())), &[], &[]),
     ];
     for (options, removed, set) in cases {
-        let (own, none) = (Restrictions::of(&options), Restrictions::default());
+        let own = Restrictions::of(&options);
+        let none = Restrictions::default();
         assert_eq!(aspects(&none, &own), removed, "{options:?}");
         assert_eq!(aspects(&own, &none), set, "{options:?}");
         assert_eq!(own.is_restricted(), !removed.is_empty(), "{options:?}");
@@ -99,7 +100,8 @@ fn a_change_that_only_narrows_is_not_wider() {
         (filtered("(id > 1) AND (t = 'a')"), filtered("t = 'a'")),
         (filtered("t = 'a'"), filtered("t IN ('a', 'b')")),
     ] {
-        let (narrow, wide) = (Restrictions::of(&narrow), Restrictions::of(&wide));
+        let narrow = Restrictions::of(&narrow);
+        let wide = Restrictions::of(&wide);
         assert!(wide.is_wider_than(&narrow) && !narrow.is_wider_than(&wide), "{narrow:?} {wide:?}");
     }
     for name in ["A", "a.x"] {
@@ -213,7 +215,8 @@ fn sample() -> impl Strategy<Value = Sample> {
         },
     );
     let source = (options, rare(), names()).prop_map(|(options, is_current_only, exclude)| {
-        let (options, history) = (Some(options), !is_current_only);
+        let options = Some(options);
+        let history = !is_current_only;
         SchemaSource { options, history, exclude, ..SchemaSource::default() }
     });
     let publishing = proptest::option::weighted(0.2, select(vec!["manual", "delay:1h"]));
@@ -237,7 +240,8 @@ proptest! {
         source in sample(), table in sample(), rule in sample(), of_view in select(vec![None, None, Some(""), Some("a")])
     ) {
         let TableOptions { row_filter, partition_filter, masks, .. } = rule.0.options.unwrap();
-        let (source, rule) = (own_of(&source), ShareRule { row_filter, partition_filter, masks, ..ShareRule::default() });
+        let source = own_of(&source);
+        let rule = ShareRule { row_filter, partition_filter, masks, ..ShareRule::default() };
         if let Ok(mut row) = combine(&source, &TableOptions { view: of_view.map(view), ..stored(own_of(&table)) }, &rule) {
             prop_assert!(!filters(&row).is_wider_than(&Restrictions::of_rule(&rule).filters));
             row.options.own = Some(own::convert(row.history, &row.options, &source));
@@ -247,7 +251,9 @@ proptest! {
 
     #[test]
     fn a_table_obeys_a_change_of_its_source_and_keeps_its_own_filters(source in sample(), table in sample()) {
-        let (source, mut own, none) = (own_of(&source), own_of(&table), ShareRule::default());
+        let source = own_of(&source);
+        let mut own = own_of(&table);
+        let none = ShareRule::default();
         let mut alone = combine(&OwnOptions::default(), &stored(own.clone()), &none).unwrap();
         // Of two masks that can't be compared, the later one applies.
         alone.options.masks.retain(|column, mask| mask == "null" || !source.masks.contains_key(column));
@@ -272,7 +278,8 @@ proptest! {
 
     #[test]
     fn whatever_lifts_a_restriction_is_wider(old in sample(), new in sample()) {
-        let (old, new) = (restrictions(&old), restrictions(&new));
+        let old = restrictions(&old);
+        let new = restrictions(&new);
         let lifts_data = (old.withholds_stored_files() && !new.withholds_stored_files())
             || (old.filters.withholds_columns() && !new.filters.withholds_columns())
             || (old.filters.withholds_rows() && !new.filters.withholds_rows());

@@ -150,7 +150,8 @@ fn cpu() -> f64 {
 }
 
 fn report(what: &str, bytes: f64, (cpu_before, started): (f64, Instant)) {
-    let (gb, seconds) = (bytes / 1e9, started.elapsed().as_secs_f64());
+    let gb = bytes / 1e9;
+    let seconds = started.elapsed().as_secs_f64();
     let each = (cpu() - cpu_before) / gb;
     println!("{what:<14} {:>6.2} GB/s   cpu {each:>5.2} s/GB", gb / seconds);
 }
@@ -161,7 +162,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .install_default()
         .map_err(|_| "a TLS provider is installed already")?;
     let number = |n| std::env::args().nth(n).and_then(|arg| arg.parse::<usize>().ok());
-    let (gigabytes, rounds) = (number(1).unwrap_or(4), number(2).unwrap_or(3));
+    let gigabytes = number(1).unwrap_or(4);
+    let rounds = number(2).unwrap_or(3);
     let authority = Authority::new("bench")?;
     let services = Services::default();
     services.add("sink", Arc::new(Sink(vec![7u8; PIECE].into())));

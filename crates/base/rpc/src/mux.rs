@@ -142,7 +142,8 @@ impl Inbox {
         let mut header = [0; HEADER_BYTES];
         stream.read_exact(&mut header).await?;
         let mut header = &header[..];
-        let (kind, id) = (header.get_u8(), header.get_u64());
+        let kind = header.get_u8();
+        let id = header.get_u64();
         let mut parts = self.0.remove(&id).unwrap_or_default();
         for part in &mut parts {
             let start = part.len();
@@ -350,7 +351,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_heartbeat_overtakes_large_messages_which_arrive_whole_or_not_at_all() {
-        let (mut outbox, mut inbox, mut large) = (Outbox::default(), Inbox::default(), Vec::new());
+        let mut outbox = Outbox::default();
+        let mut inbox = Inbox::default();
+        let mut large = Vec::new();
         let append = |id| message(id, CHUNK_BYTES + 1, 10 * CHUNK_BYTES);
         (1..=20).for_each(|id| outbox.push(append(id)));
         for id in 100.. {
@@ -375,7 +378,8 @@ mod tests {
 
     #[tokio::test]
     async fn incomplete_messages_are_bounded() {
-        let (mut many, mut long) = (Vec::new(), Vec::new());
+        let mut many = Vec::new();
+        let mut long = Vec::new();
         for id in (1..).take(INTERLEAVED_MAX + 1) {
             message(id, 0, CHUNK_BYTES + 1).put_chunk(&mut many);
         }
@@ -391,10 +395,8 @@ mod tests {
     async fn pings_keep_a_connection_open_until_the_peer_is_silent() {
         for has_call in [false, true] {
             let (near, far) = tokio::io::duplex(1024);
-            let (client, server) = (
-                Endpoint::<()>::new(Role::Client(QUICK_PINGS.when_idle)),
-                Endpoint::<()>::new(Role::Server),
-            );
+            let client = Endpoint::<()>::new(Role::Client(QUICK_PINGS.when_idle));
+            let server = Endpoint::<()>::new(Role::Server);
             client.state.lock().calls.extend(has_call.then_some((1, ())));
             let mut calling = pin!(client.run(near, |_| Ok(())));
             let mut serving = pin!(server.run(far, |_| Ok(())));

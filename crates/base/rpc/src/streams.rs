@@ -91,7 +91,8 @@ impl Writer {
         while let Some(first) = self.0.recv().await {
             // Lets the other shards of a small object join this write.
             tokio::task::yield_now().await;
-            let (mut next, mut gathered) = (Some(first), Vec::<u8>::new());
+            let mut next = Some(first);
+            let mut gathered = Vec::<u8>::new();
             while let Some((kind, id, frame)) = next {
                 gathered.put_u8(kind as u8);
                 gathered.put_u64(id);

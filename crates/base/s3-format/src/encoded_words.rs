@@ -12,7 +12,9 @@ pub fn decode(value: &str) -> Option<String> {
 
 fn word(text: &str) -> Option<Vec<u8>> {
     let mut fields = text.strip_prefix("=?")?.strip_suffix("?=")?.splitn(3, '?');
-    let (charset, encoding, data) = (fields.next()?, fields.next()?, fields.next()?);
+    let charset = fields.next()?;
+    let encoding = fields.next()?;
+    let data = fields.next()?;
     if !["utf-8", "utf8", "us-ascii"].iter().any(|name| charset.eq_ignore_ascii_case(name)) {
         return None;
     }

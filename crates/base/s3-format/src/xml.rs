@@ -62,7 +62,8 @@ impl Document {
     /// Name and raw content of each child of the root element. `s3s` skips children it doesn't know.
     pub fn children(&self) -> S3Result<Vec<(String, &[u8])>> {
         let mut reader = Reader::from_reader(&self.0[..]);
-        let (mut children, mut is_in_root) = (Vec::new(), false);
+        let mut children = Vec::new();
+        let mut is_in_root = false;
         loop {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) if is_in_root => {

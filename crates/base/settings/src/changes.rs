@@ -17,7 +17,8 @@ pub fn effective_value(name: &str, stored: Option<&str>) -> String {
 
 /// Such as `1 hour 30 minutes`.
 pub fn duration_in_words(duration: Duration) -> String {
-    let (mut left, mut parts) = (duration.as_secs(), Vec::new());
+    let mut left = duration.as_secs();
+    let mut parts = Vec::new();
     for (seconds, unit) in [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")] {
         match left / seconds {
             0 => {}

@@ -144,7 +144,9 @@ impl JobConfig {
         };
         let range = number.range();
         if !range.contains(&value) {
-            let (name, min, max) = (number.name(), range.start(), range.end());
+            let name = number.name();
+            let min = range.start();
+            let max = range.end();
             return Err(format!("{name} must be from {min} to {max}"));
         }
         self.numbers.insert(number, value);

@@ -66,7 +66,8 @@ mod tests {
             let id = |t: (u32, u64, u64, u64)| WriteId {
                 group: IndexGroupId(t.0), epoch: t.1, incarnation: t.2, counter: t.3,
             };
-            let (a, b) = (id(a), id(b));
+            let a = id(a);
+            let b = id(b);
             prop_assert_eq!(WriteId::from_bytes(&a.to_bytes()), Some(a));
             prop_assert_eq!(a.cmp(&b), a.to_bytes().cmp(&b.to_bytes()));
         }

@@ -55,7 +55,8 @@ impl Queues {
     /// Writes rows in their order. After an error the first ones may have been written.
     pub async fn edit(&self, mut rows: &[QueueRow]) -> Result<(), MetadataError> {
         while !rows.is_empty() {
-            let (mut n_rows, mut bytes) = (0, 0);
+            let mut n_rows = 0;
+            let mut bytes = 0;
             while n_rows < rows.len().min(EDIT_ROWS as usize) && bytes < EDIT_BYTES {
                 bytes += rows[n_rows].key.len() + rows[n_rows].value.len();
                 n_rows += 1;

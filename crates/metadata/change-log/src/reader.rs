@@ -39,8 +39,8 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Option<Page>, MetadataError> {
         let mut page = Page::default();
         for (&group, &end) in &self.end {
-            let (at, fetched) =
-                (self.at.entry(group).or_default(), self.fetched.entry(group).or_default());
+            let at = self.at.entry(group).or_default();
+            let fetched = self.fetched.entry(group).or_default();
             if fetched.is_empty() && *at < end {
                 let max = u32::try_from(end - *at).map_or(PAGE_ROWS, |n| n.min(PAGE_ROWS));
                 let found = self.logs.read(group, *at, max).await?.changes;

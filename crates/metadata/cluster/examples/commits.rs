@@ -90,7 +90,8 @@ fn commit(n: u64) -> Command {
 /// What the drive and the store alone take, for comparison.
 fn measure_raw(dir: &Path) {
     let kv = RocksKv::open(dir, &FAMILIES, RocksOptions::default()).expect("the store opens");
-    let (started, cpu) = (Instant::now(), cpu_ticks());
+    let started = Instant::now();
+    let cpu = cpu_ticks();
     let mut took = Vec::new();
     while started.elapsed() < SPAN {
         let mut batch = WriteBatch::new();
@@ -131,7 +132,8 @@ where
     F: Fn() -> Fut + Clone + Send + 'static,
     Fut: Future<Output = ()> + Send,
 {
-    let (started, cpu) = (Instant::now(), cpu_ticks());
+    let started = Instant::now();
+    let cpu = cpu_ticks();
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..n {
         let work = work.clone();
@@ -155,10 +157,12 @@ where
 
 /// Commits keys `from..to`, from many tasks at once.
 async fn fill(client: &Arc<dyn MetadataClient>, from: u64, to: u64) {
-    let (started, next) = (Instant::now(), Arc::new(AtomicU64::new(from)));
+    let started = Instant::now();
+    let next = Arc::new(AtomicU64::new(from));
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..256 {
-        let (client, next) = (Arc::clone(client), Arc::clone(&next));
+        let client = Arc::clone(client);
+        let next = Arc::clone(&next);
         tasks.spawn(async move {
             loop {
                 let n = next.fetch_add(1, Ordering::Relaxed);
@@ -180,8 +184,11 @@ async fn fill(client: &Arc<dyn MetadataClient>, from: u64, to: u64) {
 
 /// Lists the bucket to its end as the S3 API does, and checks that every key is there.
 async fn list(client: &Arc<dyn MetadataClient>, keys: u64) {
-    let (started, cpu) = (Instant::now(), cpu_ticks());
-    let (mut found, mut after, mut took) = (0, String::new(), Vec::new());
+    let started = Instant::now();
+    let cpu = cpu_ticks();
+    let mut found = 0;
+    let mut after = String::new();
+    let mut took = Vec::new();
     loop {
         let query = ListObjects { bucket_id: 1, after, max_keys: 1000, ..ListObjects::default() };
         let begin = Instant::now();
@@ -211,7 +218,8 @@ async fn list(client: &Arc<dyn MetadataClient>, keys: u64) {
 #[tokio::main]
 async fn main() {
     let mut args = std::env::args_os().skip(1).map(PathBuf::from);
-    let (folder, guard) = (args.next(), args.next());
+    let folder = args.next();
+    let guard = args.next();
     let keys = args.next().map(|keys| {
         let keys = keys.to_string_lossy().parse::<u64>();
         keys.expect("KEYS is a number")
@@ -235,7 +243,8 @@ async fn main() {
 
     let next = Arc::new(AtomicU64::new(0));
     for n in [1, 8, 64, 256] {
-        let (client, next) = (client.clone(), next.clone());
+        let client = client.clone();
+        let next = next.clone();
         measure("commit", n, move || {
             let client = client.clone();
             let n = next.fetch_add(1, Ordering::Relaxed);
@@ -252,7 +261,8 @@ async fn main() {
     }
     let written = next.load(Ordering::Relaxed);
     for n in [1, 8, 64] {
-        let (client, next) = (client.clone(), next.clone());
+        let client = client.clone();
+        let next = next.clone();
         measure("lookup", n, move || {
             let client = client.clone();
             let n = next.fetch_add(7919, Ordering::Relaxed) % written;

@@ -116,7 +116,8 @@ impl NodeCopies {
             return Ok(None);
         };
         let fatal = FatalHook::new(Arc::new(|_| {}));
-        let (mut copies, stored) = (Vec::new(), Stored::read(&**kv)?);
+        let mut copies = Vec::new();
+        let stored = Stored::read(&**kv)?;
         let map = stored.as_ref().map(Stored::map).transpose()?.flatten();
         for plane in &row.groups {
             let (log, state) = open_group(*plane, kv, &fatal)?;

@@ -86,7 +86,8 @@ fn measure(name: &str, kv: &dyn Kv) {
         });
         times.sort_unstable();
         let rate = times.len() as u64 * 1000 / u64::try_from(RUN.as_millis()).expect("short");
-        let (p50, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
+        let p50 = times[times.len() / 2];
+        let p99 = times[times.len() * 99 / 100];
         println!("{name:<12} {n_writers:>8} {rate:>12} {p50:>10} {p99:>10}");
     }
 }

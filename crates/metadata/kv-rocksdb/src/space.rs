@@ -122,7 +122,9 @@ impl SpaceWatch {
         let mut usage = Usage::of(&self.dir);
         let floor_bytes = floor_of(self.floor_bytes, usage);
         let target = reserve_target(floor_bytes, usage);
-        let (mut held, mut missing, mut least_bytes) = (0, 0, floor_bytes / LAST_PART);
+        let mut held = 0;
+        let mut missing = 0;
+        let mut least_bytes = floor_bytes / LAST_PART;
         if let Some(reserve) = &mut state.reserve {
             if usage.usable < needed && reserve.held() > 0 {
                 reserve.release(needed - usage.usable);

@@ -140,11 +140,13 @@ impl Store {
 
     /// A compaction may take long, so it does not share a thread with the watch of free space.
     fn start_tickers(&mut self) -> io::Result<()> {
-        let (db, condition) = (self.db.clone(), self.condition.clone());
+        let db = self.db.clone();
+        let condition = self.condition.clone();
         let refresh = move || condition.refresh(&db);
         self.tickers.push(Ticker::start("kv-space", LOOK_EVERY, refresh)?);
         if let Some(reclaimer) = self.reclaimer.clone() {
-            let (db, condition) = (self.db.clone(), self.condition.clone());
+            let db = self.db.clone();
+            let condition = self.condition.clone();
             let reclaim = move || {
                 if condition.failed.get().is_none() && !condition.suspension.is_on() {
                     reclaimer.run(&db, &condition.space);
@@ -319,7 +321,8 @@ fn find_reach(home: &Home, site: &Site) -> Result<u64, Error> {
 
 /// A file that is missing or not what it should be is damage; everything else may pass.
 fn io_error(home: &Home, error: &io::Error) -> Error {
-    let (store, reason) = (home.name(), error.to_string());
+    let store = home.name();
+    let reason = error.to_string();
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::InvalidData => Error::Corrupt { store, reason },
         _ => Error::Open { store, reason },

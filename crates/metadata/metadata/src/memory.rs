@@ -177,7 +177,8 @@ impl Store {
     }
 
     fn fill_from(&self, original: &Self) -> Result<(), ApplyError> {
-        let (state, mut batch) = (original.state.lock(), WriteBatch::new());
+        let state = original.state.lock();
+        let mut batch = WriteBatch::new();
         for row in original.kv.rows(ROWS).scan(Unbounded, Unbounded, Direction::Forward) {
             let (key, value) = row?;
             batch.put(ROWS, key, value);

@@ -310,7 +310,8 @@ mod tests {
     #[tokio::test]
     async fn an_idle_life_does_not_hold_the_fence_for_others() {
         let client = Arc::new(MemoryMetadata::new(2));
-        let (quiet, busy) = (ids(&client, 1), ids(&client, 2));
+        let quiet = ids(&client, 1);
+        let busy = ids(&client, 2);
         drop(quiet.next(GROUP).await.unwrap());
         for _ in 0..5 {
             quiet.renew_all().await.unwrap();

@@ -74,7 +74,8 @@ pub fn build_groups(
 
     let chosen = Chosen { geometry, most_per_node: most };
     let in_zone = most_per_zone(&node_sizes(sorted.iter().copied()), chosen);
-    let (width, in_zone) = (geometry.width(), in_zone.unwrap_or(u8::MAX));
+    let width = geometry.width();
+    let in_zone = in_zone.unwrap_or(u8::MAX);
     let mut builder = Builder::new(&sorted, width.into(), most.into(), in_zone.into());
     Ok((0..n_groups).map(|_| builder.next_group()).collect())
 }

@@ -212,7 +212,8 @@ mod tests {
     #[test]
     fn nodes_have_as_many_metadata_copies_as_help() {
         for (n_nodes, n_drives) in (1..=9).flat_map(|n| (1..=12).map(move |d| (n, d))) {
-            let (nodes, n_voters) = (vec![n_drives; n_nodes], crate::n_voters(n_nodes));
+            let nodes = vec![n_drives; n_nodes];
+            let n_voters = crate::n_voters(n_nodes);
             let chosen = crate::default_geometry(&nodes).unwrap();
             let with = |copies| promised(chosen, &nodes, n_voters, copies).drives;
             let n_drives = usize::from(n_drives);

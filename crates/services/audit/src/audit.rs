@@ -126,7 +126,8 @@ impl Audit {
 
     /// Loads the journal and starts the jobs.
     pub fn start(&self, tables: TableAccess, runner: &Runner) -> BoxFuture<'_, Running> {
-        let (mut writer, mut jobs) = (runner.job_set(), runner.job_set());
+        let mut writer = runner.job_set();
+        let mut jobs = runner.job_set();
         Box::pin(async move {
             for sink in Sink::ALL {
                 metrics::counter!("lakeport_audit_dropped_total", "sink" => sink.name())
@@ -219,7 +220,8 @@ impl Audit {
 
     /// Notes whether the last attempt of a sink failed, and logs when that changes.
     pub(crate) fn set_error(&self, sink: Sink, error: Option<String>) {
-        let (mut errors, name) = (self.0.errors.lock(), sink.name());
+        let mut errors = self.0.errors.lock();
+        let name = sink.name();
         let Some(error) = error else {
             if errors.remove(&sink).is_some() {
                 tracing::info!(sink = name, "the audit sink no longer fails");

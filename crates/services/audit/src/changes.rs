@@ -57,7 +57,8 @@ pub(crate) fn split(
     if record.changes.len() < 2 {
         return Vec::new();
     }
-    let (mut pieces, mut filled) = (Vec::<Vec<AccessChange>>::new(), 0);
+    let mut pieces = Vec::<Vec<AccessChange>>::new();
+    let mut filled = 0;
     for change in std::mem::take(&mut record.changes) {
         let size = serde_json::to_vec(&change).map_or(0, |json| json.len());
         match pieces.last_mut() {

@@ -96,7 +96,8 @@ impl<'a> Builder<'a> {
     }
 
     fn look_up(&mut self, id: Uuid, find: impl Fn(&ControlView) -> Option<Named>) -> Option<Named> {
-        let (views, names) = (&self.views, &self.names.0);
+        let views = &self.views;
+        let names = &self.names.0;
         let named = self.seen.entry(id).or_insert_with(|| {
             let found = views.iter().copied().find_map(find);
             let found = found.inspect(|named| names.insert(id, named.clone()));
@@ -110,7 +111,8 @@ impl<'a> Builder<'a> {
             self.correct_names(event, record);
             return;
         };
-        let (share, table) = (grant.share_id, grant.table_id);
+        let share = grant.share_id;
+        let table = grant.table_id;
         record.share_id = Some(share.to_string());
         let find = |view: &ControlView| Some(Named::Share(view.share_by_id(share).ok()??.name));
         if let Some(Named::Share(name)) = self.look_up(share, find) {
@@ -147,7 +149,8 @@ impl<'a> Builder<'a> {
         })?;
         self.names.0.insert(share.id, Named::Share(share.name.clone()));
         (record.share, record.share_id) = (Some(share.name), Some(share.id.to_string()));
-        let (schema, name) = (record.schema.as_deref()?, record.table.as_deref()?);
+        let schema = record.schema.as_deref()?;
+        let name = record.table.as_deref()?;
         let find = |view: &&ControlView| view.table(share.id, schema, name).ok()?;
         let mut tables = self.views.iter().filter_map(find);
         let mut table = tables.next()?;

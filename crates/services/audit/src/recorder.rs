@@ -153,7 +153,8 @@ impl AuditLog for Audit {
     }
 
     fn begin_change(&self, event: Event) -> BoxFuture<'_, ()> {
-        let (audit, id) = (self.clone(), id_of(&event));
+        let audit = self.clone();
+        let id = id_of(&event);
         let (done, is_done) = oneshot::channel::<()>();
         let write = tokio::spawn(async move {
             let path = audit.write_intent(event).await;
@@ -227,7 +228,8 @@ impl Audit {
 
     async fn write_intent(&self, event: Event) -> Option<PathBuf> {
         let view = self.view(INTENT_WAIT / 4).await;
-        let (ids, views) = (ids_of(&event), view.iter().collect());
+        let ids = ids_of(&event);
+        let views = view.iter().collect();
         let mut record =
             Builder::new(self.0.node.0, views, &self.0.names).build(Kind::Admin, event);
         record.reason = Some(match changes::split(&mut record, ids, INTENT_BYTES).is_empty() {
@@ -337,7 +339,8 @@ impl Writer {
         let mut events = changes.chain(queue.events).peekable();
         while events.peek().is_some() {
             for (kind, event) in events.by_ref().take(EVENTS_PER_BATCH) {
-                let (time, ids) = (Extent::one(event.time_ms), ids_of(&event));
+                let time = Extent::one(event.time_ms);
+                let ids = ids_of(&event);
                 let mut record = builder.build(kind, event);
                 // The first one last, since its intent is deleted with it.
                 let further = changes::split(&mut record, ids, RECORD_BYTES);
@@ -389,7 +392,8 @@ impl Writer {
 
     /// Appends the records of each stream that has at least `bytes_min` of them.
     async fn write(&mut self, bytes_min: usize) {
-        let (audit, now_ms) = (&self.audit, self.audit.now_ms());
+        let audit = &self.audit;
+        let now_ms = self.audit.now_ms();
         let journal = &audit.0.journal;
         for (stream, unwritten) in Stream::ALL.into_iter().zip(&mut self.streams) {
             if unwritten.lines.len() < bytes_min || unwritten.has_failed {
@@ -433,7 +437,8 @@ mod tests {
     /// The journal gives up on a drive after five seconds.
     #[test]
     fn a_node_of_16_gib_queues_five_seconds_of_30_000_reads() {
-        let (recorder, mut queue) = (Recorder::new(16 << 30), Queue::default());
+        let recorder = Recorder::new(16 << 30);
+        let mut queue = Queue::default();
         let read =
             Event { token_id: Some(uuid::Uuid::max()), path: "p".repeat(300), ..Event::default() };
         for _ in 0..150_000 {

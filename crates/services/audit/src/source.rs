@@ -120,7 +120,8 @@ impl SourceFilter {
 
     /// Also matches the records without a source that name this shared table, from when it was added.
     pub fn add_alias(&mut self, share: Uuid, (schema, table): (&str, &str), added_ms: u64) {
-        let (share, added) = (share.to_string(), crate::times::print(added_ms));
+        let share = share.to_string();
+        let added = crate::times::print(added_ms);
         self.aliases.push([share, schema.to_owned(), table.to_owned(), added]);
     }
 

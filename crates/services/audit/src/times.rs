@@ -11,8 +11,10 @@ pub(crate) fn print(ms: u64) -> String {
     let ms = ms.min(MS_MAX);
     let at = OffsetDateTime::from_unix_timestamp((ms / 1_000).cast_signed());
     let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.to_hms());
-    let (month, ms) = (u8::from(month), ms % 1_000);
+    let (year, month, day) = at.to_calendar_date();
+    let (hour, minute, second) = at.to_hms();
+    let month = u8::from(month);
+    let ms = ms % 1_000;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 

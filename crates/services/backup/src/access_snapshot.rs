@@ -48,10 +48,8 @@ impl AccessSnapshot {
     /// Blocks while it reads the rows.
     pub fn of(view: &ControlView) -> Result<Self, Error> {
         let read = |prefix: &[u8]| view.raw_rows(prefix).map_err(Error::failed);
-        let (mut rows, mut hasher) = (
-            read(&[&[tag::SEALED_SECRET], LDAP_CONFIG.as_bytes()].concat())?,
-            blake3::Hasher::new(),
-        );
+        let mut rows = read(&[&[tag::SEALED_SECRET], LDAP_CONFIG.as_bytes()].concat())?;
+        let mut hasher = blake3::Hasher::new();
         for kind in TAGS {
             rows.extend(read(&[kind])?);
         }
@@ -118,7 +116,8 @@ impl NewestAccess {
         cluster: ClusterId,
         key: &BackupKey,
     ) -> Result<Self, Error> {
-        let (repository, mut newest) = (backups.access_snapshots(), Self::default());
+        let repository = backups.access_snapshots();
+        let mut newest = Self::default();
         for id in
             repository.ids().await?.0.iter().rev().filter(|id| id.is_of(cluster)).take(4 * KEPT)
         {
@@ -148,8 +147,8 @@ async fn read_one(
     id: &BackupId,
     key: &BackupKey,
 ) -> Result<(ClusterId, ControlView), Error> {
-    let (mut reader, mut control) =
-        (Reader::open(repository, id, key).await?, OfflineControl::default());
+    let mut reader = Reader::open(repository, id, key).await?;
+    let mut control = OfflineControl::default();
     while let Some((_, frame)) = reader.frame().await? {
         let ReplicatedRow { key, value } = ReplicatedRow::decode(frame).map_err(Error::failed)?;
         control.load(&key, &value.unwrap_or_default()).map_err(Error::failed)?;

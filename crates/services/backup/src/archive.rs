@@ -87,7 +87,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn write_part(&mut self) -> Result<(), Error> {
-        let (plain, cipher) = (std::mem::take(&mut self.part), Arc::clone(&self.cipher));
+        let plain = std::mem::take(&mut self.part);
+        let cipher = Arc::clone(&self.cipher);
         let number = self.summary.parts;
         let sealing = tokio::task::spawn_blocking(move || {
             let packed = zstd::bulk::compress(&plain, ZSTD_LEVEL);
@@ -278,7 +279,8 @@ pub(crate) mod tests {
         let wrong = verify(&repository, &id, &key(2)).await;
         assert!(matches!(wrong, Err(Error::WrongKey { .. })), "{wrong:?}");
 
-        let (part, manifest) = (format!("{id}/00000001"), format!("{id}.json"));
+        let part = format!("{id}/00000001");
+        let manifest = format!("{id}.json");
         let read = |name: &str| fs::read(home.path().join(name)).unwrap();
         let text = String::from_utf8(read(&manifest)).unwrap();
         assert!(!text.contains("sealing keys") && !read(&part).ends_with(b"control end"));
@@ -297,7 +299,8 @@ pub(crate) mod tests {
             (&manifest, Some(text.replace("\"parts\": 4", "\"parts\": 3").into())),
         ];
         for (name, bytes) in changes {
-            let (path, before) = (home.path().join(name), read(name));
+            let path = home.path().join(name);
+            let before = read(name);
             bytes.map_or_else(|| fs::remove_file(&path), |b| fs::write(&path, b)).unwrap();
             let result = verify(&repository, &id, &key(1)).await;
             assert!(matches!(result, Err(Error::Damaged { .. })), "{name}: {result:?}");

@@ -66,7 +66,8 @@ impl Repository {
 
     /// The folder of access snapshots, which have the form of backups.
     pub(crate) fn access_snapshots(&self) -> Self {
-        let (store, prefix) = (Arc::clone(&self.store), self.prefix.clone().join("access"));
+        let store = Arc::clone(&self.store);
+        let prefix = self.prefix.clone().join("access");
         Self { store, prefix, location: self.location.clone() }
     }
 
@@ -117,7 +118,8 @@ impl Repository {
     /// The newest backup of a location that only one store uses. Fails if there is none, or if
     /// several stores use it.
     pub async fn latest_of_only_store(&self) -> Result<BackupId, Error> {
-        let (latest, (complete, _)) = (self.latest(None).await?, self.ids().await?);
+        let latest = self.latest(None).await?;
+        let (complete, _) = self.ids().await?;
         match complete.iter().all(|id| id.store() == latest.store()) {
             true => Ok(latest),
             false => Err(Error::refused(
@@ -250,7 +252,8 @@ impl Files for Repository {
 }
 
 fn failure(location: &Location, error: &object_store::Error) -> Error {
-    let (mut cause, root) = (error.to_string(), root_cause(error).to_string());
+    let mut cause = error.to_string();
+    let root = root_cause(error).to_string();
     if !cause.contains(&root) {
         cause = format!("{cause}: {root}");
     }

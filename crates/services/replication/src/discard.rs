@@ -97,7 +97,8 @@ impl Sides<'_> {
 
     /// Of a replica that is being added, which gets no benefit of the doubt.
     pub(crate) async fn statuses_of_new(&self) -> Result<[LaneStatus; 2]> {
-        let (mut both, view) = (self.statuses().await?, self.node.view().await?);
+        let mut both = self.statuses().await?;
+        let view = self.node.view().await?;
         let buckets = self.buckets().await?;
         for lane in &mut both {
             let has_mark = lane.held.tip().is_some();
@@ -116,7 +117,8 @@ impl Sides<'_> {
         &self,
         both: &[LaneStatus; 2],
     ) -> Result<Option<api::DiscardedChange>> {
-        let (mut at, mut changes) = (DiscardCursor::default(), Changes::new());
+        let mut at = DiscardCursor::default();
+        let mut changes = Changes::new();
         let buckets = self.buckets().await?;
         while changes.is_empty()
             && Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await?
@@ -130,7 +132,8 @@ impl Sides<'_> {
         mut at: DiscardCursor,
     ) -> Result<api::DiscardPage> {
         let buckets = self.buckets().await?;
-        let (began, mut changes) = (Instant::now(), Changes::new());
+        let began = Instant::now();
+        let mut changes = Changes::new();
         while Box::pin(self.step(both, &buckets, &mut at, &mut changes)).await? {
             if changes.len() >= PAGE_CHANGES || began.elapsed() >= PAGE_TIME {
                 return Ok(api::DiscardPage {
@@ -190,8 +193,10 @@ impl Sides<'_> {
     async fn rows(&self, lane: Lane, after: &Bytes, out: &mut Changes) -> Result<Bytes> {
         let view = self.node.view().await?;
         let own = SiteRows::new(self.node, &view, Some(self.config))?;
-        let (keys, mut named) = (differing_keys(&own, self.target, lane).await?, BTreeMap::new());
-        let (mut theirs, mut next) = (BTreeSet::new(), Bytes::new());
+        let keys = differing_keys(&own, self.target, lane).await?;
+        let mut named = BTreeMap::new();
+        let mut theirs = BTreeSet::new();
+        let mut next = Bytes::new();
         loop {
             let ask = RowPage { lane: lane.into(), after: next };
             let page = self.target.call(0, Call::RowDigests(ask)).await?;
@@ -243,7 +248,8 @@ impl Sides<'_> {
         for ((item, own), theirs) in items.into_iter().zip(found).zip(theirs) {
             // A version that only the change log still has was deleted here on purpose.
             let object = own.object.map(|object| ObjectVersion { removed_order: 0, ..object });
-            let (name, effect) = (item.path(), if object.is_some() { REPLACED } else { REMOVED });
+            let name = item.path();
+            let effect = if object.is_some() { REPLACED } else { REMOVED };
             let own = Loaded { item: Item { object, ..item }, bodies: Vec::new() };
             if !theirs.is_empty() && own.digest(false).await? != theirs {
                 out.push(change("object", name, effect));

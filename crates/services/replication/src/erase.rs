@@ -21,7 +21,8 @@ const WINDOWS_WAIT: Duration = Duration::from_secs(2);
 
 /// Why a holder may still have bytes of an erasure.
 fn remainder(holder: Holder, row: &ErasureRow, replicas: &[Stored<ReplicaConfig>]) -> Vec<String> {
-    let (purge, is_applied) = (row.purge.clone().unwrap_or_default(), row.applied_ms != 0);
+    let purge = row.purge.clone().unwrap_or_default();
+    let is_applied = row.applied_ms != 0;
     let (is_left, reason) = match holder {
         // An erasure covers only what is deleted. That of a table records what it has had to leave.
         Holder::Objects => return row.left.clone(),
@@ -158,7 +159,8 @@ impl Replication {
         let mut report = match self.deps.engine.apply_erasure(&row).await {
             Ok(erased) => {
                 row.applied_ms = self.now_ms();
-                let (erased_versions, erased_bytes) = (Some(erased.objects), Some(erased.bytes));
+                let erased_versions = Some(erased.objects);
+                let erased_bytes = Some(erased.bytes);
                 api::Erasure { erased_versions, erased_bytes, ..describe(&row, &replicas) }
             }
             Err(error) => {

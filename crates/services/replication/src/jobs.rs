@@ -75,7 +75,8 @@ impl Replication {
 
     /// A replica or webhook that fails is no failure of this job: each has its own status and alert.
     async fn supervise(self: Arc<Self>, job: Job) {
-        let (mut workers, mut revision) = (Workers::new(), None);
+        let mut workers = Workers::new();
+        let mut revision = None;
         loop {
             let mut next = Box::pin(job.pause(CONFIG_EVERY).then(|()| self.duty()));
             let duty = std::future::poll_fn(|context| {
@@ -115,7 +116,8 @@ impl Replication {
                 wanted.push((copy.id, copy.revision, Arc::clone(self).rebuild(copy.value).boxed()));
             }
             for restore in self.stored_restores(view)? {
-                let (id, revision) = (restore.id.clone(), restore.revision);
+                let id = restore.id.clone();
+                let revision = restore.revision;
                 wanted.push((id, revision, Arc::clone(self).run_restore(restore).boxed()));
             }
             if view.site()?.role() != SiteRole::Standby {
@@ -128,7 +130,8 @@ impl Replication {
                 }
             }
         }
-        let (mut running, mut progress) = (std::mem::take(workers), self.progress.lock());
+        let mut running = std::mem::take(workers);
+        let mut progress = self.progress.lock();
         for (id, revision, new) in wanted {
             let worker =
                 running.remove(&id).filter(|(known, _)| *known == revision).unwrap_or_else(|| {
@@ -175,8 +178,8 @@ impl Replication {
         }
         self.remove_unused_cursors(&heads).await?;
         self.free_space(&heads).await?;
-        let (through, limit) =
-            (state.old_enough(&heads), lakeport_settings::CHANGE_LOG_LIMIT.try_get(&view)?);
+        let through = state.old_enough(&heads);
+        let limit = lakeport_settings::CHANGE_LOG_LIMIT.try_get(&view)?;
         for (group, head) in &heads.0 {
             self.logs.trim(*group, head, through.get(group).copied().unwrap_or(0), limit).await?;
         }
@@ -266,10 +269,8 @@ impl Replication {
             ]);
         }
         for webhook in self.stored_webhooks(view)? {
-            let (status, error) = (
-                describe(view, heads, &webhook)?,
-                progress.get(&webhook.id).and_then(Progress::error),
-            );
+            let status = describe(view, heads, &webhook)?;
+            let error = progress.get(&webhook.id).and_then(Progress::error);
             values.extend([
                 (
                     gauge!("lakeport_webhook_backlog", "webhook" => status.name.clone()),

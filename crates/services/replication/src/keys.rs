@@ -107,7 +107,8 @@ impl Replication {
 
     /// The keys that only one side can unwrap.
     pub(crate) async fn key_differences(&self, link: &Link) -> Result<Vec<String>> {
-        let (view, mut found) = (self.view().await?, Vec::new());
+        let view = self.view().await?;
+        let mut found = Vec::new();
         let replica = link.config.name();
         for (name, _) in buckets_of(&view)? {
             let Some(bucket) = self.export_bucket(&name).await?.filter(|own| !own.keys.is_empty())
@@ -136,7 +137,8 @@ impl Replication {
     }
 
     async fn lost_keys(&self, link: &Link) -> Result<Vec<Lost>> {
-        let (view, mut lost) = (self.view().await?, Vec::new());
+        let view = self.view().await?;
+        let mut lost = Vec::new();
         for (bucket, row) in [buckets_of(&view)?, deleted_buckets_of(&view)?].concat() {
             for key in self.deps.engine.bucket_keys(&row).await? {
                 if self.is_master_key_missing(&key.master_key, &key.wrapped).await? {
@@ -155,7 +157,8 @@ impl Replication {
         replica: &'a str,
     ) -> BoxFuture<'a, Result<api::BucketKeysRecovered>> {
         Box::pin(async move {
-            let (view, engine) = (self.view().await?, &self.deps.engine);
+            let view = self.view().await?;
+            let engine = &self.deps.engine;
             let link = self.link(&view, replica)?;
             let (found, left): (Vec<_>, Vec<_>) =
                 self.lost_keys(&link).await?.into_iter().partition(|lost| lost.plain.is_some());

@@ -47,7 +47,8 @@ impl Replication {
                 Some(sides) => Box::pin(sides.check_new(spec.discard_changes)).await?,
                 None => None,
             };
-            let (site, standby) = (in_family(&view)?, standby_spec(&view, &config, &spec)?);
+            let site = in_family(&view)?;
+            let standby = standby_spec(&view, &config, &spec)?;
             let prepared = if config.location.is_some() {
                 self.prepare_copy(&config, &site, &standby).await
             } else {
@@ -243,7 +244,8 @@ impl Replication {
             if change.data {
                 config.resync_data_ms = config.since_ms;
             }
-            let (put, basis) = (self.sealed(&stored.id, config), basis_revision(stored.revision));
+            let put = self.sealed(&stored.id, config);
+            let basis = basis_revision(stored.revision);
             check_size(&put)?;
             let based_on = based_on.or(basis);
             // With another basis the change is refused, and nothing may be discarded for it.

@@ -144,7 +144,8 @@ pub(crate) async fn run_all<T>(
     at_once: usize,
     work: Vec<BoxFuture<'_, Result<T>>>,
 ) -> Result<Vec<T>> {
-    let (mut running, mut done) = (FuturesUnordered::new(), BTreeMap::new());
+    let mut running = FuturesUnordered::new();
+    let mut done = BTreeMap::new();
     for (at, one) in work.into_iter().enumerate() {
         if running.len() >= at_once {
             done.extend(running.next().await.transpose()?);

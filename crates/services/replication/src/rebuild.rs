@@ -40,7 +40,8 @@ impl Replication {
     pub fn begin_rebuild(&self, spec: api::CopyRebuildSpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let view = self.view().await?;
-            let (config, site) = (ReplicaConfig::of(&spec.address)?, view.site()?);
+            let config = ReplicaConfig::of(&spec.address)?;
+            let site = view.site()?;
             let archive = Archive::new(self, &config, u64::MAX)?;
             let head = archive.existing_head().await.map_err(as_bad_address)?;
             if site.family != head.family {
@@ -247,7 +248,8 @@ impl<'a> Rebuild<'a> {
     }
 
     async fn finish(&self) -> Result<()> {
-        let (node, mut checkpoint) = (self.standby.node, Box::new(self.before.clone()));
+        let node = self.standby.node;
+        let mut checkpoint = Box::new(self.before.clone());
         if node.view().await?.sealed_secret(REBUILD)?.is_none() {
             return Ok(());
         }
@@ -278,7 +280,8 @@ impl<'a> Rebuild<'a> {
     async fn copy_rows(&self, lane: Lane) -> Result<bool> {
         let standby = &self.standby;
         let state = standby.call(0, Call::Open(lane.into())).await?.state;
-        let (mut all, mut next) = (BTreeMap::new(), Some(Bytes::new()));
+        let mut all = BTreeMap::new();
+        let mut next = Some(Bytes::new());
         while let Some(after) = next {
             let page =
                 standby.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;

@@ -148,7 +148,8 @@ impl Replication {
     pub fn attach(&self, spec: api::StandbySpec) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let view = self.view().await?;
-            let (site, family) = (view.site()?, hex::decode(&spec.family).map_err(Error::invalid)?);
+            let site = view.site()?;
+            let family = hex::decode(&spec.family).map_err(Error::invalid)?;
             self.sealer_of(&spec.key)?;
             if family.len() != 16 || spec.cluster.len() > 64 || spec.epoch > u64::from(u16::MAX) {
                 return Err(Error::invalid("the family, cluster or epoch is out of range"));
@@ -361,7 +362,8 @@ impl Replication {
             let remedy = format!("{}; pass --force only if the primary is gone", error.remedy);
             return Err(Error { remedy, ..error });
         }
-        let (epoch, began) = (site.epoch + 1, print_time(TimestampMs(site.since_ms)));
+        let epoch = site.epoch + 1;
+        let began = print_time(TimestampMs(site.since_ms));
         self.set_site(SiteRow { epoch, is_drill: false, ..site }, true, Vec::new()).await?;
         let warning = format!(
             "This store keeps the changes of the drill, and has received nothing since {began}."
@@ -376,7 +378,8 @@ impl Replication {
         is_current: bool,
         mut timelines: Timelines,
     ) -> Result<u64> {
-        let (view, checkpoint) = (self.view().await?, checkpoint_of(&site));
+        let view = self.view().await?;
+        let checkpoint = checkpoint_of(&site);
         if !site.has_own_writes {
             self.drop_unfinished().await?;
         }
@@ -421,7 +424,8 @@ impl Replication {
     ) -> BoxFuture<'a, Result<api::RoleChanged>> {
         Box::pin(async move {
             let view = self.view().await?;
-            let (link, site) = (self.link(&view, name)?, view.site()?);
+            let link = self.link(&view, name)?;
+            let site = view.site()?;
             let config = &link.config.value;
             if view.is_read_only() {
                 return Err(Error::conflict(
@@ -452,7 +456,8 @@ impl Replication {
                 .await?;
 
             let standby = Box::pin(self.drain(&link, site)).await?;
-            let (epoch, others) = (standby.epoch, self.replicas(&view)?);
+            let epoch = standby.epoch;
+            let others = self.replicas(&view)?;
             self.set_site(standby, true, self.without_replicas(&view)?).await?;
             hand_over(&link, request, epoch).await?;
             let others = others.iter().filter(|other| other.name() != name);
@@ -486,7 +491,8 @@ impl Replication {
     /// Waits until a standby has everything, and the marks of all other replicas. Returns its timelines.
     async fn hand_down_marks(&self, link: &Link) -> Result<Timelines> {
         self.catch_up(link).await?;
-        let (mut timelines, until) = (Timelines::default(), Instant::now() + MARKS_WAIT_MAX);
+        let mut timelines = Timelines::default();
+        let until = Instant::now() + MARKS_WAIT_MAX;
         for (lane, timeline) in LANES.into_iter().zip(&mut timelines) {
             let last = self.mark(lane).await?.tip();
             loop {
@@ -532,8 +538,8 @@ impl Replication {
         }
         let id = format!("{REPLICA}{}", request.name);
         self.store(self.sealed(&id, &config), None).await?;
-        let (access, catalog) =
-            (timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?);
+        let access = timeline_of(&site, Lane::Access)?;
+        let catalog = timeline_of(&site, Lane::Catalog)?;
         let timelines = [access.until(access.tip()), catalog.inherited(checkpoint_of(&site))];
         if let Err(error) = self.mark_current(&id, &config, &former).await {
             tracing::warn!(%error, "the former primary does not respond, so listings will be compared");
@@ -546,7 +552,8 @@ impl Replication {
         let view = self.view().await?;
         let source = source_of(&view, config)?;
         let start = self.start_logs(id, source.clone()).await?;
-        let (position, mut session) = (view.counters().log.unwrap_or_default().last, 0);
+        let position = view.counters().log.unwrap_or_default().last;
+        let mut session = 0;
         for lane in [Lane::Access, Lane::Catalog] {
             session = former.call(0, Call::Open(lane.into())).await?.state.session;
             let commit = Some(SiteRows::new(self, &view, None)?.export_counters());

@@ -114,7 +114,8 @@ impl<'a> SiteRows<'a> {
 
     /// A page of rows with digests for their values, and the key that the next begins after; an empty one at the end.
     pub(crate) fn digests(&self, lane: Lane, after: &[u8]) -> Result<(Vec<ReplicatedRow>, Bytes)> {
-        let (mut digests, mut next) = (Vec::new(), Bytes::new());
+        let mut digests = Vec::new();
+        let mut next = Bytes::new();
         for (key, value) in self.view.lane_rows(lane, after, 4 * PAGE_BYTES)? {
             next = key.clone();
             if key != WITHHELD_KEY && self.is_included(&key)? {
@@ -136,8 +137,8 @@ impl State for SiteRows<'_> {
         let mut keys = Vec::<Bytes>::new();
         loop {
             let after = keys.last().map_or(prefix, |last| &last[..]);
-            let (page, n_before) =
-                (self.view.lane_rows(Lane::Access, after, SCAN_BYTES)?, keys.len());
+            let page = self.view.lane_rows(Lane::Access, after, SCAN_BYTES)?;
+            let n_before = keys.len();
             keys.extend(page.into_iter().map(|(key, _)| key).filter(|key| key.starts_with(prefix)));
             if keys.len() == n_before {
                 return Ok(keys);
@@ -185,7 +186,8 @@ fn edit_secret(
 pub(crate) fn take_page(
     rows: &mut impl Iterator<Item = Result<ReplicatedRow>>,
 ) -> Result<(Vec<ReplicatedRow>, bool)> {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while bytes < PAGE_BYTES {
         let Some(row) = rows.next().transpose()? else {
             return Ok((page, true));

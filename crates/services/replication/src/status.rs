@@ -89,12 +89,13 @@ impl Replication {
                 epoch: site.epoch,
                 ..api::ReplicationStatus::default()
             };
-            let (heads, mut progress) =
-                (self.logs.heads(&view).await?, self.leader_progress().await?);
+            let heads = self.logs.heads(&view).await?;
+            let mut progress = self.leader_progress().await?;
             let time = |ms: u64| (ms > 0).then(|| print_time(TimestampMs(ms)));
             let revision = view.sealed_secret(REBUILD)?.map(|secret| secret.revision);
             let rebuild = progress.remove(REBUILD).filter(|known| Some(known.revision) == revision);
-            let (rebuild, diverged) = (rebuild.unwrap_or_default(), is_diverged(&site));
+            let rebuild = rebuild.unwrap_or_default();
+            let diverged = is_diverged(&site);
             status.withheld = crate::access::warnings(&view)?;
             status.notes = self.recovery_notes().await?;
             status.retained_bytes = retained_bytes(&heads);
@@ -136,8 +137,10 @@ impl Replication {
         replica: &Stored<ReplicaConfig>,
         progress: Option<Progress>,
     ) -> Result<api::ReplicaStatus> {
-        let (config, progress) = (&replica.value, progress.unwrap_or_default());
-        let (positions, last) = (heads.positions_of(&replica.id), heads.positions());
+        let config = &replica.value;
+        let progress = progress.unwrap_or_default();
+        let positions = heads.positions_of(&replica.id);
+        let last = heads.positions();
         let control = control_position(view, &replica.id)?.unwrap_or(0);
         let mut oldest: Vec<u64> =
             view.changes(control, 1)?.iter().map(|change| change.stamp_ms).collect();
@@ -220,8 +223,9 @@ impl Replication {
                 note(path[0], path.join("/"), change.stamp_ms);
             }
         }
-        let (mut reader, mut n_searched) =
-            (Reader::new(&self.logs, heads.positions_of(&replica.id), heads.positions()), 0);
+        let mut reader =
+            Reader::new(&self.logs, heads.positions_of(&replica.id), heads.positions());
+        let mut n_searched = 0;
         while n_searched < SEARCHED_MAX
             && let Some(page) = reader.next().await?
         {

@@ -73,7 +73,8 @@ fn with<M: Default>(set: impl FnOnce(&mut M)) -> M {
 
 #[test]
 fn the_additions_of_protocol_2_are_encoded_as_recorded() {
-    let (mark, only) = (Mark { run: 1, tick: 2 }, Selection { names: vec!["b".into()] });
+    let mark = Mark { run: 1, tick: 2 };
+    let only = Selection { names: vec!["b".into()] };
     let comparison = Comparison {
         only: only.clone(),
         is_new: true,

@@ -68,15 +68,17 @@ impl Replication {
                 "run `lakeport admin replication resume`",
             ));
         }
-        let (view, until) = (self.view().await?, Instant::now() + CATCH_UP_MAX);
-        let (heads, source) =
-            (self.logs.heads(&view).await?.positions(), source_of(&view, &link.config.value)?);
+        let view = self.view().await?;
+        let until = Instant::now() + CATCH_UP_MAX;
+        let heads = self.logs.heads(&view).await?.positions();
+        let source = source_of(&view, &link.config.value)?;
         let last = view.counters().log.unwrap_or_default().last;
         let mut set_aside = Vec::new();
         for lane in [Lane::Catalog, Lane::Access] {
             loop {
                 let found = link.target.call(0, Call::State(lane.into())).await?;
-                let (state, at) = (found.state, found.checkpoint);
+                let state = found.state;
+                let at = found.checkpoint;
                 let has_objects = at.source == source
                     && at.comparison.is_none()
                     && at
@@ -169,7 +171,9 @@ impl Replication {
         } else {
             link.target.call(0, Call::Scan(scan)).await?
         };
-        let (found, mut items, mut bytes) = (self.find(&page.items).await?, Vec::<Item>::new(), 0);
+        let found = self.find(&page.items).await?;
+        let mut items = Vec::<Item>::new();
+        let mut bytes = 0;
         for (item, own) in page.items.into_iter().zip(found) {
             if let Some(last) = items.last().filter(|_| with_data && bytes > DATA_PAGE_BYTES) {
                 page.next = last.name().encode_to_vec().into();
@@ -193,7 +197,8 @@ impl Replication {
     /// Leaves only these in the probe.
     async fn suspect_versions(&self, link: &Link, probe: &mut Probe) -> Result<Suspects> {
         let theirs = link.target.call(0, Call::Probe(probe.clone())).await?.digests;
-        let (own, mut suspects) = (self.probe(probe.clone()).await?.digests, Suspects::new());
+        let own = self.probe(probe.clone()).await?.digests;
+        let mut suspects = Suspects::new();
         for (item, digests) in
             std::mem::take(&mut probe.items).into_iter().zip(own.into_iter().zip(theirs))
         {
@@ -215,7 +220,8 @@ impl Replication {
         let mut buckets = link.target.call(0, Call::ListBuckets(())).await?.buckets;
         let own = buckets_of(&self.view().await?)?.into_iter().map(|(bucket, _)| bucket);
         buckets.extend(own.filter(|bucket| link.config.value.includes(&bucket.name)));
-        let (mut seen, mut suspects) = (BTreeSet::new(), Suspects::new());
+        let mut seen = BTreeSet::new();
+        let mut suspects = Suspects::new();
         buckets.retain(|bucket| seen.insert(bucket.id));
         for bucket in buckets {
             let theirs =

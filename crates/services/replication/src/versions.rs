@@ -165,7 +165,8 @@ impl Replication {
         let Some(row) = self.bucket_row(&bucket).await? else {
             return Ok(None);
         };
-        let (mut settings, mut keys) = (row.settings.unwrap_or_default(), Vec::new());
+        let mut settings = row.settings.unwrap_or_default();
+        let mut keys = Vec::new();
         settings.documents.remove(LOCAL_DOCUMENT);
         settings.is_counted = true;
         for key in &settings.keys {
@@ -243,7 +244,8 @@ impl Replication {
         mut wanted: Vec<usize>,
         found: &mut [FoundVersion],
     ) -> Result<()> {
-        let (bucket, retained) = (&items[wanted[0]].bucket, items[wanted[0]].is_retained());
+        let bucket = &items[wanted[0]].bucket;
+        let retained = items[wanted[0]].is_retained();
         let mut retries = MOVE_RETRIES.start();
         loop {
             let view = self.view().await?;
@@ -337,7 +339,9 @@ impl Replication {
 
     /// The digest of each version; an empty one if it is missing, or only the change log has it. `items` has their sizes.
     pub(crate) async fn probe(&self, probe: Probe) -> Result<Response> {
-        let (found, mut work, mut items) = (self.find(&probe.items).await?, Vec::new(), Vec::new());
+        let found = self.find(&probe.items).await?;
+        let mut work = Vec::new();
+        let mut items = Vec::new();
         for (mut item, version) in probe.items.into_iter().zip(found) {
             item.size = version.object.as_ref().map_or(0, |object| object.size);
             items.push(item.clone());

@@ -84,7 +84,8 @@ impl Board {
 
     /// Registers a run under the unique id `name`.
     pub(crate) fn begin(&self, job: Job, name: Uuid) -> RunGuard {
-        let (local, progress) = (Arc::clone(&self.local), Arc::default());
+        let local = Arc::clone(&self.local);
+        let progress = Arc::default();
         local.0.lock().insert(name, Arc::clone(&progress));
         observe::running(job.name(), 1.0);
         RunGuard { name, progress, job, local }

@@ -99,7 +99,8 @@ impl Config {
 
     /// Renders the configuration for clients, with the level that set each value.
     pub(crate) fn rendered(&self) -> Value {
-        let (mut settings, mut set_by) = (Map::new(), Map::new());
+        let mut settings = Map::new();
+        let mut set_by = Map::new();
         let (is_enabled, level) = self.is_enabled;
         set_by.insert("status".to_owned(), level.name().into());
         for (number, value, level) in &self.numbers {

@@ -76,7 +76,8 @@ impl DeltaSchedule {
         api: &CatalogApi,
         board: &Board,
     ) -> Result<Round, Failure> {
-        let (began_ms, mut round) = (api.now().0, Round::Pending);
+        let began_ms = api.now().0;
+        let mut round = Round::Pending;
         // The schedule is read again for each table, because a run may take long.
         while let Some((clock, view)) = self.refresh(api).await? {
             for (table, entry) in &mut self.tables {

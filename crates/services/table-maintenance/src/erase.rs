@@ -40,7 +40,8 @@ pub(crate) async fn expire_history(
         0,
         usize::MAX,
     )?;
-    let (now_ms, n_left) = (api.now().0.cast_signed(), AtomicUsize::new(0));
+    let now_ms = api.now().0.cast_signed();
+    let n_left = AtomicUsize::new(0);
     let updates = |table: &TableMetadata| {
         let ancestors =
             std::iter::successors(table.current_snapshot(), |one| table.snapshot(one.parent_id?));
@@ -57,7 +58,8 @@ pub(crate) async fn expire_history(
             max_ref_age_ms: i64::MAX,
             read_since_ms: i64::MAX,
         };
-        let (mut updates, mut n_expired) = (table.expiry(&retention), 0);
+        let mut updates = table.expiry(&retention);
+        let mut n_expired = 0;
         published.spare(table, &mut updates);
         updates.retain_mut(|update| {
             let TableUpdate::RemoveSnapshots(ids) = update else { return false };

@@ -69,7 +69,8 @@ impl Health {
 
     pub(crate) fn warnings(&self, job: Job) -> Vec<String> {
         let limits = self.limits_of(job).map(|(limit, used)| {
-            let (TableLimit { unit, max, remedy, .. }, percent) = (limit, percent(&limit, used));
+            let TableLimit { unit, max, remedy, .. } = limit;
+            let percent = percent(&limit, used);
             format!("the table has {used} {unit}, {percent}% of the limit of {max}: {remedy}")
         });
         limits.chain(self.sink_warning.clone().filter(|_| job == Job::Snapshots)).collect()
@@ -108,7 +109,8 @@ fn percent(limit: &TableLimit, used: usize) -> usize {
 /// Warns in the last quarter of a position's retention. The head of a branch does not expire.
 fn sink_warning(position: &SinkPosition<'_>, now_ms: i64) -> Option<String> {
     let SinkPosition { sink, snapshot, until_ms, n_later, .. } = *position;
-    let (left_ms, n_left) = (until_ms.saturating_sub(now_ms), SINK_SNAPSHOTS_MAX - n_later);
+    let left_ms = until_ms.saturating_sub(now_ms);
+    let n_left = SINK_SNAPSHOTS_MAX - n_later;
     let when = if n_left <= SINK_SNAPSHOTS_MAX / 4 {
         format!("after {n_left} more commits: resume it, or raise minSnapshotsToKeep")
     } else if n_later > 0 && left_ms <= until_ms.saturating_sub(snapshot.timestamp_ms) / 4 {
@@ -132,11 +134,13 @@ impl NearLimit {
         now: TimestampMs,
     ) -> Health {
         let health = Box::pin(Health::of(site, table, now)).await;
-        let (id, mut near) = (table.metadata.uuid().unwrap_or_default(), self.0.lock());
+        let id = table.metadata.uuid().unwrap_or_default();
+        let mut near = self.0.lock();
         if health.limits.is_empty() {
             near.remove(&id);
         } else if near.insert(id) {
-            let (location, limit) = (site.location.url(), health.limits[0].1.name);
+            let location = site.location.url();
+            let limit = health.limits[0].1.name;
             tracing::warn!(
                 location,
                 limit,

@@ -59,7 +59,8 @@ pub(crate) fn read_patch(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
 /// invalid, because its intended values are unknown.
 pub(crate) fn merge_into(more: &JobConfig, job: Job, own: Option<&str>) -> Result<String, Error> {
     let mut config = JobConfig::parse(job, own.unwrap_or_default()).map_err(|why| {
-        let (setting, job) = (job.setting(), job.name());
+        let setting = job.setting();
+        let job = job.name();
         Error::invalid(format!(
             "the stored value of {setting} is invalid ({why}): replace the whole configuration of {job} with PUT"
         ))
@@ -135,7 +136,8 @@ pub(crate) fn of_table(job: Job, table: &TableMetadata) -> JobConfig {
 
 /// The table's `write.target-file-size-bytes`, unless its compaction setting names a size.
 pub(crate) fn target_file_bytes(table: &TableMetadata) -> Option<u64> {
-    let (job, properties) = (Job::Compaction, table.properties());
+    let job = Job::Compaction;
+    let properties = table.properties();
     let own = of_line(job, properties.get(job.setting()).map(String::as_str));
     let bytes = properties.get("write.target-file-size-bytes")?;
     let bytes: u64 = bytes.trim().parse().ok().filter(|bytes| *bytes > 0)?;

@@ -53,7 +53,8 @@ pub(crate) fn delta_run(
     table: &lakeport_table_read::TableRef,
     run: &lakeport_table_write::ScheduledRun,
 ) {
-    let (files, new_files) = (run.removed_files, run.added_files);
+    let files = run.removed_files;
+    let new_files = run.added_files;
     match &run.error {
         Some(error) => tracing::warn!(error, %table, "maintenance of a Delta table failed"),
         None => {

@@ -124,7 +124,8 @@ async fn may_see(
         warehouse: warehouse.name().to_owned(),
         uuid: id_of("entry", &row.uuid)?,
     };
-    let (principal, action) = (&req.caller.principal, req.action);
+    let principal = &req.caller.principal;
+    let action = req.action;
     let gateway = req.api.gateway();
     Ok(gateway.allows(principal, action, &table, &context).await?)
 }
@@ -211,9 +212,11 @@ fn tables_from(
     root: &[String],
     from: Cursor,
 ) -> Result<(Vec<EntryRow>, Option<Cursor>), ReadError> {
-    let (mut tables, mut cursor) = (Vec::new(), from);
+    let mut tables = Vec::new();
+    let mut cursor = from;
     for _ in 0..NAMESPACES_MAX {
-        let (levels, after) = (&cursor.levels, cursor.after.as_deref());
+        let levels = &cursor.levels;
+        let after = cursor.after.as_deref();
         let n_max = TABLES_MAX - tables.len();
         let rows = view.entries(warehouse, levels, EntryKind::EntryTable, after, n_max)?;
         let last = rows.last().map(|row| row.name.clone());

@@ -106,7 +106,8 @@ impl Progress {
     pub(crate) fn reached(&self) -> ProgressReport {
         let state = self.0.lock();
         let (_, of_step) = state.step;
-        let (done, left) = (state.done, state.left);
+        let done = state.done;
+        let left = state.left;
         let bytes_done = done.bytes.saturating_add(of_step);
         let bytes_total = left.map(|left| done.bytes.saturating_add(left.bytes));
         let worked = state.since.map(|since| since.elapsed());

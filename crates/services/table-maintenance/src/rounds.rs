@@ -96,7 +96,8 @@ impl Maintenance {
                 self.board.near_limit.retain(|_| false);
                 return Ok(());
             }
-            let (mut next, mut result) = (HashMap::new(), Ok(()));
+            let mut next = HashMap::new();
+            let mut result = Ok(());
             let mut after: Option<String> = None;
             loop {
                 let warehouses = self.warehouses(after.as_deref()).await?;
@@ -187,7 +188,8 @@ impl Maintenance {
         }
         // A view pins old rows, and a job may take long.
         drop(view);
-        let (bucket, location) = (self.api.bucket(warehouse).await?, location_of(row)?);
+        let bucket = self.api.bucket(warehouse).await?;
+        let location = location_of(row)?;
         let site = Site {
             engine: self.api.engine(),
             bucket: &bucket,

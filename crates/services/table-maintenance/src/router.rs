@@ -25,8 +25,10 @@ const RUN: &str =
 /// Adds the routes for configuration, status and manual runs.
 #[rustfmt::skip]
 pub(crate) fn mount(mounts: Mounts, board: &Arc<Board>) -> Mounts {
-    let (get, put) = (A::GetWarehouseMaintenanceConfiguration, A::PutWarehouseMaintenanceConfiguration);
-    let (get_of_table, put_of_table) = (A::GetTableMaintenanceConfiguration, A::PutTableMaintenanceConfiguration);
+    let get = A::GetWarehouseMaintenanceConfiguration;
+    let put = A::PutWarehouseMaintenanceConfiguration;
+    let get_of_table = A::GetTableMaintenanceConfiguration;
+    let put_of_table = A::PutTableMaintenanceConfiguration;
     let get_status = A::GetTableMaintenanceJobStatus;
     mounts
         .on(M::GET, OF_WAREHOUSE, get, "get_maintenance", routes::get_warehouse)

@@ -98,7 +98,8 @@ impl TableState<'_> {
 
     /// Whether a stopped sink may commit this file when it resumes.
     fn may_be_pending(&self, object: &ObjectInfo) -> bool {
-        let (commits, written_ms) = (&self.sink_commits_ms, object.modified.0);
+        let commits = &self.sink_commits_ms;
+        let written_ms = object.modified.0;
         let first = commits.partition_point(|ms| *ms < written_ms.saturating_sub(PENDING_MS));
         commits.get(first).is_some_and(|ms| ms.abs_diff(written_ms) <= PENDING_MS)
     }
@@ -121,7 +122,8 @@ impl TableState<'_> {
 
     /// Describes the files that the run could not delete.
     fn warning(&self, n_locked: u64) -> String {
-        let ((n_spared, example), (n_doubtful, table)) = (&self.spared, &self.doubtful);
+        let (n_spared, example) = &self.spared;
+        let (n_doubtful, table) = &self.doubtful;
         let reasons = [
             (
                 *n_spared,
@@ -282,7 +284,8 @@ impl Sweep<'_> {
 
         let marks: HashMap<&str, &Mark> = marked.iter().map(|m| (m.key.as_str(), m)).collect();
         let mut room = MARKS_MAX.saturating_sub(marked.len());
-        let (mut found, mut borrowed) = (Found::default(), None);
+        let mut found = Found::default();
+        let mut borrowed = None;
         let mut request = ListObjects::new(bucket, format!("{}/", location.key()), PAGE);
         loop {
             let page = site.engine.list_objects(&request).await;

@@ -53,7 +53,8 @@ impl Work<'_> {
                 return Err(error);
             }
             Err(error) => {
-                let (table, job) = (&self.row.name, job.name());
+                let table = &self.row.name;
+                let job = job.name();
                 tracing::warn!(%error, table, job, "maintenance failed");
                 (Outcome::Failed, error.message, String::new())
             }
@@ -104,7 +105,8 @@ impl Work<'_> {
     /// Executes the job and returns its warning, which may be empty.
     async fn work(&self, job: Job, now: TimestampMs, guard: &RunGuard) -> Result<String, Error> {
         let Self { api, warehouse, row, site, config, mode, .. } = *self;
-        let (table, progress) = (id_of("entry", &row.uuid)?, &guard.progress);
+        let table = id_of("entry", &row.uuid)?;
+        let progress = &guard.progress;
         match job {
             Job::Compaction => {
                 if mode == RewriteMode::Compact

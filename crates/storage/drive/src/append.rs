@@ -187,7 +187,8 @@ impl Drive {
     ) -> Result<(), Error> {
         let result = self.try_write_extent(reserved, inline, payload).await;
         if result.is_err() {
-            let (file, offset) = (reserved.segment.file(), reserved.record.location.offset);
+            let file = reserved.segment.file();
+            let offset = reserved.record.location.offset;
             let undone = self.device.write(file, offset, AlignedBuf::zeroed(ALIGN));
             if let Err(error) = undone.await {
                 self.health.fail(format!("a failed write could not be undone: {error}"));
@@ -202,9 +203,11 @@ impl Drive {
         inline: &[u8],
         mut payload: AlignedBuf,
     ) -> Result<(), Error> {
-        let (segment, record) = (&reserved.segment, &reserved.record);
+        let segment = &reserved.segment;
+        let record = &reserved.record;
         let offset = record.location.offset;
-        let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
+        let key = &self.keyring.mac_key;
+        let drive = self.keyring.drive;
         if payload.len() <= COPY_BYTES {
             let mut whole = AlignedBuf::zeroed(record.footprint_len());
             encode_header(&mut whole, key, drive, record, inline, &payload);

@@ -36,7 +36,8 @@ impl Drive {
         Box::pin(async move {
             self.health.check_writable()?;
             self.map.check_space()?;
-            let (drive, shards) = (self.clone(), shards.to_vec());
+            let drive = self.clone();
+            let shards = shards.to_vec();
             let deleting = tokio::spawn(async move { drive.delete_all(shards).await });
             match deleting.await {
                 Ok(result) => result,

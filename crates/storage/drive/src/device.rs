@@ -150,7 +150,8 @@ impl Device {
 
     /// Opens a file and tells its length; `None` if there is no such file.
     pub(crate) async fn open(&self, name: &str) -> Result<Option<(Arc<FileHandle>, u64)>, Error> {
-        let (open, device) = (self.io.open(name), self.io.clone());
+        let open = self.io.open(name);
+        let device = self.io.clone();
         let opening = async move {
             match open.await {
                 Ok((file, len)) => Ok(Some((FileHandle::new(device, file), len))),
@@ -283,8 +284,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_caller_that_pauses_does_not_make_the_device_slow() {
-        let (device, (answer, answered)) =
-            (device_over(SimDrive::new(1 << 20)), tokio::sync::oneshot::channel());
+        let device = device_over(SimDrive::new(1 << 20));
+        let (answer, answered) = tokio::sync::oneshot::channel();
         let is_waiting = || device.under_way.longest(Instant::now()).is_some();
         let mut read = Box::pin(device.timed_apart(
             Op::Read,

@@ -53,7 +53,8 @@ impl Drive {
                 tracing::warn!(drive = %self.identity().drive, "the drive was rolled back; checking it for lost shards");
                 self.mark_unchecked().await?;
             }
-            let (mut superblock, number) = (self.superblock.lock().await, self.numbers.last());
+            let mut superblock = self.superblock.lock().await;
+            let number = self.numbers.last();
             let raised = superblock.current().generation.max(last) + STAMP_STEP;
             // On a full copy-on-write file system, even an overwrite can fail.
             if self.health.state() != DriveState::Full {

@@ -132,7 +132,8 @@ impl Drive {
 
 /// Returns when the drive is dropped, closed or has failed.
 async fn maintain((drive, due, every): (Weak<Drive>, Arc<Notify>, Duration), job: Job) {
-    let (mut wait, mut is_over) = (every, false);
+    let mut wait = every;
+    let mut is_over = false;
     let mut marked_at = Instant::now();
     while !is_over {
         tokio::select! {

@@ -193,7 +193,8 @@ impl Drive {
         let pin = self.pin(expected).await?;
         let len = if with_payload { expected.footprint_len() } else { ALIGN };
         let whole = self.read_piece(pin, expected.location.offset, len).await?;
-        let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
+        let key = &self.keyring.mac_key;
+        let drive = self.keyring.drive;
         let header = decode_header(&whole[..ALIGN], key, drive, expected.location);
         let Some((record, inline)) = header.filter(|(found, _)| is_same(found, expected)) else {
             return Err(Answer::corrupt(Damage::Header).into());

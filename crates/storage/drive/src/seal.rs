@@ -46,7 +46,8 @@ impl Drive {
             Some(records) => Contents { records, end: segment.used(), gaps: Vec::new() },
             None => self.contents_left_over(segment).await?,
         };
-        let (records, end) = (&contents.records, contents.end);
+        let records = &contents.records;
+        let end = contents.end;
         let unused = directory_offset(segment, records).saturating_sub(end);
         // A recycled segment has deleted bytes there, which no punch of a dead extent would reach.
         if (1..TRIM_BYTES).contains(&unused) {

@@ -91,7 +91,8 @@ impl SpaceWatch {
     }
 
     fn segments_of_share(&self) -> u64 {
-        let (total, segment) = (self.total.load(Ordering::Relaxed), self.sizes.segment_bytes);
+        let total = self.total.load(Ordering::Relaxed);
+        let segment = self.sizes.segment_bytes;
         share_bytes(total, segment) / segment
     }
 

@@ -28,7 +28,8 @@ pub fn add_sparse_segments<'a>(
         let health = Arc::new(Health::starting("sparse".into()));
         let device = Device::new(io, health.clone(), "sparse");
         let superblock = SuperblockFile::open(&device).await?.current().clone();
-        let (key, drive) = (&superblock.mac_key, superblock.identity.drive);
+        let key = &superblock.mac_key;
+        let drive = superblock.identity.drive;
         let len = superblock.sizes.segment_bytes;
         let last = device.segment_numbers().await?.pop();
         let rows = ExtentMap::new(kv.clone(), health).load_segments()?;

@@ -176,7 +176,8 @@ impl ShardWriter {
         }
         self.in_flight.wait().await?;
         self.flush_segments().await?;
-        let (shard, instance) = (self.shard, self.instance);
+        let shard = self.shard;
+        let instance = self.instance;
         let finishing = self.drive.map.change(move |map| map.finish(shard, instance));
         match finishing.await {
             Ok(Finished::Live) => Ok(()),
@@ -293,7 +294,8 @@ impl ShardWriter {
         payload: AlignedBuf,
         permit: OwnedSemaphorePermit,
     ) -> BoxFuture<'static, ()> {
-        let (drive, flight) = (self.drive.clone(), self.in_flight.start());
+        let drive = self.drive.clone();
+        let flight = self.in_flight.start();
         Box::pin(async move {
             let result = drive.write_extent(&reserved, &inline, payload).await;
             if result.is_ok() {

@@ -162,7 +162,8 @@ impl Codec {
         want: &mut [(usize, &mut [u8])],
     ) -> Result<(), Error> {
         let geometry = self.inner.geometry;
-        let (k, width) = (geometry.k(), usize::from(geometry.width()));
+        let k = geometry.k();
+        let width = usize::from(geometry.width());
         if present.len() != width {
             let given = present.len();
             return Err(Error::WrongWidth { given, width });
@@ -217,7 +218,8 @@ impl Inner {
 /// The coefficients of the parity shards as `reed-solomon-erasure` defines them: parity of unit
 /// vectors.
 fn parity_rows(geometry: Geometry) -> Vec<Row> {
-    let (k, m) = (geometry.k(), geometry.m());
+    let k = geometry.k();
+    let m = geometry.m();
     let mut rows = vec![[0; MAX_CELLS]; m];
     if m == 0 {
         return rows;

@@ -8,7 +8,9 @@ const POLYNOMIAL: u8 = 0x1D;
 
 /// a * b, slowly. Only for making tables.
 const fn product(a: u8, b: u8) -> u8 {
-    let (mut a, mut b, mut sum) = (a, b, 0);
+    let mut a = a;
+    let mut b = b;
+    let mut sum = 0;
     while b != 0 {
         if b & 1 != 0 {
             sum ^= a;

@@ -68,7 +68,8 @@ fn stripe() {
     let mut present: Vec<Option<&[u8]>> = cells.iter().map(|cell| Some(&cell[..])).collect();
     present[0] = None;
     present[2] = None;
-    let (mut first, mut third) = (vec![0; 100], vec![0; 37]);
+    let mut first = vec![0; 100];
+    let mut third = vec![0; 37];
     codec.reconstruct(&present, &mut [(0, &mut first), (2, &mut third)]).unwrap();
     assert_eq!((&first, &third), (&cells[0], &cells[2]));
 }
@@ -78,7 +79,8 @@ fn small_cells() {
     let mut seen = 0;
     for line in lines(include_str!("data/v2/layout.txt")) {
         let geometry = Geometry::new(number(line[0]), number(line[1])).unwrap();
-        let (size, cell_bytes) = (number(line[2]), number(line[4]));
+        let size = number(line[2]);
+        let cell_bytes = number(line[4]);
         let layout = Layout::new(geometry, cell_bytes, size).unwrap();
         assert_eq!(Layout::small(geometry, size, number(line[3])), Some(layout));
         assert_eq!(layout.n_stripes(), 1, "{line:?}");

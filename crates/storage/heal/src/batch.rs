@@ -79,7 +79,8 @@ impl Shared {
         };
         let only_degraded = batch.scope == Scope::HealBacklog;
         while let Some(home) = batch.homes.last().copied() {
-            let (engine, after) = (&self.engine, WriteId::from_bytes(&batch.after));
+            let engine = &self.engine;
+            let after = WriteId::from_bytes(&batch.after);
             let page = engine.references(home, batch.group, after, PAGE, only_degraded);
             let page = match page.await {
                 Ok(page) => page,
@@ -195,7 +196,9 @@ impl Run<'_> {
             }
         }
         for check in checks.iter().filter(|check| !check.finding.is_well()) {
-            let (shard, drive, found) = (check.shard, check.drive, check.finding);
+            let shard = check.shard;
+            let drive = check.drive;
+            let found = check.finding;
             tracing::warn!(write = %write.id(), shard, %drive, ?found, "a shard is missing from its assigned drive");
         }
         self.count(|report| {

@@ -156,7 +156,8 @@ mod tests {
             [Good, Missing, Damaged, Unknown],
             [Good, Empty, Good, OnPrevious],
         ];
-        let (mut whole, mut merged) = (Census::default(), Census::default());
+        let mut whole = Census::default();
+        let mut merged = Census::default();
         for found in writes {
             let mut part = Census::default();
             for census in [&mut whole, &mut part] {

@@ -208,7 +208,8 @@ fn positions_on(group: &PlacementGroup, drive: DriveId) -> u32 {
 /// are down.
 fn urgency(write: &WriteRef, map: &ClusterMap) -> Option<usize> {
     let group = map.placement_groups.get(&write.placement_group())?;
-    let (mut n_good, mut is_healable) = (0usize, false);
+    let mut n_good = 0usize;
+    let mut is_healable = false;
     for (position, shard) in group.positions.iter().zip(0u32..) {
         if write.backlog() & (1 << shard) != 0 {
             is_healable |= !map.is_known_down(position.drive);

@@ -133,7 +133,8 @@ impl Pass<'_> {
         let me = self.shared.workers.cluster().map(|cluster| cluster.node);
         let scope = self.scope;
         let mut fresh = groups.into_iter().map(|g| Batch::new(scope, g, homes));
-        let (mut schedule, mut refreshed) = (Schedule::default(), Instant::now());
+        let mut schedule = Schedule::default();
+        let mut refreshed = Instant::now();
         schedule.refresh(map, me);
         let mut running = FuturesUnordered::new();
         loop {

@@ -77,7 +77,8 @@ impl Shared {
         wait: (Duration, Option<TimestampMs>),
         walked: &mut HashMap<IndexGroupId, Walked>,
     ) -> Result<(), Failure> {
-        let (mut waiting, mut result) = (0u64, Ok(()));
+        let mut waiting = 0u64;
+        let mut result = Ok(());
         let mut oldest: Option<TimestampMs> = None;
         for home in map.index_groups.keys().copied() {
             let before = walked.remove(&home);

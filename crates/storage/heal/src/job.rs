@@ -236,8 +236,10 @@ impl Job {
         let Some(job) = visible.find(|job| job.id == self.id) else {
             return;
         };
-        let (view, work) = (&job.view, job.view.kind.to_string());
-        let (is_over, total) = (view.ended_ms != 0, view.groups_total.max(1));
+        let view = &job.view;
+        let work = job.view.kind.to_string();
+        let is_over = view.ended_ms != 0;
+        let total = view.groups_total.max(1);
         let part = if is_over { 1.0 } else { view.groups_done as f64 / total as f64 };
         metrics::gauge!("lakeport_job_progress_ratio", "work" => work.clone()).set(part);
         let to_go = view.eta_s.unwrap_or(0);
@@ -316,7 +318,8 @@ mod tests {
 
     #[test]
     fn routine_without_work_is_not_shown() {
-        let (jobs, now) = (Jobs::default(), TimestampMs(1));
+        let jobs = Jobs::default();
+        let now = TimestampMs(1);
         let begin = || jobs.begin_as(Trigger::Quiet, JobKind::HealBacklog, now);
         let idle = begin();
         assert!(jobs.views().is_empty());

@@ -177,7 +177,8 @@ impl Shared {
             }
             let page = self.engine.held_writes((bucket, removal.home), removal.groups, after, PAGE);
             let page = page.await?;
-            let (job, copies) = (removal.job, &removal.copies);
+            let job = removal.job;
+            let copies = &removal.copies;
             let writes = futures::stream::iter(page.writes);
             let writing = writes.map(|write| async move {
                 self.keep_pace(write.size()).await;
@@ -201,7 +202,8 @@ impl Shared {
             removal.seen += page.n_objects;
             // Objects are spread evenly over the groups, so the fraction of objects that were
             // visited is also the progress of each group.
-            let (seen, all) = (removal.seen, removal.n_objects.max(removal.seen));
+            let seen = removal.seen;
+            let all = removal.n_objects.max(removal.seen);
             removal.job.part_done(seen, all, self.clock.wall());
             after = page.next;
             if after.is_none() {

@@ -56,7 +56,8 @@ struct Unfenced {
 impl Shared {
     pub(crate) async fn retire_layouts(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let (mut fencing, mut unfenced) = (None, Unfenced::default());
+        let mut fencing = None;
+        let mut unfenced = Unfenced::default();
         loop {
             let round = async {
                 let reopened = self.reopen_round(&mut unfenced).await;

@@ -60,7 +60,8 @@ impl Schedule {
 impl Shared {
     pub(crate) async fn scrub(self: Arc<Self>, task: Task) {
         task.allow_long_rounds();
-        let (mut schedule, mut pause) = (None, START_DELAY);
+        let mut schedule = None;
+        let mut pause = START_DELAY;
         loop {
             task.round_after(pause, self.scrub_due(&mut schedule)).await;
             pause = POLL_EVERY;
@@ -117,7 +118,8 @@ impl Shared {
         let drives = map.drives.keys().filter(|drive| works(**drive)).count();
         let limit = node_limit(drives, widest(map));
         let homes: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
-        let (mut running, mut result) = (FuturesUnordered::new(), Ok(()));
+        let mut running = FuturesUnordered::new();
+        let mut result = Ok(());
         for (group, behind_s) in due {
             metrics::gauge!("lakeport_scrub_behind_seconds").set(behind_s as f64);
             let mut batch = Batch::new(scope, group, &homes);

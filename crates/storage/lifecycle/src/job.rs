@@ -142,14 +142,16 @@ impl Lifecycle {
 
     async fn run(self: Arc<Self>, is_mine: IsMine, job: Job) {
         job.allow_long_rounds();
-        let (mut idle, mut has_work) = (Duration::ZERO, false);
+        let mut idle = Duration::ZERO;
+        let mut has_work = false;
         loop {
             let interval = self.interval().await.ok().flatten().unwrap_or(PAUSE);
             if !std::mem::take(&mut has_work) {
                 let shortest = interval.min(self.day).min(PAUSE);
                 sleep((idle * PAUSE_PER_ROUND).clamp(shortest, Duration::from_hours(1))).await;
             }
-            let (started, mut busy) = (Instant::now(), Duration::ZERO);
+            let started = Instant::now();
+            let mut busy = Duration::ZERO;
             job.round(self.round(&*is_mine, &mut busy, &mut has_work)).await;
             idle = round_cost(idle, started.elapsed().saturating_sub(busy));
         }
@@ -227,7 +229,8 @@ impl Lifecycle {
             return Ok(!is_counted);
         }
         let settings = self.engine.bucket_settings(bucket).await?;
-        let (mut status, rules) = (Status::of(&settings), self.enabled_rules(&settings));
+        let mut status = Status::of(&settings);
+        let rules = self.enabled_rules(&settings);
         let Some(interval) =
             self.interval().await?.filter(|_| rules.iter().any(Rule::expires_versions))
         else {
@@ -261,7 +264,8 @@ impl Lifecycle {
         } else {
             status.running = Some(report);
         }
-        let (name, body) = (STATUS.to_owned(), serde_json::to_vec(&status).ok().map(Into::into));
+        let name = STATUS.to_owned();
+        let body = serde_json::to_vec(&status).ok().map(Into::into);
         self.engine.set_bucket_settings(bucket, 0, SettingsChange::Document { name, body }).await?;
         Ok(!result? || !is_counted)
     }
@@ -290,8 +294,9 @@ impl Lifecycle {
             idle.extend(map.workers().map(|node| node.id).filter(|node| *node != own));
         }
         let mut waiting = VecDeque::from(std::mem::take(&mut status.partitions));
-        let (mut running, mut unfinished, mut failure) =
-            (FuturesUnordered::new(), Vec::new(), None);
+        let mut running = FuturesUnordered::new();
+        let mut unfinished = Vec::new();
+        let mut failure = None;
         let mut has_time = true;
         loop {
             while has_time && let Some(partition) = waiting.pop_front() {
@@ -350,7 +355,8 @@ mod tests {
 
     #[test]
     fn only_repeatedly_slow_rounds_lengthen_the_pause() {
-        let (quick, slow) = (Duration::from_millis(5), Duration::from_secs(10));
+        let quick = Duration::from_millis(5);
+        let slow = Duration::from_secs(10);
         assert!(round_cost(quick, slow) * PAUSE_PER_ROUND < PAUSE);
         assert_eq!([slow; 10].into_iter().fold(quick, round_cost), slow);
         assert_eq!(round_cost(slow, quick), quick);

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn each_idle_node_is_taken_once_and_voters_first() {
-        let (mut idle, voters) = (vec![NodeId(1), NodeId(2)], [NodeId(9), NodeId(2)]);
+        let mut idle = vec![NodeId(1), NodeId(2)];
+        let voters = [NodeId(9), NodeId(2)];
         let taken = [(); 3].map(|()| take_node(&mut idle, &voters));
         assert_eq!(taken, [Some(NodeId(2)), Some(NodeId(1)), None]);
     }

@@ -150,7 +150,8 @@ impl Scan<'_> {
                 false => cursor.n_noncurrent.saturating_add(u32::from(!version.delete_marker)),
             };
             if let Some(finding) = finding {
-                let (key, version) = (version.key.clone(), version.version_id.clone());
+                let key = version.key.clone();
+                let version = version.version_id.clone();
                 let resume = (Cursor { key, version, ..cursor }, page.n_scanned);
                 page.findings.push(Finding { resume, ..finding });
             }

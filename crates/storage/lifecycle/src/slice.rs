@@ -135,7 +135,8 @@ impl Lifecycle {
                 return Ok(End::Interrupted);
             };
             let mut page = scan.due_in_page(cursor.clone(), last_key.as_deref(), now).await?;
-            let (scanning, scanned_before) = (started.elapsed(), report.scanned);
+            let scanning = started.elapsed();
+            let scanned_before = report.scanned;
             let mut rest = &mut page.findings[..];
             while !rest.is_empty() {
                 // At a low rate a page takes minutes, which is longer than the caller waits.
@@ -185,7 +186,8 @@ impl Lifecycle {
         let rate = LIFECYCLE_RATE.try_get(&self.metadata.control(Freshness::Confirmed).await?)?;
         let rate = u32::try_from(rate).ok().filter(|rate| *rate > 0);
         let n = findings.len().min(rate.map_or(BATCH, |rate| BATCH.min(rate as usize)));
-        let (batch, began) = (&mut findings[..n], Instant::now());
+        let batch = &mut findings[..n];
+        let began = Instant::now();
         scan.spare(batch, now).await?;
         let n_deleted = self.delete(bucket, settings.revision, batch, report).await?;
         if let Some(rate) = rate {
@@ -210,12 +212,14 @@ impl Lifecycle {
         spared.into_iter().for_each(|finding| report.add(finding));
         let (items, due): (Vec<_>, Vec<&Finding>) =
             due.into_iter().filter_map(|finding| Some((item(finding, revision)?, finding))).unzip();
-        let (n_tried, mut failure) = (items.len() as u64, None);
+        let n_tried = items.len() as u64;
+        let mut failure = None;
         for (outcome, finding) in
             self.engine.delete_many(bucket, items, OWNER).await?.into_iter().zip(due)
         {
             let audit = |outcome: &str| {
-                let (version, action) = (&finding.version, finding.action.as_str());
+                let version = &finding.version;
+                let action = finding.action.as_str();
                 let detail = format!(
                     "rule={:?} action={action} versionId={} size={}{outcome}",
                     finding.rule, version.version_id, version.size

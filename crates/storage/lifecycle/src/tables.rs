@@ -54,7 +54,8 @@ impl Tables {
         object: &ObjectInfo,
         now: TimestampMs,
     ) -> Result<Option<String>, Error> {
-        let (name, key) = (bucket.name.as_str(), object.key.as_str());
+        let name = bucket.name.as_str();
+        let key = object.key.as_str();
         if self.shared.as_ref().is_none_or(|(at, _)| *at != view.shares_revision()) {
             self.shared = Some((view.shares_revision(), shared_folders(view, name)?));
         }
@@ -137,7 +138,8 @@ pub fn catalog_table_at(
     if entry.is_none()
         && let Some(table) = view.retained_table_at(id, &path)?.and_then(|row| row.entry)
     {
-        let (namespace, name) = (table.levels.join("."), table.name);
+        let namespace = table.levels.join(".");
+        let name = table.name;
         return Ok(Some(format!("dropped table {namespace}.{name}, which can be undropped")));
     }
     Ok(match entry {

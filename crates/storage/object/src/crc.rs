@@ -11,7 +11,8 @@ pub(crate) fn concat(first: u64, second: u64, second_len: usize) -> u64 {
     if first == 0 {
         return second;
     }
-    let (first, second) = (first.to_be_bytes(), second.to_be_bytes());
+    let first = first.to_be_bytes();
+    let second = second.to_be_bytes();
     let both = combine_crc(Algorithm::Crc64Nvme, &first, &second, second_len as u64);
     number(&both.expect("both digests have eight bytes"))
 }

@@ -105,7 +105,8 @@ impl Digester {
             update(&mut shas, &batch);
             Hashing::Idle(shas)
         } else {
-            let ((done, result), batch) = (oneshot::channel(), batch.clone());
+            let (done, result) = oneshot::channel();
+            let batch = batch.clone();
             tokio::task::spawn_blocking(move || {
                 update(&mut shas, &batch);
                 // The upload may have been abandoned.

@@ -151,7 +151,8 @@ mod tests {
         let upload = |n: usize| {
             let algorithms = [Algorithm::Crc64Nvme, Algorithm::Sha256];
             let mut digester = Digester::new(&queue, &algorithms);
-            let (body, piece) = (data.slice(n * 90_001..), 1_000 + n * 17_003);
+            let body = data.slice(n * 90_001..);
+            let piece = 1_000 + n * 17_003;
             tokio::spawn(async move {
                 for chunk in body.chunks(piece) {
                     digester.push(body.slice_ref(chunk)).await.unwrap();

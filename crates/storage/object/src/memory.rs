@@ -133,7 +133,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_queue_that_moves_is_waited_for_to_its_end() {
-        let (budget, second) = (Budget::new("test", PAGE), Duration::from_secs(1));
+        let budget = Budget::new("test", PAGE);
+        let second = Duration::from_secs(1);
         let turns = (0..20).map(|_| async {
             let _share = budget.take_in_turn(PAGE, 2 * second, || false).await?;
             tokio::time::sleep(second).await;

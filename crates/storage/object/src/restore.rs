@@ -89,7 +89,8 @@ impl PastObject {
             body::Kind::Multipart(set) if set.n_parts as usize == parts.len() => parts,
             body::Kind::Multipart(_) => return Err(incomplete()),
         };
-        let (mut bodies, mut pieces) = (bodies.into_iter(), Vec::new());
+        let mut bodies = bodies.into_iter();
+        let mut pieces = Vec::new();
         let is_sealed = has_customer_key(&record);
         for mut part in parts {
             let mut bytes = match part.body.take().ok_or_else(incomplete)? {
@@ -160,7 +161,8 @@ impl Engine {
         past: PastObject,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (bucket, old) = (request.bucket, past.record.clone());
+            let bucket = request.bucket;
+            let old = past.record.clone();
             self.require_writable(&bucket.name).await?;
             if let Some(copy) = request.as_copy(&old) {
                 return self.copy(&copy).await.map(drop);
@@ -257,7 +259,8 @@ impl Writer<'_> {
         make: &(dyn Fn(Part, u64) -> Command + Sync),
     ) -> Result<(), Error> {
         let Piece { mut part, bytes, is_sealed } = piece;
-        let (engine, bucket) = (self.engine, self.request.bucket);
+        let engine = self.engine;
+        let bucket = self.request.bucket;
         let size = stored_size(part.size, is_sealed);
         let spec = BodySpec {
             home: engine.group_of(bucket, self.request.key.as_str()),
@@ -291,7 +294,8 @@ impl Writer<'_> {
                 part::Body::Inline(bytes) => body::Kind::Inline(bytes),
                 part::Body::Striped(write) => body::Kind::Striped(write),
             });
-            let ((bucket_id, key), mut object) = (self.name(), self.object.clone());
+            let (bucket_id, key) = self.name();
+            let mut object = self.object.clone();
             object.body = Some(index::Body { kind });
             object.encryption = object.encryption.map(|record| Encryption { salt, ..record });
             Command::CommitVersion(index::CommitVersion {
@@ -307,7 +311,8 @@ impl Writer<'_> {
     }
 
     async fn multipart(&self, upload_id: &Bytes, pieces: Vec<Piece>) -> Result<(), Error> {
-        let ((bucket_id, key), checksum) = (self.name(), self.object.checksums.first());
+        let (bucket_id, key) = self.name();
+        let checksum = self.object.checksums.first();
         let create = |range_epoch| {
             Command::CreateUpload(index::CreateUpload {
                 bucket_id,
@@ -321,12 +326,15 @@ impl Writer<'_> {
         };
         self.engine.commit(self.request.bucket, None, create).await?;
         let commit_part = |part: Part, range_epoch: u64| {
-            let (key, upload_id, part) = (key.clone(), upload_id.clone(), Some(part));
+            let key = key.clone();
+            let upload_id = upload_id.clone();
+            let part = Some(part);
             Command::CommitPart(index::CommitPart { bucket_id, range_epoch, key, upload_id, part })
         };
         let mut parts = Vec::new();
         for piece in pieces {
-            let (number, etag) = (piece.part.number, piece.part.etag.clone());
+            let number = piece.part.number;
+            let etag = piece.part.etag.clone();
             parts.push(index::NamedPart { number, etag, checksums: Vec::new() });
             self.store(piece, &commit_part).await?;
         }

@@ -126,7 +126,8 @@ impl Engine {
             ReadView::Live => return None,
             ReadView::AsOf { at, removed_after } => (at.0, removed_after.0, None),
             ReadView::UpTo { order, removed_after } => {
-                let (max_order, removed_after_ms) = (Some(order), removed_after.0);
+                let max_order = Some(order);
+                let removed_after_ms = removed_after.0;
                 return Some(index::ReadView { max_order, removed_after_ms, ..Default::default() });
             }
             ReadView::Recovery { at } => (at.0, at.0, None),
@@ -229,7 +230,8 @@ impl Engine {
         bucket: &BucketHandle,
         prefix: &str,
     ) -> Result<Retained, Error> {
-        let (mut sum, mut after) = (Retained::default(), None);
+        let mut sum = Retained::default();
+        let mut after = None;
         loop {
             let page = self.list_retained(bucket, prefix, after.as_ref()).await?;
             let names: Vec<_> = page.objects.iter().map(RetainedName::from).collect();

@@ -167,7 +167,9 @@ impl SpoolFile {
         &mut self,
         bytes: impl AsRef<[u8]> + Send + 'static,
     ) -> io::Result<()> {
-        let (file, offset, len) = (self.file()?, self.len, bytes.as_ref().len() as u64);
+        let file = self.file()?;
+        let offset = self.len;
+        let len = bytes.as_ref().len() as u64;
         self.checksum.update(bytes.as_ref());
         self.len += len;
         metrics::counter!("lakeport_object_spooled_bytes_total").increment(len);
@@ -177,11 +179,13 @@ impl SpoolFile {
 
     /// Reads everything back, in cells of `cell_bytes`, and verifies it.
     pub(crate) async fn into_cells(mut self, cell_bytes: usize) -> io::Result<Vec<AlignedBuf>> {
-        let (file, len) = (self.file()?, usize::try_from(self.len).map_err(io::Error::other)?);
+        let file = self.file()?;
+        let len = usize::try_from(self.len).map_err(io::Error::other)?;
         let new = || Hasher::new(Algorithm::Crc64Nvme);
         let expected = std::mem::replace(&mut self.checksum, new()).finish();
         let read = move || {
-            let (mut cells, mut checksum) = (Vec::new(), new());
+            let mut cells = Vec::new();
+            let mut checksum = new();
             for offset in (0..len).step_by(cell_bytes) {
                 let mut cell = AlignedBuf::unfilled(cell_bytes.min(len - offset));
                 file.read_exact_at(&mut cell, offset as u64)?;
@@ -200,7 +204,8 @@ impl SpoolFile {
 impl Drop for SpoolFile {
     /// Closing frees the file's blocks, which may wait for the drive.
     fn drop(&mut self) {
-        let (file, threads) = (self.file.take(), Arc::clone(&self.directory.threads));
+        let file = self.file.take();
+        let threads = Arc::clone(&self.directory.threads);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(on_thread(threads, move || {
                 drop(file);

@@ -74,7 +74,8 @@ impl StripeBuffer {
                 }
                 break;
             }
-            let (column, filled) = (self.len / self.cell_bytes, self.len % self.cell_bytes);
+            let column = self.len / self.cell_bytes;
+            let filled = self.len % self.cell_bytes;
             let Some(cell) = self.cells.get_mut(column) else {
                 if !self.add_cell() {
                     self.spool().await.map_err(no_room)?;

@@ -24,7 +24,8 @@ pub async fn run(store: &dyn ShardStore, drives: &[DriveId]) {
 /// other failure.
 pub async fn run_far(store: &dyn ShardStore, drives: &[DriveId]) {
     assert!(drives.len() >= 2, "the suite needs two drives");
-    let (first, second) = (drives[0], drives[1]);
+    let first = drives[0];
+    let second = drives[1];
     nothing_is_absent(store, first).await;
     what_was_written_is_read(store, first).await;
     unfinished_shards_are_not_there(store, first).await;
@@ -116,7 +117,8 @@ async fn nothing_is_absent(store: &dyn ShardStore, drive: DriveId) {
 async fn what_was_written_is_read(store: &dyn ShardStore, drive: DriveId) {
     let sizes = [1, 4_096, BLOCK - 1, BLOCK, BLOCK + 1, CELL, CELL + 5, 3 * CELL];
     for (size, counter) in sizes.into_iter().zip(100..) {
-        let (id, data) = (shard(counter, 1), pattern(counter, size));
+        let id = shard(counter, 1);
+        let data = pattern(counter, size);
         write(store, drive, id, place(1, 4), &data).await;
         assert!(read_all(store, drive, id).await == data, "{size}");
         assert_eq!(store.trailer(drive, id).await.unwrap(), trailer(id, &data));

@@ -123,7 +123,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_dropped_future_keeps_its_place_until_the_operation_ends() {
-        let (gate, started) = (Gate::new(1), Started::default());
+        let gate = Gate::new(1);
+        let started = Started::default();
         drop(start(&gate, &started, 1));
         let mut second = start(&gate, &started, 2);
         poll_once(&mut second).await;
@@ -140,7 +141,8 @@ mod tests {
 
     #[tokio::test]
     async fn one_that_waits_and_is_dropped_never_starts() {
-        let (gate, started) = (Gate::new(1), Started::default());
+        let gate = Gate::new(1);
+        let started = Started::default();
         let _first = start(&gate, &started, 1);
         let mut second = start(&gate, &started, 2);
         poll_once(&mut second).await;
@@ -154,7 +156,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_answer_is_an_answer() {
-        let (gate, started) = (Gate::new(1), Started::default());
+        let gate = Gate::new(1);
+        let started = Started::default();
         let future = start(&gate, &started, 1);
         started.lock().clear();
         assert_eq!(future.await, 0);
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn an_adaptive_limit_follows_the_speed_of_a_saturated_device() {
-        let (gate, mut running) = (Gate::adaptive(128), Vec::new());
+        let gate = Gate::adaptive(128);
+        let mut running = Vec::new();
         for (micros_each, expected) in [(50, 128), (10_000, 10), (1_000_000, 4), (8_000, 7)] {
             for _ in 0..300 {
                 running

@@ -73,7 +73,8 @@ pub fn open_drive_io(dir: &Path, choice: Choice) -> Result<Opened, Error> {
 /// have ended.
 pub fn open_drive_io_with(dir: &Path, choice: Choice, settings: Settings) -> Result<Opened, Error> {
     let prepared = Prepared::new(dir, settings)?;
-    let (label, direct) = (prepared.label().to_owned(), prepared.is_direct());
+    let label = prepared.label().to_owned();
+    let direct = prepared.is_direct();
     let (backend, io, reason) = start(choice, prepared)?;
     set_backend(&label, backend.as_str());
     let why_not_uring = reason.map(|reason| reason.to_string());

@@ -58,7 +58,8 @@ impl AsFd for OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        let (fd, on_close) = (self.fd.take(), self.on_close.get_mut().take());
+        let fd = self.fd.take();
+        let on_close = self.on_close.get_mut().take();
         let common = Arc::clone(&self.common);
         // The last close of a removed file frees its extents, which takes long; a ring's thread
         // must not wait for that.

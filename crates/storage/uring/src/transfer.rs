@@ -226,7 +226,8 @@ mod tests {
             answers in proptest::collection::vec(0usize..8 * ALIGN, 50..51),
         ) {
             let mut progress = Progress::new(Direction::Write, n_pages * ALIGN);
-            let (mut pages_done, mut ended) = (0, false);
+            let mut pages_done = 0;
+            let mut ended = false;
             for answer in answers {
                 let answer = answer.min((n_pages - pages_done) * ALIGN);
                 pages_done += answer / ALIGN;

@@ -15,7 +15,8 @@ impl TableMetadata {
         let heads: HashSet<i64> = branches.map(|(_, head)| head.snapshot_id).collect();
         let mut moves = self.snapshot_log.windows(2).rev();
         let to = moves.find_map(|pair| {
-            let (from, to) = (pair[0].snapshot_id, pair[1].snapshot_id);
+            let from = pair[0].snapshot_id;
+            let to = pair[1].snapshot_id;
             ancestry.ancestors(from).next().filter(|s| s.operation() == Some("replace"))?;
             let descends =
                 |id: i64, ancestor: i64| ancestry.ancestors(id).any(|s| s.id == ancestor);
@@ -40,7 +41,8 @@ impl TableMetadata {
     /// The branches other than `main` that descend from a snapshot, each with whether it has changed
     /// rows since. Those with the oldest heads come first.
     fn branches_from(&self, base: i64) -> Vec<(&str, bool)> {
-        let (mut later, mut changed) = (HashMap::from([(base, 0)]), HashSet::new());
+        let mut later = HashMap::from([(base, 0)]);
+        let mut changed = HashSet::new();
         // A snapshot is added after its parent.
         for (order, snapshot) in (1_usize..).zip(&self.snapshots) {
             if let Some(parent) = snapshot.parent_id.filter(|id| later.contains_key(id)) {

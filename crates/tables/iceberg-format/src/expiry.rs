@@ -43,7 +43,8 @@ impl TableMetadata {
         });
         let mut kept: HashSet<i64> = self.read_since(retention.read_since_ms).collect();
         kept.extend(&sinks.snapshots);
-        let (mut reachable, mut visited) = (HashSet::new(), HashSet::new());
+        let mut reachable = HashSet::new();
+        let mut visited = HashSet::new();
         for (_, target) in refs {
             kept.insert(target.snapshot_id);
             if !target.is_tag {

@@ -116,7 +116,8 @@ impl TableMetadata {
     pub(crate) fn to_json_after(&self, base: Option<&Self>) -> Result<String, Error> {
         let n_parts = |table: &Self| table.counts().iter().map(|(_, n)| n).sum::<usize>();
         let has_grown = base.is_none_or(|base| n_parts(self) > n_parts(base));
-        let (json, reserved) = (self.to_json(), if has_grown { RESERVED_BYTES } else { 0 });
+        let json = self.to_json();
+        let reserved = if has_grown { RESERVED_BYTES } else { 0 };
         match json.len() + reserved {
             0..=METADATA_BYTES_MAX => Ok(json),
             _ => Err(self.bytes_limit(json.len()).reached("commit")),

@@ -112,7 +112,8 @@ impl TableMetadata {
         if retention_ms == 0 {
             return found;
         }
-        let (ancestry, mut visited) = (Ancestry::of(self), HashSet::new());
+        let ancestry = Ancestry::of(self);
+        let mut visited = HashSet::new();
         let others = self.refs.iter().filter(|(name, target)| *name != MAIN && !target.is_tag);
         for (branch, head) in self.refs.get_key_value(MAIN).into_iter().chain(others) {
             // History that branches share is read once.
@@ -146,7 +147,8 @@ impl TableMetadata {
     /// A refusal fails the client's whole expiry. So this applies only to a table that sets
     /// [`SINK_RETENTION_HOURS`] itself.
     pub fn check_sinks(&self, updates: &[TableUpdate], now_ms: i64) -> Result<(), Error> {
-        let (mut removed, mut dropped) = (HashSet::<i64>::new(), HashSet::new());
+        let mut removed = HashSet::<i64>::new();
+        let mut dropped = HashSet::new();
         for update in updates {
             match update {
                 TableUpdate::RemoveSnapshots(ids) => removed.extend(ids),
@@ -159,7 +161,8 @@ impl TableMetadata {
         if removed.is_empty() || !self.properties.contains_key(SINK_RETENTION_HOURS) {
             return Ok(());
         }
-        let (ancestry, found) = (Ancestry::of(self), self.sink_positions(now_ms));
+        let ancestry = Ancestry::of(self);
+        let found = self.sink_positions(now_ms);
         for of_branch in found.positions.chunk_by(|a, b| a.branch == b.branch) {
             let position = &of_branch[of_branch.len() - 1];
             let head = self.refs[position.branch].snapshot_id;
@@ -190,13 +193,16 @@ impl TableMetadata {
 /// Its predecessor then needs no position. Copies of one job that run side by side look the same,
 /// except that their commits alternate, so the snapshots that show this are kept too.
 fn last_commits<'a>(chain: &[&'a Snapshot]) -> Vec<(Sink<'a>, usize, usize)> {
-    let (mut last, mut seen) = (Vec::new(), HashSet::new());
-    let (mut next_of_operator, mut alternates_at) = (HashMap::new(), HashMap::new());
+    let mut last = Vec::new();
+    let mut seen = HashSet::new();
+    let mut next_of_operator = HashMap::new();
+    let mut alternates_at = HashMap::new();
     for (at, snapshot) in chain.iter().copied().enumerate() {
         let Some(sink) = Sink::of(snapshot) else {
             continue;
         };
-        let (is_last, mut is_continued) = (seen.insert(sink), false);
+        let is_last = seen.insert(sink);
+        let mut is_continued = false;
         if let (Sink::Flink { job, operator }, Some(own)) = (sink, checkpoint(snapshot))
             && let Some((next_job, next)) = next_of_operator.insert(operator, (job, own))
             && next_job != job

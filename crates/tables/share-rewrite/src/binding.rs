@@ -184,9 +184,11 @@ fn compare(plan: &Plan, binding: &Binding) -> Result<Option<String>, Error> {
     if binding.table != plan.table_id() {
         return Err(closed(plan.version, "another table has replaced it"));
     }
-    let (now, mut unmatched) = (named_columns(plan, binding.hidden.is_none()), None);
+    let now = named_columns(plan, binding.hidden.is_none());
+    let mut unmatched = None;
     if let Some(hidden) = &binding.hidden {
-        let (bound, given) = (&hidden.columns, &plan.projection.hidden);
+        let bound = &hidden.columns;
+        let given = &plan.projection.hidden;
         hidden
             .verify(plan, |name| bound.contains_key(name))
             .map_err(|why| closed(plan.version, &why))?;
@@ -236,7 +238,8 @@ impl Rewriter {
             };
             let plan = plan_at(At::Latest).await?;
             plan.check_partition_filter()?;
-            let (mut others, mut versions) = (Vec::new(), Vec::from_iter(published));
+            let mut others = Vec::new();
+            let mut versions = Vec::from_iter(published);
             if let Some(earlier) = parse(earlier, 0).ok().filter(|b| b.table == plan.table_id()) {
                 versions.extend(earlier.hidden.is_none().then_some(earlier.version));
                 others.extend(earlier.hidden);

@@ -276,7 +276,8 @@ impl Cache {
         encryption: Option<Sse>,
     ) -> Result<(), Error> {
         let text = serde_json::to_vec(entry).map_err(internal)?;
-        let (size, always) = (Some(text.len() as u64), Precondition::default());
+        let size = Some(text.len() as u64);
+        let always = Precondition::default();
         let put = self.put((ENTRIES, id), (always, encryption), size, body_of(text));
         put.await.map(drop)
     }

@@ -100,8 +100,10 @@ pub(crate) async fn survey(
     request: ChangesView,
     head: &mut Plan,
 ) -> Result<(BTreeMap<u64, Arc<Plan>>, Pairs), Error> {
-    let (reader, start) = (&context.reader, commits.first.version);
-    let (mut plans, mut pairs) = (BTreeMap::new(), Pairs::default());
+    let reader = &context.reader;
+    let start = commits.first.version;
+    let mut plans = BTreeMap::new();
+    let mut pairs = Pairs::default();
     if head.iceberg.is_none() {
         let first = context.plan(&commits.first).await?;
         plans = plans_of(reader, commits, request.client, &context.options).await?;
@@ -139,11 +141,13 @@ pub(crate) async fn plans_of(
     let Some(mut states) = reader.states_for(commits, client).await? else {
         return Ok(BTreeMap::new());
     };
-    let (mut plans, mut schema_bytes) = (Vec::new(), 0);
+    let mut plans = Vec::new();
+    let mut schema_bytes = 0;
     // Read to the end also past a closed version: the kernel logs a cancelled read as an error.
     while let Some(change) = states.next().await.transpose()? {
         if let Changed::Metadata(metadata) = change.what {
-            let (start, end) = (commits.first.version, change.version);
+            let start = commits.first.version;
+            let end = change.version;
             schema_bytes += metadata.schema_string.len();
             if schema_bytes > SCHEMA_BYTES_MAX {
                 return Err(Error::TooManyVersions { start, end });

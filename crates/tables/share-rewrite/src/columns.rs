@@ -50,7 +50,8 @@ impl<'a> Columns<'a> {
 
     /// The table's top-level columns, as far as they are among these. Strings stay views if they were read as such.
     pub(crate) fn of(&self, stored: &StructArray) -> Result<Vec<Option<ArrayRef>>, Error> {
-        let (plan, unfit) = (self.source.plan, |error| self.source.file.mismatch(&error));
+        let plan = self.source.plan;
+        let unfit = |error| self.source.file.mismatch(&error);
         if self.source.files.cancel.is_cancelled() {
             return Err(Error::Cancelled);
         }
@@ -88,7 +89,8 @@ impl Columns<'_> {
 impl RowFilter for Columns<'_> {
     fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error> {
         let len = lower.num_rows();
-        let (lower, upper) = (self.of(&lower.into())?, self.of(&upper.into())?);
+        let lower = self.of(&lower.into())?;
+        let upper = self.of(&upper.into())?;
         self.pass_any(len, |condition, may_pass| {
             for (group, may_pass) in may_pass.iter_mut().enumerate() {
                 *may_pass &= condition.may_be_within(true, [&lower, &upper], group);
@@ -98,7 +100,8 @@ impl RowFilter for Columns<'_> {
     }
 
     fn count(&self, rows: RecordBatch) -> Result<usize, Error> {
-        let (len, columns) = (rows.num_rows(), self.of(&rows.into())?);
+        let len = rows.num_rows();
+        let columns = self.of(&rows.into())?;
         let passes = self.pass_any(len, |condition, passes| condition.apply(&columns, passes))?;
         Ok(passes.iter().filter(|passes| **passes).count())
     }

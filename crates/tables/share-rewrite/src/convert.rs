@@ -55,7 +55,8 @@ pub(crate) fn column(
 
 fn convert(field: &Field, target: &DataType, stored: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let mismatch = || {
-        let (name, found) = (&field.name, stored.data_type());
+        let name = &field.name;
+        let found = stored.data_type();
         ArrowError::CastError(format!("column '{name}' is stored as {found}"))
     };
     if *stored.data_type() == DataType::Null {
@@ -147,7 +148,9 @@ pub(crate) fn of_partition(text: Option<&str>, target: &DataType) -> Option<Arra
 /// Whether a reader that goes by names gets these columns from a file as they are, and nothing else is in it. With
 /// `needs_all`, the file must have them all, in this order.
 pub(crate) fn is_plain(columns: &[(&Field, &DataType)], stored: &Fields, needs_all: bool) -> bool {
-    let (mut n_found, mut last, mut is_reordered) = (0, None, false);
+    let mut n_found = 0;
+    let mut last = None;
+    let mut is_reordered = false;
     let Ok(positions) = locate(columns.iter().map(|(field, _)| *field), stored) else {
         return false;
     };
@@ -196,7 +199,8 @@ fn has_only_nested(field: &Field, stored: &DataType) -> bool {
 
 fn has_type(field: &Field, target: &DataType, stored: &DataType) -> bool {
     use DataType as D;
-    let (fields, found) = (field.children(), children(stored));
+    let fields = field.children();
+    let found = children(stored);
     let is_same_layout = match (target, stored) {
         (D::Struct(_), D::Struct(stored)) => {
             let is_in_order = |at: Vec<_>| at.into_iter().eq((0..stored.len()).map(Some));
@@ -233,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_self_contained_file_has_all_columns_in_order() {
-        let (a, b) = (Field::primitive("a", "long"), Field::primitive("b", "long"));
+        let a = Field::primitive("a", "long");
+        let b = Field::primitive("b", "long");
         let columns = [(&a, &DataType::Int64), (&b, &DataType::Int64)];
         assert!(is_plain(&columns, &file(&["a", "b"]), true));
         for other in [file(&["a"]), file(&["b", "a"])] {

@@ -135,7 +135,8 @@ impl Context {
         file: &SourceFile,
         identity: Option<u64>,
     ) -> Result<Found, Error> {
-        let ((bucket, key), store) = (file.locate(&self.table)?, self.reader.table_store());
+        let (bucket, key) = file.locate(&self.table)?;
+        let store = self.reader.table_store();
         let facts = match self.options.head.as_ref().and_then(|head| head.files.as_ref()) {
             Some(files) if self.table.files_view != ReadView::Live => {
                 files.find(store, &bucket, &key).await?
@@ -204,8 +205,10 @@ impl Context {
         read: fn(&Located<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let _permit = self.rewriter.footers.acquire().await.map_err(internal)?;
-        let (files, object) = (self.files_of(&found.bucket, found.identity), found.object.clone());
-        let (plan, file) = (Arc::clone(plan), file.clone());
+        let files = self.files_of(&found.bucket, found.identity);
+        let object = found.object.clone();
+        let plan = Arc::clone(plan);
+        let file = file.clone();
         let work = move |cancel: &Cancel| {
             read(&Located { plan: &plan, file: &file, files: files.until(cancel), object })
         };
@@ -302,8 +305,8 @@ impl Job {
 
     /// Its source, for a thread of the table reader. An object that has replaced it is not read.
     pub(crate) fn located(&self, cancel: &Cancel) -> Located<'_> {
-        let (files, object) =
-            (self.context.files_of(&self.bucket, self.identity).until(cancel), self.object.clone());
+        let files = self.context.files_of(&self.bucket, self.identity).until(cancel);
+        let object = self.object.clone();
         Located { plan: &self.plan, file: &self.file, files, object }
     }
 
@@ -350,7 +353,8 @@ impl Job {
 
     /// In a cluster, the entry of a large file from the cache or from the file's owner.
     async fn entry_from_owner(&self) -> Result<Option<Entry>, Error> {
-        let (rewriter, rules) = (&self.context.rewriter, &self.context.options);
+        let rewriter = &self.context.rewriter;
+        let rules = &self.context.options;
         let cluster = rewriter.cluster.get().filter(|_| self.object.size >= DELEGATED_BYTES_MIN);
         let Some((cluster, table)) = cluster.zip(rules.table_id) else {
             return Ok(None);
@@ -377,8 +381,8 @@ impl Job {
         object: SourceObject,
         Written { size, etag, stats, patched }: Written,
     ) -> Entry {
-        let (mut arguments, properties) =
-            (self.context.options.arguments.clone(), self.plan.spec.properties());
+        let mut arguments = self.context.options.arguments.clone();
+        let properties = self.plan.spec.properties();
         // An Iceberg table keeps no earlier properties, with which an evicted file could be written again.
         if self.plan.iceberg.is_some() && properties.len() <= PROPERTIES_MAX {
             arguments.write_properties = Some(properties.clone());
@@ -410,7 +414,8 @@ impl Job {
 
     /// The copy is encrypted as if it were written beside its source.
     pub(crate) async fn encryption(&self) -> Result<Option<Sse>, Error> {
-        let (engine, key) = (&self.context.rewriter.cache.engine, &self.object.key);
+        let engine = &self.context.rewriter.cache.engine;
+        let key = &self.object.key;
         let store = self.context.files_of(&self.bucket, self.identity).store;
         let source = store.encryption(&self.bucket, key).await?;
         let name = BucketName::new(&self.bucket).map_err(internal)?;
@@ -457,10 +462,12 @@ impl Job {
 
     /// Writes it as an object of its own, with a permit for a rewrite.
     pub(crate) async fn run(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> Result<Entry, Error> {
-        let (rewriter, encryption) = (&self.context.rewriter, self.encryption().await?);
+        let rewriter = &self.context.rewriter;
+        let encryption = self.encryption().await?;
         let written = counted(Box::pin(self.write(encryption.clone()))).await?;
         drop(permit);
-        let (cache, entry) = (&rewriter.cache, self.entry_of(written).await?);
+        let cache = &rewriter.cache;
+        let entry = self.entry_of(written).await?;
         cache.put_entry(&self.name, &entry, encryption).await?;
         rewriter.erase_if_dropped(&self.context.source).await?;
         cache.make_room(&self.name, entry.size).await?;
@@ -473,7 +480,8 @@ impl Job {
     ) -> (BoxFuture<'_, Result<Option<Written>, Error>>, mpsc::Receiver<Bytes>) {
         let (sink, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
         let rewrite = async move {
-            let (reader, job) = (&self.context.reader, Arc::clone(self));
+            let reader = &self.context.reader;
+            let job = Arc::clone(self);
             let rewrite =
                 move |cancel: &Cancel| output::rewrite(&job.located(cancel), &job.selection, &sink);
             reader.run_blocking(REWRITE_DEADLINE, rewrite).await

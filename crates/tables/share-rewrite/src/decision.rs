@@ -50,7 +50,8 @@ impl Plan {
             return Ok(Some(true));
         }
         let constants = self.constants(file)?;
-        let (mut passes, mut is_decided) = ([true], true);
+        let mut passes = [true];
+        let mut is_decided = true;
         for condition in &self.conditions {
             let mut columns = condition.columns.iter();
             match columns.all(|path| constants[path[0]].is_some()) {
@@ -112,8 +113,9 @@ struct Failing<'a>(&'a Columns<'a>, &'a Condition);
 
 impl RowFilter for Failing<'_> {
     fn may_pass(&self, lower: RecordBatch, upper: RecordBatch) -> Result<Vec<bool>, Error> {
-        let (len, lower, upper) =
-            (lower.num_rows(), self.0.of(&lower.into())?, self.0.of(&upper.into())?);
+        let len = lower.num_rows();
+        let lower = self.0.of(&lower.into())?;
+        let upper = self.0.of(&upper.into())?;
         Ok((0..len).map(|group| self.1.may_be_within(false, [&lower, &upper], group)).collect())
     }
 
@@ -125,7 +127,8 @@ impl RowFilter for Failing<'_> {
 impl Located<'_> {
     /// Whether it has rows, and all of them pass the plan's only condition. Blocks.
     fn confirms(&self) -> Result<bool, Error> {
-        let (plan, reader) = (self.plan, ParquetReader::open(&self.files, &self.object)?);
+        let plan = self.plan;
+        let reader = ParquetReader::open(&self.files, &self.object)?;
         let positions =
             self.stored_columns(Some(&reader))?.and_then(|stored| self.positions(&stored));
         let Some((positions, columns)) =
@@ -138,7 +141,8 @@ impl Located<'_> {
                 .chunks_of(root)
                 .all(|chunk| chunk.statistics().and_then(|s| s.null_count_opt()) == Some(0))
         };
-        let (failing, mut has_failed) = (Failing(&columns, &plan.conditions[0]), false);
+        let failing = Failing(&columns, &plan.conditions[0]);
+        let mut has_failed = false;
         let may_skip = plan.read.iter().all(|at| positions[*at].is_some_and(has_no_nulls));
         let read = self.read(
             &columns.fields(),
@@ -164,8 +168,9 @@ impl Context {
         file: &mut SourceFile,
         row: &FileRow<'_>,
     ) -> Result<bool, Error> {
-        let (constants, mut decision, mut found) =
-            (plan.constants(file)?, Decision::default(), None);
+        let constants = plan.constants(file)?;
+        let mut decision = Decision::default();
+        let mut found = None;
         for condition in &plan.conditions {
             let mut holds = condition.columns.iter().all(|path| constants[path[0]].is_some());
             if !holds && plan.suggests_all(condition, file, row) {

@@ -80,7 +80,8 @@ impl Rewriter {
         request: Request,
     ) -> Result<Option<Entry>, Error> {
         let view = self.cache.gateway.metadata().control(Freshness::Confirmed).await;
-        let (holders, source) = (holders(&view.map_err(unavailable)?)?, &request.entry.object);
+        let holders = holders(&view.map_err(unavailable)?)?;
+        let source = &request.entry.object;
         let owner = holders.of(&source.bucket, &source.key);
         let owner = owner.filter(|owner| *owner != cluster.node);
         let Some((owner, _permit)) = owner.zip(cluster.calls.try_acquire().ok()) else {

@@ -56,8 +56,8 @@ struct Downloads(Arc<Rewriter>);
 impl VirtualFiles for Downloads {
     async fn find(&self, grant: &Grant, path: &str) -> Result<Box<dyn VirtualFile>, ErrorClass> {
         let vector = VirtualVector::parse(path).ok_or(ErrorClass::NotFound)?;
-        let (Granted { view, table, .. }, reader) =
-            (self.0.granted_table(grant.table_id).await?, &self.0.reader);
+        let Granted { view, table, .. } = self.0.granted_table(grant.table_id).await?;
+        let reader = &self.0.reader;
         let at = match &vector {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),

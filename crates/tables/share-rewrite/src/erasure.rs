@@ -87,7 +87,8 @@ impl Cache {
 
     /// Deletes the objects directly in a folder.
     async fn empty(&self, folder: &str) -> Result<Erased, Error> {
-        let (mut erased, mut next) = (Erased::default(), Some(String::new()));
+        let mut erased = Erased::default();
+        let mut next = Some(String::new());
         while let Some(page) = self.page((folder, "/"), &mut next).await? {
             self.delete_all(&page.objects).await?;
             erased.files += page.objects.len() as u64;
@@ -130,8 +131,9 @@ impl Rewriter {
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (view, mut tables, mut folders) =
-                (self.catalog().await?, Vec::new(), BTreeSet::new());
+            let view = self.catalog().await?;
+            let mut tables = Vec::new();
+            let mut folders = BTreeSet::new();
             view.for_each_shared_table(|_, table| {
                 tables.push((folder_of(&table.source), locations_of(&view, &table)));
             })?;
@@ -209,8 +211,9 @@ impl Rewriter {
 
     /// Whether a view has the object. The key of an encrypted one must be usable too.
     async fn is_readable(&self, object: &SourceObject, view: ReadView) -> Result<bool, Error> {
-        let (store, bucket, key) =
-            (self.reader.table_store().with_view(view), &object.bucket, &object.key);
+        let store = self.reader.table_store().with_view(view);
+        let bucket = &object.bucket;
+        let key = &object.key;
         let facts = match object.is_encrypted {
             true => store.read(bucket, key, Some(0..1)).await.map(|read| read.0),
             false => store.head(bucket, key).await,

@@ -146,7 +146,8 @@ impl Cache {
             let (mut bytes, oldest) = self.list(bucket, folder, &ages).await?;
             let is_all = oldest.len() < CANDIDATES_MAX;
             let goal = if bytes > limit { limit - limit / SLACK } else { limit };
-            let (mut items, mut is_done) = (Vec::new(), is_all);
+            let mut items = Vec::new();
+            let mut is_done = is_all;
             for candidate in oldest.into_iter().filter(|c| c.key != spared) {
                 if candidate.is_current && bytes <= goal {
                     is_done = true;
@@ -176,7 +177,8 @@ impl Cache {
         folder: &str,
         ages: &Range<Duration>,
     ) -> Result<(u64, Vec<Candidate>), Error> {
-        let (mut bytes, mut oldest) = (0, BinaryHeap::new());
+        let mut bytes = 0;
+        let mut oldest = BinaryHeap::new();
         let mut next = Some(String::new());
         while let Some(after) = next {
             let request = ListObjects {

@@ -41,7 +41,8 @@ impl Plan {
 
     /// The same with only some of its conditions and written columns, but with its own fingerprint.
     pub(crate) fn narrowed(&self, conditions: &[u64], written: Vec<usize>) -> Result<Self, Error> {
-        let (mut plan, mut ids) = (self.clone(), HashSet::new());
+        let mut plan = self.clone();
+        let mut ids = HashSet::new();
         if let Some(layout) = &mut plan.layout {
             let root = layout.descriptor.root_schema();
             let fields =
@@ -69,7 +70,8 @@ impl Plan {
         conditions: &[u64],
         written: Vec<usize>,
     ) -> Result<Arc<Self>, Error> {
-        let (choice, mut known) = ((conditions.to_vec(), written), self.file_plans.0.lock());
+        let choice = (conditions.to_vec(), written);
+        let mut known = self.file_plans.0.lock();
         if let Some(plan) = known.get(&choice) {
             return Ok(Arc::clone(plan));
         }

@@ -17,14 +17,15 @@ impl Plan {
         options: &Rules,
         prunes_before_copy: bool,
     ) -> TableSchema {
-        let (filters, projection) = (Restrictions::of(options).filters, &self.projection);
+        let filters = Restrictions::of(options).filters;
+        let projection = &self.projection;
         let hides_rows = rewrites_files(options)
             && (filters.withholds_rows_within_files()
                 || (self.iceberg.is_some() && filters.withholds_rows())
                 || self.check_partition_filter().is_err()
                 || source.may_have_deletion_vectors());
-        let (mut schema, of_copies) =
-            (source.schema.clone(), self.spec.bound_lengths().collect::<HashMap<_, _>>());
+        let mut schema = source.schema.clone();
+        let of_copies = self.spec.bound_lengths().collect::<HashMap<_, _>>();
         schema.columns.retain_mut(|column| {
             let is_shared = projection
                 .shared

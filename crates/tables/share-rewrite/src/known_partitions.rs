@@ -56,7 +56,8 @@ impl KnownPartitions {
         partition: &Partition,
     ) -> Result<bool, Error> {
         let latest = rewriter.open(&self.table, At::Latest).await?;
-        let (view, mut files) = (latest.view(None).await?, latest.files(Uuid::nil(), false).await?);
+        let view = latest.view(None).await?;
+        let mut files = latest.files(Uuid::nil(), false).await?;
         while let Some(SourceItem::Files(batch, _)) = files.next(&view).await? {
             for at in 0..batch.n_files() {
                 let own = SourceFile::of(&batch.files.row(at), None).partition_values;

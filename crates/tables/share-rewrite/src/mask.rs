@@ -134,7 +134,8 @@ mod tests {
 
     /// Also checks what becomes of a null.
     fn masked(kind: &str, mask: &str, value: &str, key: u8) -> String {
-        let (mut field, mask) = (Field::primitive("c", kind), mask.parse::<Mask>().unwrap());
+        let mut field = Field::primitive("c", kind);
+        let mask = mask.parse::<Mask>().unwrap();
         let type_of = |field: &Field| field.to_arrow(LocalTimes::Kept).unwrap().data_type().clone();
         let values = cast(&StringArray::from(vec![Some(value), None]), &type_of(&field)).unwrap();
         retype(&mask, &mut field).unwrap();

@@ -83,7 +83,8 @@ impl Rewriter {
     /// Why the history or the start version of a shared table is not what its owner set. `None` also if it can't be read.
     pub fn history_warning<'a>(&'a self, table: &'a SharedTable) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
-            let (options, start) = (&table.options, table.start_version);
+            let options = &table.options;
+            let start = table.start_version;
             let (latest, is_renumbered) = match &table.source {
                 _ if !table.history && start == 0 => return None,
                 TableSource::Delta { bucket, location } => {
@@ -108,7 +109,8 @@ impl Rewriter {
             } else {
                 return None;
             };
-            let (schema, name) = (&table.schema, &table.name);
+            let schema = &table.schema;
+            let name = &table.name;
             let quoted = lakeport_diagnostics::shell_word(&format!("{schema}/{name}"));
             Some(format!(
                 "table '{schema}.{name}': {why}. Have recipients restart their streams, and set the start version again with \

@@ -77,7 +77,8 @@ fn change_type(source: &Located<'_>) -> Option<Field> {
 }
 
 pub(crate) fn schema_of(source: &Located<'_>) -> Result<SchemaRef, Error> {
-    let (plan, change_type) = (source.plan, change_type(source));
+    let plan = source.plan;
+    let change_type = change_type(source);
     let written = plan.written.iter().map(|at| &plan.projection.fields[*at]);
     let columns = written.chain(&change_type);
     let columns = columns.map(|field| field.to_arrow(plan.times));
@@ -90,7 +91,8 @@ pub(crate) fn decode(
     filters: Vec<&[Condition]>,
     each: &mut dyn FnMut(Decoded) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (columns, change_type) = (Columns::new(source, &source.plan.read)?, change_type(source));
+    let columns = Columns::new(source, &source.plan.read)?;
+    let change_type = change_type(source);
     let mut wanted = columns.fields();
     wanted.extend(&change_type);
     let filter = Columns::of_filters(source, filters)?;
@@ -98,7 +100,8 @@ pub(crate) fn decode(
         &wanted,
         filter.as_ref().map(|filter| (filter, filter as &dyn RowFilter)),
         &mut |first, batch| {
-            let (n_rows, stored) = (batch.num_rows(), StructArray::from(batch));
+            let n_rows = batch.num_rows();
+            let stored = StructArray::from(batch);
             let change_type = change_type.as_ref().map(|field| {
                 let position = convert::locate([field], stored.fields())?[0];
                 convert::column(field, &DataType::Utf8, &stored, position)
@@ -116,7 +119,8 @@ pub(crate) fn read(
     selection: &Selection,
     each: EachRows<'_>,
 ) -> Result<(), Error> {
-    let (output, filter) = (Output::new(source, selection)?, source.plan.conditions.as_slice());
+    let output = Output::new(source, selection)?;
+    let filter = source.plan.conditions.as_slice();
     decode(source, vec![filter], &mut |batch| each(output.rows(&batch, None)?))
 }
 
@@ -178,8 +182,8 @@ fn copy_chunks(
     if !may_copy_chunks(plan, selection, source.object.size) || source.file.is_change_data {
         return Ok(None);
     }
-    let (reader, schema) =
-        (ParquetReader::open(&source.files, &source.object)?, schema_of(source)?);
+    let reader = ParquetReader::open(&source.files, &source.object)?;
+    let schema = schema_of(source)?;
     let roots = convert::locate(plan.written.iter().map(|at| &plan.fields[*at]), reader.columns());
     let roots: Option<Vec<usize>> = roots.ok().and_then(|roots| roots.into_iter().collect());
     let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
@@ -206,7 +210,9 @@ pub(crate) fn encode<'a>(
     sink: impl Write + Send,
     produce: impl FnOnce(EachRows<'_>) -> Result<(), Error>,
 ) -> Result<Option<String>, Error> {
-    let (mut sink, mut writer, mut is_misread) = (Some(sink), None, false);
+    let mut sink = Some(sink);
+    let mut writer = None;
+    let mut is_misread = false;
     produce(&mut |rows: RecordBatch| {
         if rows.num_rows() == 0 {
             return Ok(());

@@ -40,9 +40,12 @@ pub(crate) async fn store(copies: Vec<Member>) -> Result<Vec<Entry>, Error> {
     let Some(first) = copies.first().map(|(job, _)| Arc::clone(job)) else {
         return Ok(Vec::new());
     };
-    let (rewriter, encryption) = (&first.context.rewriter, first.encryption().await?);
+    let rewriter = &first.context.rewriter;
+    let encryption = first.encryption().await?;
     let bytes_max = PACK_BYTES_MAX.min(rewriter.cache.limit().await? / PACKS_MIN);
-    let (mut packs, mut members, mut size) = (Vec::new(), Vec::new(), 0);
+    let mut packs = Vec::new();
+    let mut members = Vec::new();
+    let mut size = 0;
     for copy in copies {
         let len = copy.1.bytes.len() as u64;
         if size > 0 && size + len > bytes_max {
@@ -65,29 +68,34 @@ impl Job {
         members: Vec<Member>,
         encryption: Option<Sse>,
     ) -> Result<Vec<Entry>, Error> {
-        let (context, cache) = (&self.context, &self.context.rewriter.cache);
-        let (mut pieces, mut layout, mut name) =
-            (Vec::<Bytes>::new(), String::new(), String::new());
+        let context = &self.context;
+        let cache = &self.context.rewriter.cache;
+        let mut pieces = Vec::<Bytes>::new();
+        let mut layout = String::new();
+        let mut name = String::new();
         for (job, file) in members.iter().filter(|(_, file)| !file.bytes.is_empty()) {
             layout.push_str(&format!("{}-{}-{},", job.id, file.etag, file.bytes.len()));
             pieces.push(file.bytes.clone());
             name.clone_from(&job.name);
         }
-        let (size, is_pack) =
-            (pieces.iter().map(Bytes::len).sum::<usize>() as u64, pieces.len() > 1);
+        let size = pieces.iter().map(Bytes::len).sum::<usize>() as u64;
+        let is_pack = pieces.len() > 1;
         if is_pack {
             let id = format!("pack-{}", context.hash(&[layout.as_bytes()]).to_hex());
             name = name_of(&context.source, &id);
         }
         if size > 0 {
-            let (how, body) = ((Precondition::default(), encryption.clone()), stream::iter(pieces));
+            let how = (Precondition::default(), encryption.clone());
+            let body = stream::iter(pieces);
             cache.put((FILES, &name), how, Some(size), Box::pin(body.map(Ok))).await?;
         }
         if is_pack {
             self.keep_pack(&name).await?;
             metrics::counter!("lakeport_sharing_rewrite_packs_total").increment(1);
         }
-        let (mut entries, mut offset, object) = (Vec::new(), 0, self.source_object().await?);
+        let mut entries = Vec::new();
+        let mut offset = 0;
+        let object = self.source_object().await?;
         for (job, Encoded { bytes, etag, stats }) in members {
             let mut entry = job.entry_with(
                 object.clone(),
@@ -128,9 +136,11 @@ impl Rewriter {
         (pack, size): (&Packed, u64),
         range: &Range<u64>,
     ) -> Result<Option<Body>, Error> {
-        let (rewriter, name) = (Arc::clone(self), pack.name.clone());
+        let rewriter = Arc::clone(self);
+        let name = pack.name.clone();
         let open = move |range: Range<u64>| -> Opening {
-            let (rewriter, key) = (Arc::clone(&rewriter), name.clone());
+            let rewriter = Arc::clone(&rewriter);
+            let key = name.clone();
             Box::pin(async move {
                 let found = rewriter.cache.get(FILES, &key, range).await;
                 let found = found.map_err(|e| StoreError::Unavailable { what: e.to_string() })?;

@@ -26,7 +26,8 @@ fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
 }
 
 fn runs_of(parts: &[Part], range: &Range<u64>) -> Vec<Run> {
-    let (mut runs, mut position) = (Vec::<Run>::new(), 0);
+    let mut runs = Vec::<Run>::new();
+    let mut position = 0;
     for part in parts {
         let [from, to] =
             [range.start, range.end].map(|at| at.saturating_sub(position).min(part.size()));
@@ -56,7 +57,8 @@ fn runs_of(parts: &[Part], range: &Range<u64>) -> Vec<Run> {
 
 impl Run {
     async fn read(self, opening: Option<Opening>) -> Result<Body, StoreError> {
-        let (mut stored, span) = (Bytes::new(), self.span.unwrap_or_default());
+        let mut stored = Bytes::new();
+        let span = self.span.unwrap_or_default();
         if let Some(opening) = opening {
             let body = opening.await?;
             if self.parts.len() == 1 {
@@ -100,8 +102,9 @@ mod tests {
         let object = Bytes::from_iter((0..=250_u8).cycle().take(1 << 20));
         let text = || Part::Generated(Bytes::from_static(b"PAR1"));
         let [a, b, c, d] = [50..60, 10..20, 100..400_000, 900_000..900_003].map(Part::Stored);
-        let (parts, mut file, mut edges) =
-            ([text(), a, text(), b, c, text(), d, text()], Vec::new(), vec![0]);
+        let parts = [text(), a, text(), b, c, text(), d, text()];
+        let mut file = Vec::new();
+        let mut edges = vec![0];
         for part in &parts {
             file.extend_from_slice(&match part {
                 Part::Generated(bytes) => bytes.clone(),

@@ -91,7 +91,8 @@ impl Passes {
 impl Job {
     /// Equal for jobs that decode the same values into the same positions, whatever their shares, filters and masks.
     fn queue_key(&self) -> blake3::Hash {
-        let (plan, file) = (&self.plan, &self.file);
+        let plan = &self.plan;
+        let file = &self.file;
         // Without a filter, a copy is as large as its source, and may need no decoding.
         if !plan.is_plain || plan.conditions.is_empty() {
             return blake3::hash(self.name.as_bytes());
@@ -127,7 +128,8 @@ impl Rewriter {
         needs_file: bool,
     ) -> Vec<oneshot::Receiver<Outcome>> {
         let keys: Vec<_> = jobs.iter().map(|job| job.queue_key()).collect();
-        let (mut queues, mut outcomes) = (self.passes.queues.lock(), Vec::new());
+        let mut queues = self.passes.queues.lock();
+        let mut outcomes = Vec::new();
         for (key, job) in keys.into_iter().zip(jobs) {
             let queue = queues.entry(key).or_insert_with(|| {
                 let values = &job.context.options.arguments;
@@ -181,7 +183,8 @@ impl Queue {
 
     /// Serves the first copies. An error is for all that are still queued.
     async fn turn(&self, first: &Job, needs_file: bool) -> Result<(), Error> {
-        let (rewriter, cache) = (&self.rewriter, &self.rewriter.cache);
+        let rewriter = &self.rewriter;
+        let cache = &self.rewriter.cache;
         cache.check_space().await?;
         if rewriter.cluster.get().is_none() {
             let _permit = rewriter.leases.acquire().await.map_err(internal)?;
@@ -253,7 +256,8 @@ impl Queue {
         let taken: Vec<Wanted> =
             self.edit(|queue| queue.drain(..queue.len().min(COPIES_PER_PASS)).collect());
         let lookups: Vec<_> = taken.iter().map(|w| w.job.cached(w.needs_file).boxed()).collect();
-        let (found, mut missing) = (join_all(lookups).await, Vec::new());
+        let found = join_all(lookups).await;
+        let mut missing = Vec::new();
         for (wanted, found) in taken.into_iter().zip(found) {
             match found.transpose() {
                 Some(outcome) => wanted.reply(&outcome),
@@ -283,8 +287,8 @@ impl Queue {
         permit: SemaphorePermit<'_>,
     ) -> Vec<Wanted> {
         let jobs: Vec<Arc<Job>> = copies.iter().map(|wanted| Arc::clone(&wanted.job)).collect();
-        let (began, mut memory) =
-            (Instant::now(), Memory::new(OWN_BYTES, &self.rewriter.passes.pool));
+        let began = Instant::now();
+        let mut memory = Memory::new(OWN_BYTES, &self.rewriter.passes.pool);
         let work = move |cancel: &Cancel| {
             let files = split(&jobs, &mut memory, cancel)?;
             Ok((Vec::from_iter(jobs.into_iter().zip(files)), memory))

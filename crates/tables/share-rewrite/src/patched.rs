@@ -92,7 +92,8 @@ impl Located<'_> {
         &self,
         mut sink: impl Write + Send,
     ) -> Result<Option<Written>, Error> {
-        let (plan, file) = (self.plan, self.file);
+        let plan = self.plan;
+        let file = self.file;
         if file.decision.is_none()
             || !(plan.conditions.is_empty() && file.keeps_rows())
             || self.object.size < COPIED_BYTES_MIN

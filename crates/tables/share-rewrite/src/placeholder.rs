@@ -56,8 +56,8 @@ impl Placeholder {
             Ok(field.to_arrow(LocalTimes::Kept)?.with_metadata(HashMap::<_, _>::from_iter(id)))
         };
         let schema = Schema::new(stored.iter().map(column).collect::<Result<Fields, Error>>()?);
-        let (spec, mut bytes) =
-            (WriteSpec::shared_copy(&TableMetadata::default(), &stored, None), Vec::new());
+        let spec = WriteSpec::shared_copy(&TableMetadata::default(), &stored, None);
+        let mut bytes = Vec::new();
         let descriptor = plan.descriptor(&schema, &stored)?;
         let stats = FileWriter::new(&spec, &Arc::new(schema), Some(&descriptor), &mut bytes)
             .map_err(internal)?
@@ -100,7 +100,8 @@ impl Rewriter {
         let [version, is_change_data, hash, _] = name.splitn(4, '-').collect::<Vec<_>>()[..] else {
             return Err(gone(name));
         };
-        let (table, version) = (&granted.table, version.parse().map_err(|_| gone(name))?);
+        let table = &granted.table;
+        let version = version.parse().map_err(|_| gone(name))?;
         let arguments = Arguments::new(&table.options, None, self.today())?;
         let mut rules = self.rules(&granted.view, (granted.share, table), arguments).await?;
         // The changes of an Iceberg table are listed with its latest schema.

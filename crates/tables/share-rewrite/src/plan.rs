@@ -195,7 +195,8 @@ impl Plan {
         // Older Parquet readers fail on the annotations of these types, which a file's Arrow schema does not show.
         self.rewrites_all |= self.written.iter().any(|at| self.fields[*at].has_variant_or_geo());
         self.projection.fields.iter_mut().for_each(|field| schema::for_copies(field, options));
-        let (read, mut ids) = (self.read_columns(), HashSet::new());
+        let read = self.read_columns();
+        let mut ids = HashSet::new();
         for at in read.iter().filter(|_| self.is_plain) {
             self.fields[*at].to_arrow(self.times)?;
         }

@@ -82,7 +82,8 @@ impl Prefill {
         let Ok(view) = self.view().await else {
             return Ok(());
         };
-        let (names, mut tables) = (LOCAL_COPIES_PREPARE.get(&view), BTreeMap::new());
+        let names = LOCAL_COPIES_PREPARE.get(&view);
+        let mut tables = BTreeMap::new();
         if !names.is_empty() && self.rewriter.cache.engine.keeps_local_copies() {
             view.for_each_shared_table(|share, table| {
                 if is_named(&names, &share.name) {
@@ -121,7 +122,8 @@ impl Prefill {
         share: Uuid,
         table: &SharedTable,
     ) -> Result<BTreeMap<String, Arguments>, Failure> {
-        let (mut recipients, mut all) = (vec![Attributes::default()], BTreeMap::new());
+        let mut recipients = vec![Attributes::default()];
+        let mut all = BTreeMap::new();
         if !parameters(&table.options).is_empty() {
             for id in view.recipients_of_share(share, None, RECIPIENTS_MAX)? {
                 if let Some(found) = view.recipient(id)?.filter(|found| !found.is_suspended) {
@@ -146,11 +148,13 @@ impl Prefill {
         table: &SharedTable,
         progress: &mut Progress,
     ) -> Result<(), Failure> {
-        let (view, rewriter) = (self.view().await?, &self.rewriter);
+        let view = self.view().await?;
+        let rewriter = &self.rewriter;
         let (Some(map), None) = (view.map()?, view.lost_bucket(table)?) else {
             return Ok(());
         };
-        let (holders, arguments) = (map.holders(), self.arguments(&view, share, table)?);
+        let holders = map.holders();
+        let arguments = self.arguments(&view, share, table)?;
         let rules = rewriter.rules(&view, (share, table), Arguments::default()).await?;
         drop(view);
         let mut resolved = ResolvedTable { table: table.clone(), rules, epoch: 0, stream: None };
@@ -166,7 +170,8 @@ impl Prefill {
         if pending.len() == FILES_PER_ROUND {
             progress.finished = None;
         }
-        let (mut views, mut result) = (Vec::new(), Ok(()));
+        let mut views = Vec::new();
+        let mut result = Ok(());
         for arguments in arguments.into_values() {
             resolved.rules.arguments = arguments;
             // A query reports why a recipient can't read the table.
@@ -207,7 +212,8 @@ impl Prefill {
         tried: &mut HashSet<u64>,
     ) -> Result<Vec<(u64, FileBatch)>, Failure> {
         let mut files = self.rewriter.reader.files(snapshot).await?;
-        let (mut pending, mut kept) = (Vec::new(), HashSet::new());
+        let mut pending = Vec::new();
+        let mut kept = HashSet::new();
         while let Some(batch) = files.next().await.transpose()? {
             for (at, row) in batch.rows().enumerate() {
                 let file = (variant, row.path(), row.modification_time(), Vector::of(&row));

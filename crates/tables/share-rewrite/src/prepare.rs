@@ -144,8 +144,9 @@ impl Preparer {
             let Ok(Some(work)) = self.open(share, table, id.0).await else {
                 continue;
             };
-            let (table, snapshot, arguments) =
-                (&work.table, &work.snapshot, Vec::from_iter(work.arguments.keys()));
+            let table = &work.table;
+            let snapshot = &work.snapshot;
+            let arguments = Vec::from_iter(work.arguments.keys());
             let state = self.hasher.hash_one((
                 table.generation,
                 &snapshot.metadata.id,
@@ -184,7 +185,9 @@ impl Preparer {
         table: SharedTable,
         is_for_iceberg: bool,
     ) -> Result<Option<Work>, Error> {
-        let (view, rewriter, mut arguments) = (self.view().await?, &self.rewriter, BTreeMap::new());
+        let view = self.view().await?;
+        let rewriter = &self.rewriter;
+        let mut arguments = BTreeMap::new();
         for id in view.recipients_of_share(share, None, usize::MAX)? {
             if let Some(recipient) = view.recipient(id)?.filter(|recipient| !recipient.is_suspended)
             {
@@ -210,9 +213,11 @@ impl Preparer {
     }
 
     async fn prepare_table(&self, work: &Work) -> Result<(), Error> {
-        let (rewriter, mut outcome) = (&self.rewriter, Ok(()));
+        let rewriter = &self.rewriter;
+        let mut outcome = Ok(());
         for some in Vec::from_iter(&work.arguments).chunks(COPIES_PER_PASS) {
-            let (mut variants, mut pass) = (Vec::new(), 0);
+            let mut variants = Vec::new();
+            let mut pass = 0;
             for &(text, arguments) in some {
                 let arguments = Arguments {
                     kept_types: work.table.rules.arguments.kept_types,
@@ -258,8 +263,8 @@ impl Preparer {
         pass: u64,
         after: Option<u64>,
     ) -> Result<BTreeMap<u64, FileBatch>, Error> {
-        let (mut files, mut pending) =
-            (self.rewriter.reader.files(&work.snapshot).await?, BTreeMap::new());
+        let mut files = self.rewriter.reader.files(&work.snapshot).await?;
+        let mut pending = BTreeMap::new();
         while let Some(batch) = files.next().await.transpose()? {
             for (at, row) in batch.rows().enumerate() {
                 let key = self.hasher.hash_one((
@@ -303,7 +308,8 @@ impl Preparer {
         listed: &FileBatch,
     ) -> Result<(), Error> {
         self.check_wanted(work).await?;
-        let (row, mut jobs) = (listed.row(0), BTreeMap::new());
+        let row = listed.row(0);
+        let mut jobs = BTreeMap::new();
         for (context, plan) in variants {
             let mut file = SourceFile::of(&row, None);
             if plan.all_pass(&file, &row)?.is_some() {

@@ -93,7 +93,8 @@ pub(crate) async fn report(
 impl Rewriter {
     /// Of all nodes that respond within a second.
     pub async fn copy_progress(&self, view: &ControlView) -> Vec<CopyProgress> {
-        let (mut all, mut calls) = (self.running.report(), Vec::new());
+        let mut all = self.running.report();
+        let mut calls = Vec::new();
         if let Some((cluster, holders)) = self.cluster.get().zip(holders(view).ok()) {
             for node in holders.nodes().iter().filter(|node| **node != cluster.node) {
                 calls.push(REPORT.call(&cluster.peers, *node, &(), REPORT_TIMEOUT));

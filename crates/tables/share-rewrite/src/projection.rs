@@ -171,7 +171,8 @@ impl Named {
 
     /// Changes the column at a path into what recipients get.
     fn project(&self, field: &mut Field, path: &[usize]) -> Result<Shape, String> {
-        let (listed, mut shape) = (self.listed_in(path), Shape::Whole);
+        let listed = self.listed_in(path);
+        let mut shape = Shape::Whole;
         let mask = self.masks.iter().find(|(own, _)| own.starts_with(path));
         let has_excluded = self.excluded.iter().any(|own| own.starts_with(path))
             && !self.excluded.iter().any(|own| own == path);

@@ -181,8 +181,10 @@ impl Rewriter {
         let configured = lakeport_settings::SHARING_REWRITE_CACHE.get(&view);
         let limit = self.cache.affordable(configured);
         let is_in_use = view.bucket(BucketName::REWRITE_CACHE)?.is_some();
-        let (dropped, shares) = (view.counters().last_drop_revision, view.sharing_revision());
-        let (wanted, is_read_only) = ((limit, view.settings_revision()), view.is_read_only());
+        let dropped = view.counters().last_drop_revision;
+        let shares = view.sharing_revision();
+        let wanted = (limit, view.settings_revision());
+        let is_read_only = view.is_read_only();
         drop(view);
         let is_recent = |at: Instant| at.elapsed() < SWEEP_EVERY;
         let is_swept = last.evicted.is_some_and(|(old, at)| old == wanted && is_recent(at));
@@ -226,7 +228,8 @@ impl Rewriter {
     ) -> BoxFuture<'a, Result<(String, TableReport), Error>> {
         Box::pin(async move {
             let (source, options, head) = table;
-            let (reader, mut binding) = (&self.reader, options.schema_binding.clone());
+            let reader = &self.reader;
+            let mut binding = options.schema_binding.clone();
             let report = if needs_view(options) || head.is_some() {
                 let options = &Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
                 let (context, snapshot) = self.open_source((source, options), At::Latest).await?;
@@ -291,7 +294,8 @@ impl Rewriter {
                 return Ok(());
             }
             // The owner has no properties, and the key of hash masks may not exist yet.
-            let (mut bare, nobody) = (table.clone(), Attributes::default());
+            let mut bare = table.clone();
+            let nobody = Attributes::default();
             bare.options.masks.clear();
             bare.options.row_filter.clear();
             bare.options.partition_filter.clear();
@@ -350,7 +354,8 @@ impl Context {
 
     /// The plan for a version, unless a schema change has closed it.
     pub(crate) async fn plan(&self, snapshot: &TableSnapshot) -> Result<Plan, Error> {
-        let (plan, options) = (Plan::of(snapshot, &self.options)?, &self.options);
+        let plan = Plan::of(snapshot, &self.options)?;
+        let options = &self.options;
         let history = &self.rewriter.history;
         history.verify(&self.reader, snapshot, &plan, options).await?;
         Ok(plan)

@@ -256,7 +256,8 @@ impl Rewriter {
                     "its provider has not published the share since it was added",
                 ),
                 Publishing::Delayed(delay) => {
-                    let (all, shown) = (Rules::default(), table.last_shown());
+                    let all = Rules::default();
+                    let shown = table.last_shown();
                     let mut last =
                         self.last_by(table, &all, view.published_until(table, *delay)).await?;
                     if shown.is_some() && last > shown {

@@ -188,7 +188,8 @@ impl Located<'_> {
         }
         let mut reader = ParquetReader::open(&self.files, &self.object)?;
         let roots = |fields: &[&Field]| {
-            let (fields, stored) = (fields.iter().copied(), reader.columns());
+            let fields = fields.iter().copied();
+            let stored = reader.columns();
             let roots = convert::require_ids(fields.clone(), stored)
                 .and_then(|()| convert::locate(fields, stored));
             let roots = roots.map_err(|error| self.file.mismatch(&error))?;
@@ -198,7 +199,8 @@ impl Located<'_> {
         let strings =
             wanted.iter().zip(found).filter(|(f, _)| f.is("string") && f.name != CHANGE_TYPE);
         let strings: Vec<usize> = strings.filter_map(|(_, root)| root).collect();
-        let (wanted, filtered) = (roots(wanted)?, roots(&filtered)?);
+        let wanted = roots(wanted)?;
+        let filtered = roots(&filtered)?;
         if filter.is_some() && !self.plan.spec.properties().contains_key(ROW_GROUP_SIZE) {
             reader.prefer_string_views(&strings);
         }

@@ -117,7 +117,8 @@ fn sources_in(
 impl Located<'_> {
     /// Finds the columns as a rewrite does. `None` also for a fault, which the rewrite then reports.
     fn sources(&self, stored: &Fields, are_ids_mapped: bool) -> Option<Vec<ColumnSource>> {
-        let (plan, constants) = (self.plan, self.plan.constants(self.file).ok()?);
+        let plan = self.plan;
+        let constants = self.plan.constants(self.file).ok()?;
         let positions = self.positions(stored)?;
         let sources = plan.written.iter().map(|&at| match (&constants[at], positions[at]) {
             _ if plan.is_converted(at) => None,
@@ -127,7 +128,8 @@ impl Located<'_> {
             // Iceberg puts a partition value before a column that was found by its name.
             (Some(value), Some(_)) if are_ids_mapped && value.is_null(0) => None,
             (_, Some(position)) => {
-                let (field, shape) = (&plan.fields[at], &plan.projection.shapes[at]);
+                let field = &plan.fields[at];
+                let shape = &plan.projection.shapes[at];
                 let inner = sources_in(plan, field, shape, stored[position].data_type())?;
                 Some(ColumnSource::Stored(position, inner))
             }
@@ -153,7 +155,9 @@ impl Located<'_> {
         columns: &[ColumnSource],
         patch: Option<&ParquetMetaData>,
     ) -> Result<Option<Splice>, Error> {
-        let (plan, origin, schema) = (self.plan, self.file.origin.as_ref(), schema_of(self)?);
+        let plan = self.plan;
+        let origin = self.file.origin.as_ref();
+        let schema = schema_of(self)?;
         let target = plan.descriptor(&schema, &plan.projection.shared_fields())?;
         let splice = reader.splice((&target, columns), self.file.decision.is_some(), patch)?;
         Ok(splice
@@ -188,7 +192,9 @@ impl Plan {
 
 impl Job {
     fn may_splice(&self) -> bool {
-        let (rules, plan, file) = (&self.context.options, &self.plan, &self.file);
+        let rules = &self.context.options;
+        let plan = &self.plan;
+        let file = &self.file;
         // Such a file may only need other names or field ids.
         let is_decided =
             plan.is_filtered && file.decision.is_some() && self.object.size >= COPIED_BYTES_MIN;
@@ -223,7 +229,8 @@ impl Job {
         decodes: bool,
         then: impl FnOnce(&ParquetReader<'_>, Splice) -> Result<T, Error> + Send + 'static,
     ) -> Result<Option<T>, Error> {
-        let (rewriter, job) = (&self.context.rewriter, Arc::clone(self));
+        let rewriter = &self.context.rewriter;
+        let job = Arc::clone(self);
         let (permits, deadline) = match decodes {
             true => (&*rewriter.rewrites, REWRITE_DEADLINE),
             false => (&rewriter.footers, FOOTER_DEADLINE),
@@ -307,7 +314,8 @@ impl Job {
         if !self.may_splice() {
             return Ok(None);
         }
-        let (rewriter, plan) = (&self.context.rewriter, &self.plan);
+        let rewriter = &self.context.rewriter;
+        let plan = &self.plan;
         let allows_int96 =
             self.context.options.allows_int96() && plan.iceberg.is_none() && reads_dates(plan);
         let hash = self.spliced_id(allows_int96);
@@ -364,7 +372,9 @@ impl Rewriter {
             if range.start >= PATCH_START {
                 return open_patch(range.start - PATCH_START..range.end - PATCH_START);
             }
-            let (store, bucket, key) = (store.clone(), bucket.clone(), key.clone());
+            let store = store.clone();
+            let bucket = bucket.clone();
+            let key = key.clone();
             Box::pin(async move {
                 let (facts, found, body) = store.read(&bucket, &key, Some(range.clone())).await?;
                 // In another object, the range could be that of a withheld column.

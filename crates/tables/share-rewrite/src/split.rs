@@ -76,7 +76,8 @@ pub(crate) fn split(
         copies.push(Collected { output, rows: Vec::new(), n_bytes: 0 });
     }
     collect(&sources, &mut copies, memory)?;
-    let (mut encoded, mut footer) = (Vec::new(), None);
+    let mut encoded = Vec::new();
+    let mut footer = None;
     while !copies.is_empty() {
         let Collected { output, rows, n_bytes } = copies.remove(0);
         // Its pages are touched only as the rows are freed.

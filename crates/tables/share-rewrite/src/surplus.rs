@@ -68,7 +68,8 @@ impl Context {
         found: Found,
         id: blake3::Hash,
     ) -> Result<bool, Error> {
-        let (check, Found { bucket, object, identity, .. }) = (Check::of(plan), found);
+        let check = Check::of(plan);
+        let Found { bucket, object, identity, .. } = found;
         let source = (bucket.as_str(), &object, identity);
         let permit = self.rewriter.footers.acquire().await.map_err(internal)?;
         if object.size < STORED_BYTES_MIN {
@@ -111,7 +112,8 @@ impl Context {
         deadline: Duration,
         read: fn(&ParquetReader<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let (files, object) = (self.files_of(bucket, identity), object.clone());
+        let files = self.files_of(bucket, identity);
+        let object = object.clone();
         let work =
             move |cancel: &Cancel| read(&ParquetReader::open(&files.until(cancel), &object)?);
         self.reader.run_blocking(deadline, work).await

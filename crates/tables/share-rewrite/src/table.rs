@@ -306,7 +306,9 @@ impl SourceTable {
         wanted: ChangesOf,
         client: Uuid,
     ) -> Result<Arc<Commits>, Error> {
-        let (reader, latest, table) = (&self.rewriter.reader, self.snapshot(), &self.table);
+        let reader = &self.rewriter.reader;
+        let latest = self.snapshot();
+        let table = &self.table;
         if let TableSource::Delta { bucket, location } = &table.source {
             let live = delta_table_ref(bucket, location, &table.options);
             let source = self.rewriter.delta_source(live, &table.rules, start).await?;

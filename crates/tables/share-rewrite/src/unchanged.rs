@@ -51,8 +51,11 @@ impl Unchanged {
         client: Uuid,
         candidate: &Candidate<'_>,
     ) -> Result<Self, Error> {
-        let (mut all, start) = (Self::default(), commits.first.version);
-        let (mut end, mut commit, mut bytes) = (start, Commit::default(), 0);
+        let mut all = Self::default();
+        let start = commits.first.version;
+        let mut end = start;
+        let mut commit = Commit::default();
+        let mut bytes = 0;
         let mut changes = context.reader.changes_for(commits, client).await?;
         while let Some(change) = changes.next().await.transpose()? {
             if change.version != end {
@@ -159,7 +162,8 @@ async fn digest(
     plan: &Arc<Plan>,
     file: &SourceFile,
 ) -> Result<Digest, Error> {
-    let (rewriter, job) = (&context.rewriter, Job::new(context, plan, file.clone()).await?);
+    let rewriter = &context.rewriter;
+    let job = Job::new(context, plan, file.clone()).await?;
     let partition: Vec<_> =
         plan.listed_partitions().map(|field| file.partition_value(field)).collect();
     let key = context.hash(&[b"rows", &serde_json::to_vec(&partition).map_err(internal)?]);

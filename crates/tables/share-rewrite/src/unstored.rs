@@ -128,7 +128,9 @@ impl Job {
         let unstored = &self.context.rewriter.unstored;
         let (rewrite, mut pieces) = self.start();
         let collect = async move {
-            let (mut md5, mut size, mut all) = (Md5::new(), 0, Vec::new());
+            let mut md5 = Md5::new();
+            let mut size = 0;
+            let mut all = Vec::new();
             while let Some(piece) = pieces.recv().await {
                 md5.update(&piece);
                 size += piece.len() as u64;
@@ -187,12 +189,15 @@ impl Job {
     ) -> Result<Body, Error> {
         let streams = Arc::clone(&self.context.rewriter.unstored.streams);
         let permit = streams.acquire_owned().await.map_err(internal)?;
-        let (job, (sender, mut receiver)) = (Arc::clone(self), mpsc::channel::<Bytes>(1));
+        let job = Arc::clone(self);
+        let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
         // In a task of its own: a client that stops reading must not keep the permit.
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let (rewrite, mut pieces) = job.start();
             let forward = async move {
-                let (mut md5, mut position, mut last) = (Md5::new(), 0, None);
+                let mut md5 = Md5::new();
+                let mut position = 0;
+                let mut last = None;
                 while let Some(piece) = pieces.recv().await {
                     md5.update(&piece);
                     let part = part_of(&piece, &mut position, &range);

@@ -229,7 +229,8 @@ impl TableView {
                 return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
             }
             let commit = (batch.version, batch.commit.map(|(_, action)| action));
-            let (mut batch, mut labels) = (batch.files.take(&rows)?, Vec::new());
+            let mut batch = batch.files.take(&rows)?;
+            let mut labels = Vec::new();
             if let Some(mapping) = mapping {
                 let mut files =
                     Arc::clone(&mapping).files(commit, batch.clone(), is_for_stream).await?;
@@ -290,7 +291,9 @@ impl TableMapping {
         known_partitions: Option<Box<KnownPartitions>>,
     ) -> Result<Arc<Self>, Error> {
         let mut head = context.plan(source).await?;
-        let (mut plans, mut pairs, mut uses_vectors) = (BTreeMap::new(), Pairs::default(), false);
+        let mut plans = BTreeMap::new();
+        let mut pairs = Pairs::default();
+        let mut uses_vectors = false;
         match changes {
             Some((commits, request)) => {
                 (plans, pairs) = survey(&context, commits, request, &mut head).await?;
@@ -298,7 +301,8 @@ impl TableMapping {
             None if head.is_plain => {}
             None => uses_vectors = context.reader.uses_deletion_vectors(source).await?,
         }
-        let (mut protocol, options) = (head.protocol(&source.protocol), &context.options);
+        let mut protocol = head.protocol(&source.protocol);
+        let options = &context.options;
         // A later version may add a column whose type needs a feature.
         for plan in plans.values().filter(|plan| plan.is_plain) {
             protocol = protocol.union(&plan.protocol(&source.protocol));
@@ -343,7 +347,8 @@ impl TableMapping {
         action: Option<FileAction>,
         row: &FileRow<'_>,
     ) -> Result<Option<(SourceFile, bool)>, Error> {
-        let (plan, mut file) = (self.plan_of(version), SourceFile::of(row, action));
+        let plan = self.plan_of(version);
+        let mut file = SourceFile::of(row, action);
         // A missing partition value would be taken for null, and could pass a filter.
         let is_removed = action == Some(FileAction::Remove);
         if is_removed && plan.iceberg.is_none() && !plan.has_partitions_of(&file) {
@@ -446,7 +451,8 @@ impl TableMapping {
         at: usize,
         is_for_stream: bool,
     ) -> Result<Option<Mapped>, Error> {
-        let (plan, row) = (self.plan_of(version), batch.row(at));
+        let plan = self.plan_of(version);
+        let row = batch.row(at);
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
             return Ok(None);
         };
@@ -531,7 +537,8 @@ impl TableMapping {
         // Only a stream of the change data feed counts removed files. Others stop at them.
         let is_counted =
             slots.is_for_stream && (self.reads_removed || action != Some(FileAction::Remove));
-        let (plan, is_change_data) = (self.plan_of(version), action == Some(FileAction::Cdc));
+        let plan = self.plan_of(version);
+        let is_change_data = action == Some(FileAction::Cdc);
         let placeholder = (is_counted && files.iter().any(Option::is_none))
             .then(|| Placeholder::new(plan, &self.context.options, is_change_data))
             .transpose()?;
@@ -565,7 +572,8 @@ impl TableMapping {
         batch: FileBatch,
         is_for_stream: bool,
     ) -> Result<Vec<Option<Mapped>>, Error> {
-        let (n_files, batch) = (batch.len(), Arc::new(batch));
+        let n_files = batch.len();
+        let batch = Arc::new(batch);
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
             let file =
@@ -581,10 +589,12 @@ impl TableMapping {
     }
 
     async fn count(self: Arc<Self>) -> Result<Totals, Error> {
-        let (version, is_plain) = (self.source.version, self.head.is_plain);
+        let version = self.source.version;
+        let is_plain = self.head.is_plain;
         let is_restricted = binding::is_needed(&self.context.options);
         let mut files = self.context.reader.files(&self.source).await?;
-        let (mut totals, mut small) = (Totals::default(), Some(Vec::new()));
+        let mut totals = Totals::default();
+        let mut small = Some(Vec::new());
         while let Some(batch) = files.next().await.transpose()? {
             let mut rows = Vec::new();
             for (at, row) in batch.rows().enumerate() {

@@ -203,7 +203,8 @@ impl<'a> Calendar<'a> {
                 else {
                     continue;
                 };
-                let (mut is_shifted, n_rows) = (false, usize::try_from(group.num_rows())?);
+                let mut is_shifted = false;
+                let n_rows = usize::try_from(group.num_rows())?;
                 let mut see =
                     |value: i64| is_shifted |= self.zone.rebase(value, unit) != Some(value);
                 let pages = SerializedPageReader::new(Arc::clone(file), chunk, n_rows, None)?;
@@ -262,7 +263,8 @@ impl<'a> Calendar<'a> {
             let rebased = self.rebase_values(&make_array(data.clone()));
             return rebased.map_err(|_| self.inexact(&leaf.path().string()));
         }
-        let (mut children, mut is_changed) = (data.child_data().to_vec(), false);
+        let mut children = data.child_data().to_vec();
+        let mut is_changed = false;
         for child in &mut children {
             if let Some(rebased) = self.rebase_nested(child, leaves)? {
                 (*child, is_changed) = (rebased, true);

@@ -136,7 +136,8 @@ impl TableReader {
         if !snapshot.schema.has_type("date") && !snapshot.schema.has_type("timestamp") {
             return Ok(None);
         }
-        let (table, mut first) = (&snapshot.table, Vec::new());
+        let table = &snapshot.table;
+        let mut first = Vec::new();
         let mut batches = self.files(snapshot).await?;
         while first.len() < CALENDAR_FILES
             && let Some(batch) = batches.next().await.transpose()?

@@ -138,7 +138,8 @@ impl TableReader {
             if snapshot.schema.mapping == ColumnMapping::Id {
                 return Ok(Readability::Unreadable("its columns are mapped by id"));
             }
-            let (mut files, mut folder) = (self.files(snapshot).await?, FlatFolder::default());
+            let mut files = self.files(snapshot).await?;
+            let mut folder = FlatFolder::default();
             while let Some(batch) = files.next().await.transpose()? {
                 for row in batch.rows() {
                     if let Some(reason) = folder.add(&snapshot.table, &row)? {
@@ -177,7 +178,8 @@ impl TableReader {
         snapshot: &Arc<TableSnapshot>,
     ) -> Result<Readability, Error> {
         let fields = delta_schema::parse(&snapshot.metadata.schema_string, ColumnMapping::None)?;
-        let (mut files, mut oldest) = (self.files(snapshot).await?, BinaryHeap::new());
+        let mut files = self.files(snapshot).await?;
+        let mut oldest = BinaryHeap::new();
         let mut found = Readability::Readable;
         while let Some(batch) = files.next().await.transpose()? {
             for row in batch.rows() {
@@ -191,7 +193,8 @@ impl TableReader {
             tokio::task::yield_now().await;
         }
         drop(files);
-        let (reader, table) = (Arc::clone(self), snapshot.table.clone());
+        let reader = Arc::clone(self);
+        let table = snapshot.table.clone();
         let compare = move |cancel: &Cancel| {
             for (_, (bucket, key), size) in oldest.into_sorted_vec() {
                 let files = reader.files_in(table.whole_bucket(&bucket));

@@ -66,7 +66,8 @@ impl FileStream {
         let Reading::Scan { ahead, files } = &mut self.0 else {
             return Ok(());
         };
-        let (mut n_files, mut bytes) = (0, 0);
+        let mut n_files = 0;
+        let mut bytes = 0;
         while n_files < READ_AHEAD_FILES && bytes < READ_AHEAD_BYTES {
             let Some(batch) = files.next().await.transpose()? else {
                 break;
@@ -100,7 +101,8 @@ pub(crate) async fn files_of(
     }
     metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "index")
         .increment(1);
-    let (scanning, scanned) = (Arc::clone(reader), Arc::clone(snapshot));
+    let scanning = Arc::clone(reader);
+    let scanned = Arc::clone(snapshot);
     let work = move |giver: &mut Giver<FileBatch>| {
         let outcome = guarded(|| scan_all(&scanning, &scanned, giver));
         // The next query starts from scratch: the cached snapshot may refer to files that are gone.
@@ -156,7 +158,8 @@ async fn add_manifests(
     if n_units == units.len() || n_units > NEW_MANIFESTS_MAX || n_files > NEW_FILES_MAX {
         return None;
     }
-    let (scanning, scanned) = (Arc::clone(reader), Arc::clone(snapshot));
+    let scanning = Arc::clone(reader);
+    let scanned = Arc::clone(snapshot);
     let work = move |cancel: &Cancel| {
         let mut builder = Builder::new(&scanning.indexes);
         let mut add = |unit: &Unit| {
@@ -204,7 +207,9 @@ fn scan_all(
     let units = snapshot.units();
     let permit = units.as_ref().and_then(|_| snapshot.indexing.try_acquire().ok());
     let mut builder = permit.as_ref().map(|_| Builder::new(&reader.indexes));
-    let (mut totals, mut built, mut is_too_large) = (Totals::default(), Vec::new(), false);
+    let mut totals = Totals::default();
+    let mut built = Vec::new();
+    let mut is_too_large = false;
     let parts: Vec<Option<&Unit>> = match &units {
         Some(units) => units.iter().map(Some).collect(),
         None => vec![None],

@@ -157,7 +157,8 @@ impl<T: Item> Scan<T> {
             error: None,
             is_suspended: false,
         };
-        let (work, queue) = (Arc::clone(&self.work), Arc::downgrade(&results));
+        let work = Arc::clone(&self.work);
+        let queue = Arc::downgrade(&results);
         self.reader.pool.start_query(thread, move || {
             let outcome = guarded(|| work(&mut giver)).and_then(|()| giver.finish());
             drop(slots);

@@ -255,7 +255,8 @@ fn parse_name(name: &str) -> Option<(u64, Role)> {
             whole
         }
         ["checkpoint", part, n_parts, "parquet"] => {
-            let (part, n_parts) = (number(part, 10)?, number(n_parts, 10)?);
+            let part = number(part, 10)?;
+            let n_parts = number(n_parts, 10)?;
             let is_valid = (1..=n_parts).contains(&part);
             is_valid.then_some(Role::Checkpoint { n_parts })?
         }

@@ -102,7 +102,8 @@ impl<'a> Matcher<'a> {
     /// Results name columns by their position in `columns`.
     pub fn new(columns: impl IntoIterator<Item = impl Into<Key<'a>>>) -> Self {
         let columns: Vec<Key<'a>> = columns.into_iter().map(Into::into).collect();
-        let (mut by_id, mut by_name) = (HashMap::new(), HashMap::new());
+        let mut by_id = HashMap::new();
+        let mut by_name = HashMap::new();
         let mut by_lowercase = HashMap::new();
         for (at, column) in columns.iter().enumerate() {
             by_id.extend(column.id.map(|id| (id, at)));

@@ -149,7 +149,8 @@ impl EarlierVersions {
             .iter()
             .filter(|(version, _)| version.is_multiple_of(SURVIVOR_SPACING))
             .peekable();
-        let (mut survivor, mut missing) = (None::<(u64, &str, TableMetadata)>, Vec::new());
+        let mut survivor = None::<(u64, &str, TableMetadata)>;
+        let mut missing = Vec::new();
         for at in wanted {
             let version = self.versions[at].0;
             survivor.take_if(|(number, ..)| *number < version);
@@ -193,7 +194,8 @@ impl EarlierVersions {
         let missing = self.find_in_anchors(read, expired, |_, anchor, snapshots| {
             table.restore(anchor, snapshots);
         })?;
-        let (mut last, mut later) = (None::<TableMetadata>, self.later_files.iter().rev());
+        let mut last = None::<TableMetadata>;
+        let mut later = self.later_files.iter().rev();
         // The newest go first, because one file usually has the snapshots of many versions before it.
         for at in missing.into_iter().rev() {
             if self.complete(at, table).is_some() {
@@ -311,15 +313,17 @@ impl IcebergFiles {
     }
 
     fn read(files: &Files, state: &IcebergState) -> Result<Self, Error> {
-        let (mut all, table) = (Self::default(), state.read_metadata(files)?);
+        let mut all = Self::default();
+        let table = state.read_metadata(files)?;
         let earlier = state.earlier.clone().unwrap_or_default();
         all.add(&state.metadata_location);
         for file in earlier.needed_files(&|file| read_earlier(files, file, table.uuid()))? {
             all.add(file);
         }
         // Each manifest is read once, so the snapshots that keep all their files go first.
-        let (mut others, mut appends, mut previous) =
-            (Vec::new(), HashSet::new(), None::<&Snapshot>);
+        let mut others = Vec::new();
+        let mut appends = HashSet::new();
+        let mut previous = None::<&Snapshot>;
         for (at, (version, _)) in earlier.versions.iter().enumerate() {
             let is_whole = earlier.snapshots.as_ref().is_none_or(|all| all.contains(version));
             let mut snapshots = earlier.available(at, &table);
@@ -427,7 +431,8 @@ impl TableReader {
     ) -> BoxFuture<'_, Result<IcebergFiles, Error>> {
         let files = self.files_in(folder);
         let read = move |cancel: &Cancel| {
-            let (mut all, files) = (IcebergFiles::default(), files.until(cancel));
+            let mut all = IcebergFiles::default();
+            let files = files.until(cancel);
             snapshots.iter().try_for_each(|snapshot| all.add_snapshot(&files, snapshot, None))?;
             Ok(all)
         };

@@ -255,8 +255,8 @@ impl TableProtocol {
             }
             names
         };
-        let ((readers, writers), (more_readers, more_writers)) =
-            (self.features(), other.features());
+        let (readers, writers) = self.features();
+        let (more_readers, more_writers) = other.features();
         Self {
             reader_features: (min_reader_version >= 3).then(|| merged(readers, more_readers)),
             writer_features: (min_writer_version >= 7).then(|| merged(writers, more_writers)),

@@ -43,7 +43,8 @@ pub fn precision<R: ChunkReader + 'static>(
 ) -> Result<Precision, ParquetError> {
     let mut found = Precision::default();
     for group in metadata.row_groups() {
-        let (chunk, n_rows) = (group.column(leaf), usize::try_from(group.num_rows())?);
+        let chunk = group.column(leaf);
+        let n_rows = usize::try_from(group.num_rows())?;
         let pages = SerializedPageReader::new(Arc::clone(file), chunk, n_rows, None)?;
         match get_column_reader(chunk.column_descr_ptr(), Box::new(pages)) {
             ColumnReader::Int96ColumnReader(reader) => for_each(reader, |value| {
@@ -64,11 +65,14 @@ pub(crate) fn for_each<T: parquet::data_type::DataType>(
     mut reader: ColumnReaderImpl<T>,
     mut visit: impl FnMut(T::T),
 ) -> Result<(), ParquetError> {
-    let (mut definitions, mut repetitions, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    let mut definitions = Vec::new();
+    let mut repetitions = Vec::new();
+    let mut values = Vec::new();
     loop {
         definitions.clear();
         repetitions.clear();
-        let (definitions, repetitions) = (Some(&mut definitions), Some(&mut repetitions));
+        let definitions = Some(&mut definitions);
+        let repetitions = Some(&mut repetitions);
         let (n_rows, _, n_levels) =
             reader.read_records(BATCH_ROWS, definitions, repetitions, &mut values)?;
         values.drain(..).for_each(&mut visit);

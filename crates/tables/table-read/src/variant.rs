@@ -125,7 +125,8 @@ fn reconstruct(rows: &StructArray) -> Result<(BinaryArray, BinaryArray), Invalid
     {
         return Ok((metadata.clone(), values.clone()));
     }
-    let (mut bytes, mut offsets) = (Vec::new(), vec![0]);
+    let mut bytes = Vec::new();
+    let mut offsets = vec![0];
     let mut names = Dictionary::default();
     for row in 0..rows.len() {
         // A required variant in a null struct has empty metadata.
@@ -135,7 +136,8 @@ fn reconstruct(rows: &StructArray) -> Result<(BinaryArray, BinaryArray), Invalid
         }
         offsets.push(i32::try_from(bytes.len()).map_err(|_| TOO_LARGE)?);
     }
-    let (offsets, nulls) = (OffsetBuffer::new(offsets.into()), rows.nulls().cloned());
+    let offsets = OffsetBuffer::new(offsets.into());
+    let nulls = rows.nulls().cloned();
     let values = BinaryArray::new(offsets, arrow::buffer::Buffer::from_vec(bytes), nulls);
     Ok((metadata.clone(), values))
 }
@@ -230,7 +232,8 @@ impl<'a> Group<'a> {
             (None, Some((_, Shredded::Array(list, element)))) => {
                 let position =
                     |at: usize| usize::try_from(list.value_offsets()[at]).map_err(|_| MISSHAPEN);
-                let (mut data, mut offsets) = (Vec::new(), Vec::new());
+                let mut data = Vec::new();
+                let mut offsets = Vec::new();
                 for at in position(row)?..position(row + 1)? {
                     offsets.push(data.len());
                     element.write_or_null(at, names, &mut data)?;

@@ -21,7 +21,8 @@ pub(crate) async fn of_log(
     store: &dyn TableStore,
     snapshot: &TableSnapshot,
 ) -> Result<SourceEncryption, Error> {
-    let (table, names) = (&snapshot.table, snapshot.log()?.file_names());
+    let table = &snapshot.table;
+    let names = snapshot.log()?.file_names();
     let mut keys = Vec::with_capacity(names.len());
     for name in names {
         keys.push(table.key(&format!("_delta_log/{name}")));
@@ -53,7 +54,8 @@ pub(crate) async fn of_newest_files(
     reader: &Arc<TableReader>,
     snapshot: &Arc<TableSnapshot>,
 ) -> Result<SourceEncryption, Error> {
-    let (table, mut keys) = (&snapshot.table, Vec::new());
+    let table = &snapshot.table;
+    let mut keys = Vec::new();
     let mut source = of_last_commit(store, snapshot).await?;
     // The log is replayed from its end.
     let mut files = reader.files(snapshot).await?;

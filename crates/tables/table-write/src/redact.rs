@@ -142,15 +142,16 @@ fn redact_files(
         .ok_or("its files have no paths")?;
     let partition = |row| {
         let pairs = files.column_by_name("partitionValues")?.as_map_opt()?.value(row);
-        let (names, values) =
-            (pairs.column(0).as_string_opt::<i32>()?, pairs.column(1).as_string_opt::<i32>()?);
+        let names = pairs.column(0).as_string_opt::<i32>()?;
+        let values = pairs.column(1).as_string_opt::<i32>()?;
         Some(partition_of(names.iter().flatten().zip(values)))
     };
     let erased = (0..files.len()).map(|row| {
         files.is_valid(row) && is_erased(paths.value(row), &partition(row).unwrap_or_default())
     });
     let erased = BooleanArray::from(erased.collect::<Vec<_>>());
-    let ((fields, mut columns, nulls), mut is_changed) = (files.clone().into_parts(), false);
+    let (fields, mut columns, nulls) = files.clone().into_parts();
+    let mut is_changed = false;
     for (field, column) in fields.iter().zip(&mut columns) {
         if matches!(field.name().as_str(), "stats" | "stats_parsed") {
             let new = nullif(column, &erased)?;
@@ -206,7 +207,8 @@ fn checkpoint(bytes: &Bytes, is_erased: IsErased<'_>) -> Result<Option<Vec<u8>>,
     let mut new = std::mem::take(writer.sink());
     // Nothing refers to the place of the footer, so the padding goes before it.
     let footer_len = u32::from_le_bytes(new[new.len() - 8..new.len() - 4].try_into()?) as usize + 8;
-    let (at, padding) = (new.len() - footer_len, bytes.len().saturating_sub(new.len()));
+    let at = new.len() - footer_len;
+    let padding = bytes.len().saturating_sub(new.len());
     new.splice(at..at, std::iter::repeat_n(0, padding));
     Ok(is_changed.then_some(new))
 }

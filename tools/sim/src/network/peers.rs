@@ -79,7 +79,8 @@ impl SimulatedPeers {
             match datagram.message {
                 Message::Hello => self.send_to(from, call, Message::Welcome).await,
                 Message::Call { method, allowed_ms, is_stream, frames } => {
-                    let (peers, service) = (self.clone(), service.clone());
+                    let peers = self.clone();
+                    let service = service.clone();
                     let allowed = Duration::from_millis(allowed_ms);
                     tokio::spawn(async move {
                         let answer = answer(&service, from, &method, is_stream, frames, allowed);

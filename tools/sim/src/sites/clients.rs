@@ -232,7 +232,8 @@ impl Client {
 
     /// Deletes an object, and then creates a user who must never see it.
     async fn grant(&self) -> Result<()> {
-        let (name, contents) = (format!("user{:05}", self.world.unique()), self.contents());
+        let name = format!("user{:05}", self.world.unique());
+        let contents = self.contents();
         if let Some((key, secret)) = self.world.pick(contents.objects(PLAIN, "")) {
             self.delete(PLAIN, key).await?;
             self.world.ledger.lock().secrets.insert(name.clone(), secret.clone());

@@ -45,7 +45,8 @@ impl Contents {
     }
 
     async fn query(rows: &MemoryMetadata) -> Result<Self> {
-        let (view, mut facts) = (rows.control(Freshness::Linearizable).await?, Vec::new());
+        let view = rows.control(Freshness::Linearizable).await?;
+        let mut facts = Vec::new();
         for bucket in view.buckets("", None, usize::MAX)? {
             if bucket.deleted.is_some() {
                 continue;

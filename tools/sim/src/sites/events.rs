@@ -46,7 +46,8 @@ pub(super) async fn play(world: &Arc<World>) -> Result<()> {
     let mut tasks = Vec::from(ALL.map(|site| tokio::spawn(clients::work(world.clone(), site))));
     // A quarter of the runs lose nothing, and must never ask for a discard.
     let may_fork = !world.options.seed.is_multiple_of(4);
-    let (mut snapshots, mut command) = (Vec::new(), tokio::spawn(async {}));
+    let mut snapshots = Vec::new();
+    let mut command = tokio::spawn(async {});
     for step in 0..world.options.steps {
         for site in ALL {
             snapshots.push(snapshot_of(world, site, step)?);
@@ -120,7 +121,8 @@ pub(super) async fn roll_back(
     snapshot: &Snapshot,
     kind: Rollback,
 ) -> Result<()> {
-    let (site, process) = (snapshot.site, world.process(snapshot.site));
+    let site = snapshot.site;
+    let process = world.process(snapshot.site);
     world.note(format_args!("{site} is rolled back to step {}: {kind:?}", snapshot.step));
     world.count("rollbacks");
     let is_kept = |plane| matches!(kind, Rollback::Group(lost) if lost != plane);

@@ -55,7 +55,9 @@ async fn send(
     let (head, body) = http::Request::<reqwest::Body>::try_from(request)?.into_parts();
     let mut body = to_bytes(Body::new(body), usize::MAX).await?;
     let is_hit = || state == LinkState::Lossy && world.one_in(12);
-    let (is_cut, is_late, is_response_lost) = (is_hit(), is_hit(), is_hit());
+    let is_cut = is_hit();
+    let is_late = is_hit();
+    let is_response_lost = is_hit();
     if is_cut {
         body.truncate(usize::try_from(world.below(body.len() as u64))?);
     }

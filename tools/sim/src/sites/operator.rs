@@ -133,7 +133,8 @@ impl Operator {
     }
 
     async fn execute(&self, command: Command) -> Result<()> {
-        let (primary, name) = (&self.primary.replication, self.replica);
+        let primary = &self.primary.replication;
+        let name = self.replica;
         match command {
             Command::Add => primary.add_replica(name, self.spec(false)).await?,
             Command::Remove => primary.remove_replica(name, None).await?,
@@ -161,7 +162,8 @@ impl Operator {
 
     async fn follow_hints(&self) -> Result<()> {
         confirm_restore(&self.primary).await?;
-        let (primary, name) = (&self.primary.replication, self.replica);
+        let primary = &self.primary.replication;
+        let name = self.replica;
         let mut replicas = primary.status().await?.replicas.into_iter();
         if let Some(status) = replicas.find(|replica| replica.name == name) {
             let error = status.error.unwrap_or_default();
@@ -190,8 +192,8 @@ impl Operator {
             self.world
                 .violated(format!("{} needs a discard, though nothing was lost", self.replica));
         }
-        let (mut query, mut names) =
-            (api::DiscardQuery { replica, cursor: None, stop_writes: true }, Vec::new());
+        let mut query = api::DiscardQuery { replica, cursor: None, stop_writes: true };
+        let mut names = Vec::new();
         while self.world.options.mutant != Some(Mutant::UnlistedDiscard) {
             let page = self.primary.replication.list_discarded(self.replica, query.clone()).await?;
             names.extend(page.changes.into_iter().map(|change| change.name));
@@ -216,7 +218,8 @@ impl Operator {
     }
 
     async fn check_equal(&self) -> Result<()> {
-        let (world, name) = (&self.world, self.replica);
+        let world = &self.world;
+        let name = self.replica;
         let [own, other] = [self.primary.metadata.site, name]
             .map(|site| world.ledger.lock().contents(site).clone());
         let differences: Vec<_> = own.facts.symmetric_difference(&other.facts).collect();

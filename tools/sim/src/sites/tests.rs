@@ -62,7 +62,8 @@ fn a_standby_notices_an_index_group_from_before_its_reset() {
 #[test]
 fn verify_accepts_a_bucket_whose_deletion_was_interrupted() {
     converges_after(async |world| {
-        let (primary, found) = (world.process(PRIMARY), bucket(world, PRIMARY, SCRATCH).await?);
+        let primary = world.process(PRIMARY);
+        let found = bucket(world, PRIMARY, SCRATCH).await?;
         let bucket_id = found.id.0;
         let begin = control::BeginDeleteBucket { name: found.name, bucket_id };
         propose(&*primary.metadata, control::command::Kind::BeginDeleteBucket(begin)).await?;
@@ -99,7 +100,8 @@ fn a_delayed_add_does_not_undo_a_later_one() {
 fn a_standby_that_is_reset_gets_no_bucket_before_its_access_rows() {
     let run = super::run_events(OPTIONS, async |world| {
         Box::pin(set_up(world)).await?;
-        let (standby, empty) = (ALL[2], snapshot_of(world, ALL[2], 0)?);
+        let standby = ALL[2];
+        let empty = snapshot_of(world, ALL[2], 0)?;
         let first_bucket = async || {
             while bucket(world, standby, WAREHOUSE).await.is_err() {
                 sleep(Duration::from_millis(5)).await;

@@ -124,7 +124,8 @@ async fn propose(
     command: &Command,
     write: Option<WriteId>,
 ) -> Outcome {
-    let (mut so_far, mut is_shared) = (Outcome::Never, false);
+    let mut so_far = Outcome::Never;
+    let mut is_shared = false;
     for _ in 0..TRIES {
         let Some(map) = known_map(client).await else {
             break;

@@ -30,7 +30,8 @@ pub(super) async fn operate(client: &Client, key: &str, action: Action) -> Outco
     });
     match client.metadata.propose_control(command).await {
         Ok(Answer::Done(done)) => {
-            let (world, now) = (&client.world, client.world.step());
+            let world = &client.world;
+            let now = client.world.step();
             let mut history = world.history.lock();
             history.freshness.acknowledged(key, done.revision, now);
             Outcome::Done

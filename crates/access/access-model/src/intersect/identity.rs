@@ -55,7 +55,8 @@ fn common_keys(old: &str, new: &str) -> Option<String> {
         return Some(new.to_owned());
     }
     let keys = |text| serde_json::from_str::<Value>(text).ok()?.get("keys")?.as_array().cloned();
-    let (before, after) = (keys(old)?, keys(new)?);
+    let before = keys(old)?;
+    let after = keys(new)?;
     let both: Vec<_> = after.iter().filter(|key| before.contains(key)).collect();
     match both.len() {
         0 => None,
@@ -75,7 +76,8 @@ impl Merge<'_> {
 
     /// The statements that count, and whether the rows that they come from are the same in both states.
     fn statements(&self, side: Side, attached: &Attached) -> Result<(Statements, bool)> {
-        let (mut names, mut is_settled) = (attached.policies.clone(), true);
+        let mut names = attached.policies.clone();
+        let mut is_settled = true;
         for name in &attached.groups {
             let key = key_of(tag::GROUP, name);
             let group = self.get::<GroupRow>(side, &key)?.filter(|group| group.enabled);
@@ -102,10 +104,12 @@ impl Merge<'_> {
         if before.is_within(&after) && is_old_settled {
             return Ok(old.clone());
         }
-        let (mut both, rest) = (new.without(&added), before.and(&after));
+        let mut both = new.without(&added);
+        let rest = before.and(&after);
         if !rest.is_empty() {
             let document = rest.user_policy();
-            let (name, revision) = (stand_in_name(&document), revision_of(&document));
+            let name = stand_in_name(&document);
+            let revision = revision_of(&document);
             let row = PolicyRow { name, document, revision, ..PolicyRow::default() };
             self.put(&key_of(tag::POLICY, &row.name), &row)?;
             both.policies.push(row.name);
@@ -204,7 +208,8 @@ impl Merge<'_> {
 
     pub(super) fn policy(&mut self, key: &[u8]) -> Result<()> {
         let name = name_in(key);
-        let (old, new) = (self.document(Side::Old, &name)?, self.document(Side::New, &name)?);
+        let old = self.document(Side::Old, &name)?;
+        let new = self.document(Side::New, &name)?;
         if (old.is_empty() || new.is_empty())
             && (name == stand_in_name(&old) || !self.is_claimable(&name)?)
         {
@@ -272,7 +277,8 @@ impl Merge<'_> {
         whole: &IdentityProviderRow,
         part: &IdentityProviderRow,
     ) -> Result<bool> {
-        let (whole, part) = (model(whole)?, model(part)?);
+        let whole = model(whole)?;
+        let part = model(part)?;
         for key in self.keys_under(&[tag::POLICY])? {
             let name = name_in(&key);
             let mut pairs = whole.group_policies.iter().filter(|pair| pair.policy == name);
@@ -290,8 +296,10 @@ impl Merge<'_> {
     }
 
     pub(super) fn bucket_access(&mut self, key: &[u8]) -> Result<()> {
-        let (bucket, (old, new)) = (name_in(key), self.both::<BucketAccessRow>(key)?);
-        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        let bucket = name_in(key);
+        let (old, new) = self.both::<BucketAccessRow>(key)?;
+        let old = old.unwrap_or_default();
+        let new = new.unwrap_or_default();
         let policy = intersect(&old.policy, &new.policy, |both| both.bucket_policy(&bucket));
         let mut row = BucketAccessRow { policy, ..new.clone() };
         if let Some(before) = old.public_access_block {

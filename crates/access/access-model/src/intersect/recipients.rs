@@ -79,9 +79,10 @@ impl Merge<'_> {
         let Some(mut row) = new.filter(|row| !row.name.is_empty()) else {
             return Ok(());
         };
-        let (is_new, old) = (old.is_none(), old.unwrap_or_default());
-        let (before, after) =
-            (old.settings.unwrap_or_default(), row.settings.clone().unwrap_or_default());
+        let is_new = old.is_none();
+        let old = old.unwrap_or_default();
+        let before = old.settings.unwrap_or_default();
+        let after = row.settings.clone().unwrap_or_default();
         let mut both = after.clone();
         let addresses =
             common_limit(&before.allowed_addresses, &after.allowed_addresses, covers_range);
@@ -113,7 +114,8 @@ impl Merge<'_> {
     }
 
     pub(super) fn grant(&mut self, key: &[u8]) -> Result<()> {
-        let (id, share) = (id_in(key), key.get(17..).unwrap_or_default());
+        let id = id_in(key);
+        let share = key.get(17..).unwrap_or_default();
         let recipient = key_of(tag::RECIPIENT, id);
         let ((None, Some(_)), Some(RecipientRow { name, .. }), false) =
             (self.both::<GrantRow>(key)?, self.get(Side::Old, &recipient)?, self.is_suspended(id)?)

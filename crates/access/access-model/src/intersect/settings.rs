@@ -48,7 +48,8 @@ impl Merge<'_> {
         if name_in(key) != setting.name {
             return Ok(());
         }
-        let (old, new) = (self.value(Side::Old, setting)?, self.value(Side::New, setting)?);
+        let old = self.value(Side::Old, setting)?;
+        let new = self.value(Side::New, setting)?;
         match common(&old, &new, |wide, narrow| wide == "*" || wide == narrow) {
             both if both == new => Ok(()),
             both if both.is_empty() => self.put_setting(key, "off".to_owned()),

@@ -95,7 +95,8 @@ impl World {
     }
 
     fn of(choices: &[u8]) -> Self {
-        let (mut world, mut choices) = (Self::default(), Choices(choices.iter()));
+        let mut world = Self::default();
+        let mut choices = Choices(choices.iter());
         world.add_identities(&mut choices);
         world.add_sharing(&mut choices);
         world.indexed()
@@ -305,8 +306,8 @@ impl World {
         if !(is_blocked && bucket.as_ref().is_some_and(BucketPolicy::is_public)) {
             add("anonymous".into(), &allowed(&[], None));
         }
-        let (mut user, key): (row::UserRow, row::AccessKeyRow) =
-            (self.get(tag::USER, "u"), self.get(tag::ACCESS_KEY, "k"));
+        let mut user: row::UserRow = self.get(tag::USER, "u");
+        let key: row::AccessKeyRow = self.get(tag::ACCESS_KEY, "k");
         let groups = user.groups.iter().map(|name| self.get::<row::GroupRow>(tag::GROUP, name));
         user.policies.extend(groups.filter(|group| group.enabled).flat_map(|group| group.policies));
         let mut own = allowed(&user.policies, Some("u"));
@@ -392,10 +393,8 @@ impl World {
         ) else {
             return all;
         };
-        let (shared, ranges) = (
-            self.shared(settings.properties.get("t").map(|own| &own.values)),
-            &settings.allowed_addresses,
-        );
+        let shared = self.shared(settings.properties.get("t").map(|own| &own.values));
+        let ranges = &settings.allowed_addresses;
         for address in ADDRESSES {
             let has =
                 |range: &String| Network::parse(range).unwrap().contains(address.parse().unwrap());
@@ -420,7 +419,8 @@ impl World {
             .chain(primary.0.keys())
             .filter(|key| self.0.get(*key) != primary.0.get(*key));
         let old: Overlay = keys.map(|key| (key.clone(), self.0.get(key).cloned())).collect();
-        let (held, mut world) = (narrow(&old, primary).unwrap(), primary.clone());
+        let held = narrow(&old, primary).unwrap();
+        let mut world = primary.clone();
         for (key, value) in held.rows.clone() {
             world.0.remove(&key);
             world.0.extend(value.map(|value| (key, value)));
@@ -450,9 +450,11 @@ fn allowed_by(policies: &[Policy]) -> Vec<String> {
 
 #[test]
 fn a_replica_permits_only_what_every_state_since_its_data_does() {
-    let (mut n_possible, mut n_kept) = (0, 0);
+    let mut n_possible = 0;
+    let mut n_kept = 0;
     for seed in 0..SEEDS {
-        let (random, mut choices) = (SeededRandom::new(seed), [0; CHOICES]);
+        let random = SeededRandom::new(seed);
+        let mut choices = [0; CHOICES];
         random.fill(&mut choices);
         let mut replica = World::of(&choices);
         let mut bound = replica.permitted();
@@ -461,9 +463,11 @@ fn a_replica_permits_only_what_every_state_since_its_data_does() {
                 let [at, value, ..] = random.next_u64().to_le_bytes();
                 choices[usize::from(at) % CHOICES] = value;
             }
-            let (primary, at) = (World::of(&choices), format!("seed {seed}, step {step}"));
+            let primary = World::of(&choices);
+            let at = format!("seed {seed}, step {step}");
             let (next, held) = replica.narrowed(&primary);
-            let (wanted, permitted) = (primary.permitted(), next.permitted());
+            let wanted = primary.permitted();
+            let permitted = next.permitted();
             bound.retain(|request| wanted.contains(request));
             assert_eq!(permitted.difference(&bound).next(), None, "{at}: {replica:?} {primary:?}");
             assert_eq!(next.clone().indexed(), next, "{at}");
@@ -482,7 +486,8 @@ fn a_replica_permits_only_what_every_state_since_its_data_does() {
 }
 
 fn user_with(statements: &Value, policies: &[&str]) -> World {
-    let (mut world, document) = (World::default(), json!({ "Statement": statements }).to_string());
+    let mut world = World::default();
+    let document = json!({ "Statement": statements }).to_string();
     let policies = policies.iter().map(ToString::to_string).collect();
     world.put(tag::POLICY, "p", &row::PolicyRow { document, ..Default::default() });
     world.put(tag::USER, "u", &row::UserRow { enabled: true, policies, ..Default::default() });
@@ -496,7 +501,9 @@ fn statement(effect: &str, key: &str) -> Value {
 
 #[test]
 fn a_grant_interrupts_nothing_and_a_revocation_takes_only_its_part() {
-    let (a, b, deny) = (statement("Allow", "a"), statement("Allow", "b"), statement("Deny", "a"));
+    let a = statement("Allow", "a");
+    let b = statement("Allow", "b");
+    let deny = statement("Deny", "a");
     for (less, more) in [
         (user_with(&a, &["p"]), user_with(&json!([a, b]), &["p"])),
         (user_with(&a, &["p"]), user_with(&statement("Allow", "*"), &["p"])),
@@ -512,8 +519,11 @@ fn a_grant_interrupts_nothing_and_a_revocation_takes_only_its_part() {
 
 #[test]
 fn a_new_ldap_mapping_is_withheld_and_its_member_is_checked_again() {
-    let (mut primary, user, group) = (World::default(), "ldap:uid=a", "ldap:cn=g");
-    let (policies, groups) = (vec!["readonly".to_owned()], vec![group.to_owned()]);
+    let mut primary = World::default();
+    let user = "ldap:uid=a";
+    let group = "ldap:cn=g";
+    let policies = vec!["readonly".to_owned()];
+    let groups = vec![group.to_owned()];
     let ldap =
         Some(row::LdapAccount { state: row::LdapState::LdapActive.into(), ..Default::default() });
     primary.put(

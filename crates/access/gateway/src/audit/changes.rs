@@ -41,7 +41,8 @@ pub fn bucket_policy((bucket, id): (&str, u64), revision: u64, before: &str, aft
     let side = |policy: &str| {
         (!policy.is_empty()).then(|| json!({ "sourceId": id.to_string(), "policy": policy }))
     };
-    let (old, new) = (side(before), side(after));
+    let old = side(before);
+    let new = side(after);
     let change = json!({ "object": "bucketPolicy", "name": bucket, "before": old, "after": new });
     changes(Changes {
         revision,

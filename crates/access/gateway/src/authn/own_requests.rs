@@ -19,14 +19,16 @@ impl Gateway {
         path: &str,
         body: Vec<u8>,
     ) -> Result<Request<Body>, http::Error> {
-        let (root, now) = (&self.root, self.clock.wall());
+        let root = &self.root;
+        let now = self.clock.wall();
         let scope = Scope {
             date: amz_date(now).chars().take("YYYYMMDD".len()).collect(),
             region: "us-east-1".to_owned(),
             service: "s3".to_owned(),
         };
         let key = self.keys.get(&root.access_key, &root.secret_key, &scope);
-        let (id, verb) = (&root.access_key, method.as_str());
+        let id = &root.access_key;
+        let verb = method.as_str();
         let signed = sign_headers(&key, id, &scope, now, verb, LOCALHOST, path, &[], &body);
         Request::builder()
             .method(method)

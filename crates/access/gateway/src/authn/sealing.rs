@@ -119,7 +119,8 @@ impl Sealer {
         let (nonce, body) = rest.split_at(NONCE_LEN);
         let open = |key: &Key| {
             let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-            let (mut body, purpose) = (body.to_vec(), Aad::from(purpose.as_bytes()));
+            let mut body = body.to_vec();
+            let purpose = Aad::from(purpose.as_bytes());
             let plain = key.cipher.open_in_place(nonce, purpose, &mut body).ok()?;
             Some(Secret::new(plain.to_vec()))
         };
@@ -153,7 +154,8 @@ mod tests {
         let mut n = 0;
         for line in golden.lines().filter(|line| !line.starts_with('#')) {
             let fields: Vec<&str> = line.split(' ').collect();
-            let (purpose, secret) = (fields[1], fields[2]);
+            let purpose = fields[1];
+            let secret = fields[2];
             let mut key = [0; 32];
             hex::decode_to_slice(fields[0], &mut key).unwrap();
             let sealer = Sealer::new(&Secret::new(key), Arc::new(SeededRandom::new(1)));

@@ -160,9 +160,11 @@ impl Gateway {
         bucket: &str,
         key: &str,
     ) -> Watched<S> {
-        let (gateway, object) = (Arc::clone(self), Arc::new((bucket.to_owned(), key.to_owned())));
+        let gateway = Arc::clone(self);
+        let object = Arc::new((bucket.to_owned(), key.to_owned()));
         Watched::new(body, move || {
-            let (gateway, object) = (Arc::clone(&gateway), Arc::clone(&object));
+            let gateway = Arc::clone(&gateway);
+            let object = Arc::clone(&object);
             async move {
                 gateway.check_grant(&grant).await?;
                 gateway.check_location(&grant, &object.0, &object.1).await
@@ -174,9 +176,11 @@ impl Gateway {
     /// key, they themselves or just this right are gone. That a session comes to its end by itself cuts off nothing that
     /// has begun.
     pub fn watch_request<S>(self: &Arc<Self>, body: S, allowed: Allowed) -> Watched<S> {
-        let (gateway, allowed) = (Arc::clone(self), Arc::new(allowed));
+        let gateway = Arc::clone(self);
+        let allowed = Arc::new(allowed);
         Watched::new(body, move || {
-            let (gateway, allowed) = (Arc::clone(&gateway), Arc::clone(&allowed));
+            let gateway = Arc::clone(&gateway);
+            let allowed = Arc::clone(&allowed);
             async move { gateway.still_allows(&allowed).await }
         })
     }
@@ -359,7 +363,8 @@ mod tests {
                 if is_confirmed { Ok(()) } else { unavailable() }
             };
             let ready = futures::stream::iter(0..6).map(|_| Ok::<_, io::Error>(Bytes::new()));
-            let (mut body, mut n_pieces) = (Watched::new(ready, check), 0);
+            let mut body = Watched::new(ready, check);
+            let mut n_pieces = 0;
             while let Some(Ok(_)) = body.next().await {
                 n_pieces += 1;
                 tokio::time::sleep(2 * UNCONFIRMED_MAX).await;

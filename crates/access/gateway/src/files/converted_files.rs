@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_name_leads_to_one_file() {
-        let (names, others) = (names(7), names(8));
+        let others = names(8);
+        let names = names(7);
         for (table, key) in [("a/t", "a/t/p=1 %#?;/x.parquet"), ("", "größe/x")] {
             let name = names.name_of("lake", table, key).unwrap();
             assert!(converted_part(table, &name).is_some(), "{name}");

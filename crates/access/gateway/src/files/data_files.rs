@@ -132,7 +132,8 @@ impl DataFiles {
             check_version(&grant, &head.info)?;
             return head_response(&head.info, head.range, head.is_partial, Body::empty());
         }
-        let (at, get) = (self.at(parts), self.gateway.get_shared(&self.engine, &grant, &request));
+        let at = self.at(parts);
+        let get = self.gateway.get_shared(&self.engine, &grant, &request);
         let answer = with_local_copies(at == AT_HOLDER, get).await?;
         check_version(&grant, &answer.info)?;
         let body = answer.body.inspect_err(|error| tracing::error!(%error, "download failed"));
@@ -180,7 +181,8 @@ pub(crate) fn range_of(headers: &HeaderMap) -> Option<RangeSpec> {
         ("", last) => Some(RangeSpec::Suffix(number(last)?)),
         (first, "") => Some(RangeSpec::From(number(first)?)),
         (first, last) => {
-            let (first, last) = (number(first)?, number(last)?);
+            let first = number(first)?;
+            let last = number(last)?;
             (first <= last).then_some(RangeSpec::FromTo(first, last))
         }
     }
@@ -246,7 +248,8 @@ impl Refusal {
     }
 
     fn into_response(self) -> Response<Body> {
-        let (code, message) = (self.code, self.message);
+        let code = self.code;
+        let message = self.message;
         let text = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>{code}</Code><Message>{message}</Message></Error>"
         );

@@ -169,7 +169,8 @@ mod tests {
     fn a_directory_opens_its_folder_and_nothing_beside_it() {
         let directory = Directory::new("lake", "a/t/", vec!["s3://other/source".to_owned()]);
         let may = |action, bucket: &str, key: &str| {
-            let (bucket, key) = (bucket.to_owned(), key.to_owned());
+            let bucket = bucket.to_owned();
+            let key = key.to_owned();
             directory.allows(action, &Resource::Object { bucket, key }, None)
         };
         for (bucket, key, expected) in [

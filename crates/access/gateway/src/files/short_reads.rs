@@ -112,17 +112,20 @@ impl ShortRead {
         parts: &Parts,
         read: impl Fn(Parts) -> BoxFuture<'static, Response<Body>> + Send + Sync + 'static,
     ) -> Response<Body> {
-        let (first, next) = (self.first, self.first.saturating_add(FIRST_BYTES));
+        let first = self.first;
+        let next = self.first.saturating_add(FIRST_BYTES);
         let mut response = read(with_range(parts, first, next - 1)).await;
         let whole =
             file_size(&response).and_then(|size| Some((self.range.resolve(size).ok()?, size)));
         let Some((range, size)) = whole.filter(|(range, _)| range.end > next) else {
             return response;
         };
-        let (headers, last) = (response.headers_mut(), range.end - 1);
+        let headers = response.headers_mut();
+        let last = range.end - 1;
         headers.insert(CONTENT_LENGTH, range.len().into());
         replace(headers, CONTENT_RANGE, &format!("bytes {first}-{last}/{size}"));
-        let (etag, parts) = (headers.get(ETAG).cloned(), with_range(parts, next, last));
+        let etag = headers.get(ETAG).cloned();
+        let parts = with_range(parts, next, last);
         let rest = async move {
             self.all.steps.remove(&self.url);
             let rest = read(parts).await;

@@ -97,8 +97,8 @@ mod tests {
                 .chain(fails.then(|| Err(io::Error::other("revoked"))));
             let response = Response::builder().header(CONTENT_TYPE, "application/x-ndjson");
             let response = gzip(response.body(Body::from_stream(stream::iter(chunks))).unwrap());
-            let (mut body, mut decoder) =
-                (response.into_body().into_data_stream(), GzDecoder::new(Vec::new()));
+            let mut body = response.into_body().into_data_stream();
+            let mut decoder = GzDecoder::new(Vec::new());
             for n in 1..=lines.len() {
                 decoder.write_all(&body.next().await.unwrap().unwrap()).unwrap();
                 decoder.flush().unwrap();

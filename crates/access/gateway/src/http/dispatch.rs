@@ -153,7 +153,8 @@ impl Apis {
 
     async fn route(&self, request: Request<Incoming>, is_of_bucket: bool) -> Response<Body> {
         if is_of_bucket || is_virtual(request.uri().path()) {
-            let (timeouts, method) = (Timeouts::of(request.extensions()), request.method().clone());
+            let timeouts = Timeouts::of(request.extensions());
+            let method = request.method().clone();
             return timeouts.limit_work(method, Box::pin(self.object(request, is_of_bucket))).await;
         }
         // Boxed, so that S3 requests don't carry its size.

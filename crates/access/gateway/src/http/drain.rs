@@ -20,7 +20,8 @@ impl Traffic {
 
     /// Returns when nothing has moved for so long. Cancel safe.
     pub(crate) async fn stands_still(&self, timeout: Duration) {
-        let (mut before, mut since) = (self.0.load(Ordering::Relaxed), Instant::now());
+        let mut before = self.0.load(Ordering::Relaxed);
+        let mut since = Instant::now();
         while since.elapsed() < timeout {
             tokio::time::sleep(LOOK_EVERY).await;
             let now = self.0.load(Ordering::Relaxed);

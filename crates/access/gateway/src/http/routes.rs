@@ -144,7 +144,8 @@ impl Caller {
 
     /// The address at which this caller itself reaches the store, without a slash at the end.
     pub fn endpoint(&self, view: &ControlView) -> String {
-        let (host, secure) = (self.host.as_deref(), self.info.secure);
+        let host = self.host.as_deref();
+        let secure = self.info.secure;
         let Principal::Recipient(recipient) = &self.principal else {
             return self.gateway.user_endpoint(view, host, secure);
         };
@@ -214,8 +215,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 
     fn add(mut self, method: MethodFilter, path: &str, action: Action, answer: Answer<S>) -> Self {
         let answer = move |State(state): State<S>, request: Request<Body>| answer(request, state);
-        let (gateway, on_error) = (Arc::clone(&self.gateway), self.on_error);
-        let (proof, body_max) = (self.proof, self.body_max);
+        let gateway = Arc::clone(&self.gateway);
+        let on_error = self.on_error;
+        let proof = self.proof;
+        let body_max = self.body_max;
         let template: Arc<str> = path.into();
         let prove = from_fn(move |request: Request<Body>, next: Next| {
             audit::route(&template, action);
@@ -287,7 +290,8 @@ async fn admit_and_run(
         return next.run(request).await;
     }
     let (mut parts, body) = request.into_parts();
-    let (gateway, body) = (Arc::clone(&caller.gateway), RequestBody::new(&parts, body));
+    let gateway = Arc::clone(&caller.gateway);
+    let body = RequestBody::new(&parts, body);
     let format = ErrorFormat::of(&parts.method, Some(parts.uri.path()));
     let ticket =
         match gateway.admit_request(&caller.principal, RequestClass::Table, format, &body).await {

@@ -18,7 +18,8 @@ pub(crate) struct ShareLabels(RwLock<HashMap<Uuid, Arc<str>>>);
 impl Gateway {
     /// `None` if the share does not exist, or can't be looked up now.
     pub(crate) async fn share_label(&self, share: Uuid) -> Option<Arc<str>> {
-        let (labels, limit) = (&self.share_labels.0, self.settings.metrics_max_shares);
+        let labels = &self.share_labels.0;
+        let limit = self.settings.metrics_max_shares;
         let known = |labels: &HashMap<Uuid, Arc<str>>| {
             let label = labels.get(&share).cloned();
             label.or_else(|| (labels.len() >= limit).then(|| OTHER_SHARES.into()))

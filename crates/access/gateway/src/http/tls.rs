@@ -146,7 +146,8 @@ impl TlsReloader {
         let loaded = self.files.stamp();
         let prefix = if self.files.is_public { "public-" } else { "" };
         jobs.spawn(&format!("{prefix}tls-reload"), self, move |tls, job: Job| async move {
-            let (mut seen, mut last_warned) = (loaded, None);
+            let mut seen = loaded;
+            let mut last_warned = None;
             loop {
                 tls.warn(&mut last_warned);
                 job.round_after(POLL, async {

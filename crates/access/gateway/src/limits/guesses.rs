@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn different_secrets_count_and_repeated_ones_do_not() {
-        let (guesses, now) = (Guesses::default(), Instant::now());
+        let guesses = Guesses::default();
+        let now = Instant::now();
         let passed = |address: &str, secrets: std::ops::Range<u32>, now| {
             let address = address.parse().unwrap();
             let passes = |n: &u32| guesses.refused(address, &n.to_be_bytes(), now).is_ok();

@@ -220,7 +220,8 @@ mod tests {
     fn tokens_of_a_recipient_share_its_rate() {
         let now = Instant::now();
         let mut ledger = Ledger::new(now);
-        let (mut first, mut second) = (policy(1, 9), policy(2, 9));
+        let mut first = policy(1, 9);
+        let mut second = policy(2, 9);
         first.token.requests = 3;
         (first.recipient.requests, second.recipient.requests) = (5, 5);
         let mut burst = |policy, now| (0..100).filter(|_| once(&mut ledger, policy, now)).count();
@@ -235,7 +236,8 @@ mod tests {
         let start = Instant::now();
         let mut ledger = Ledger::new(start);
         let global = Limits { requests: 100, ..Limits::default() };
-        let (flood, quiet) = (with_global(1, global), with_global(2, global));
+        let flood = with_global(1, global);
+        let quiet = with_global(2, global);
         let mut n_flood = 0;
         for ms in 0..10_000 {
             let now = start + ms * MS;
@@ -250,7 +252,8 @@ mod tests {
         let now = Instant::now();
         let mut ledger = Ledger::new(now);
         let global = Limits { concurrency: 8, ..Limits::default() };
-        let (flood, quiet) = (with_global(1, global), with_global(2, global));
+        let flood = with_global(1, global);
+        let quiet = with_global(2, global);
         assert!(once(&mut ledger, &quiet, now));
         let mut held = |policy| (0..20).filter(|_| ledger.admit(policy, now).is_ok()).count();
         assert_eq!([held(&flood), held(&quiet)], [6, 2]);

@@ -151,7 +151,8 @@ async fn bearer_tokens() {
     let world = World::new().await;
     world.user("anna", ALL).await;
     let form = b"grant_type=client_credentials&client_id=anna&client_secret=anna";
-    let (from, headers) = (info(false), http::HeaderMap::new());
+    let from = info(false);
+    let headers = http::HeaderMap::new();
     let made = world.gateway.oauth_token(&from, &headers, form);
     let token = made.await.unwrap().token.expose().clone();
     let ask = async |authorization: String| {

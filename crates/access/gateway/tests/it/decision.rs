@@ -35,8 +35,9 @@ async fn a_bucket_policy_counts_like_a_policy_of_the_user() {
         let case = [of_user, of_bucket];
         let is_denied = case.contains(&Rule::Deny);
         let is_allowed = case.contains(&Rule::Allow) && !is_denied;
-        let (gateway, anna, context) =
-            (&world.gateway, world.principal("anna").await, world.context());
+        let gateway = &world.gateway;
+        let anna = world.principal("anna").await;
+        let context = world.context();
         let file =
             Resource::Object { bucket: "lake".to_owned(), key: "orders/data/1.parquet".to_owned() };
         for resource in [&file, &Resource::folder("lake", "orders")] {

@@ -41,14 +41,16 @@ async fn sessions_explanations_and_bucket_policies_keep_to_the_key() {
     for owner in ["anna", "root"] {
         let world = world_with_key(owner, own).await;
         world.bucket_policy("lake", of_bucket).await;
-        let (gateway, key) = (&world.gateway, world.principal("limited").await);
+        let gateway = &world.gateway;
+        let key = world.principal("limited").await;
         let made = gateway.assume_role(&key, None, None).await.unwrap();
         let session = gateway.credential(&made.access_key, Some(made.session_token.expose()));
         let session = session.await.unwrap().principal;
         let requester = Requester::named(&view(&world).await, "limited").unwrap().unwrap();
         let context = Context { over_s3: true, ..world.context() };
         for (name, is_allowed) in [("a", true), ("ab", false), ("b", false)] {
-            let (action, object) = (Action::GetObject, object(name));
+            let action = Action::GetObject;
+            let object = object(name);
             for who in [&key, &session] {
                 assert!(!who.is_root() && who.name() == owner);
                 assert_eq!(gateway.allows(who, action, &object, &context).await, Ok(is_allowed));
@@ -62,7 +64,9 @@ async fn sessions_explanations_and_bucket_policies_keep_to_the_key() {
 #[tokio::test]
 async fn an_unreadable_policy_denies_everything() {
     let world = world_with_key("root", "damaged").await;
-    let (key, object, context) = (world.principal("limited").await, object("a"), world.context());
+    let key = world.principal("limited").await;
+    let object = object("a");
+    let context = world.context();
     assert!(!world.may(&key, Action::GetObject, &object).await);
     assert_eq!(world.gateway.denies(&key, Action::GetObject, &object, &context).await, Ok(true));
 }

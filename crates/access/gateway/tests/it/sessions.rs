@@ -58,13 +58,15 @@ async fn they_act_for_who_asked() {
 async fn a_key_and_its_token_belong_together() {
     let world = World::new().await;
     world.user("anna", ALL).await;
-    let (one, other) = (assume(&world, "anna", None).await, assume(&world, "anna", None).await);
+    let one = assume(&world, "anna", None).await;
+    let other = assume(&world, "anna", None).await;
     assert_ne!(one.secret_key, other.secret_key);
     let credential = async |key: &str, token: Option<&str>| {
         let found = world.gateway.credential(key, token).await;
         found.map(|found| found.principal.name())
     };
-    let (key, token) = (one.access_key.as_str(), one.session_token.expose().as_str());
+    let key = one.access_key.as_str();
+    let token = one.session_token.expose().as_str();
     assert!(credential(key, Some(token)).await.is_ok());
     assert!(matches!(credential(key, None).await, Err(AuthError::UnknownKey)));
     let others = other.session_token.expose().as_str();

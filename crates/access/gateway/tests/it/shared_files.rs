@@ -104,7 +104,8 @@ async fn shared(world: &World, name: &str) -> SharedTable {
 }
 
 async fn vend(world: &World, name: &str) -> Result<TemporaryCredentials, VendError> {
-    let (recipient, table) = (recipient(world).await, shared(world, name).await);
+    let recipient = recipient(world).await;
+    let table = shared(world, name).await;
     let share = Uuid::from_u128(SHARE);
     let context = world.context();
     let gateway = &world.gateway;
@@ -175,7 +176,8 @@ async fn they_end_with_what_they_were_given_for() {
     let update = |update: UpdateShare| {
         command::Kind::UpdateShare(UpdateShare { share_id: id(SHARE), ..update })
     };
-    let (schema, name) = ("s".to_owned(), "sold".to_owned());
+    let schema = "s".to_owned();
+    let name = "sold".to_owned();
     for change in [
         command::Kind::RemoveToken(RemoveToken { token_id: id(TOKEN_ID) }),
         command::Kind::RevokeShare(RevokeShare {
@@ -270,7 +272,8 @@ async fn they_are_good_with_signatures_only() {
 #[tokio::test]
 async fn refusals() {
     let world = lake().await;
-    let (known, table) = (recipient(&world).await, shared(&world, "sold").await);
+    let known = recipient(&world).await;
+    let table = shared(&world, "sold").await;
     let other_share = Uuid::from_u128(99);
     let context = world.context();
     let gateway = &world.gateway;

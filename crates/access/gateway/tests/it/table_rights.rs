@@ -126,7 +126,8 @@ async fn files_of_a_table_go_only_by_a_policy_that_speaks_of_it() {
     ];
     check(&world, "cleaner", &cases).await;
     let principal = world.principal("cleaner").await;
-    let (context, file) = (world.context(), object("lake", "orders/x"));
+    let context = world.context();
+    let file = object("lake", "orders/x");
     let delete = world.gateway.authorize(&principal, Action::DeleteObject, &file, &context);
     assert!(delete.await.unwrap_err().is_of_table);
 
@@ -152,7 +153,8 @@ fn over_s3(world: &World) -> Context {
 async fn the_root_says_which_table_it_means() {
     let world = lake().await;
     let delete = async |principal: &Principal, key: &str| {
-        let (context, file) = (over_s3(&world), object("lake", key));
+        let context = over_s3(&world);
+        let file = object("lake", key);
         let decided = world.gateway.authorize(principal, Action::DeleteObject, &file, &context);
         decided.await
     };
@@ -206,7 +208,8 @@ async fn what_may_not_be_deleted_may_not_be_written_over() {
         (ROOT, "lake", "orders/x", true),
         (ROOT, "lake", "other", false),
     ] {
-        let (principal, file) = (world.principal(who).await, object(bucket, key));
+        let principal = world.principal(who).await;
+        let file = object(bucket, key);
         let keeps = world.gateway.must_keep(&principal, &file, &context);
         assert_eq!(keeps.await.unwrap(), expected, "{who} {bucket}/{key}");
         let may = world.gateway.authorize_overwriting(&principal, &file, &context);

@@ -19,7 +19,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A store with a policy `reader`, and a provider `sso` with one key.
 async fn world() -> (World, Provider, Key) {
-    let (world, key) = (World::new().await, Key::new("one"));
+    let world = World::new().await;
+    let key = Key::new("one");
     let provider = Provider::new(&key).await;
     world.policy("reader", READ).await;
     world.propose(put(provider.row("sso"))).await;
@@ -142,7 +143,8 @@ async fn keys_are_asked_for_seldom_and_outlive_their_provider_for_a_while() {
     let (world, provider, old) = world().await;
     let claims = lasting_claims(&provider);
     let is_good = async |key: &Key| world.web_identity(&key.sign(&claims), None).await.is_ok();
-    let (first, second) = (is_good(&old), is_good(&old));
+    let first = is_good(&old);
+    let second = is_good(&old);
     assert_eq!(tokio::join!(first, second), (true, true));
     assert_eq!(provider.n_requested(), 1);
 
@@ -248,7 +250,8 @@ async fn refused_tokens_are_limited_and_shut_out_nobody() {
 /// Tokens are validated against what a node has heard of, which may be a moment old.
 #[tokio::test]
 async fn what_was_made_a_moment_ago_counts() {
-    let (world, key) = (World::new().await, Key::new("one"));
+    let world = World::new().await;
+    let key = Key::new("one");
     let provider = Provider::new(&key).await;
     world.confirm_no_more().await;
     world.propose(put(provider.row("sso"))).await;
@@ -413,7 +416,8 @@ async fn a_bearer_token_lives_no_longer_than_what_it_was_given_for() {
             "grant_type={kind}:grant-type:token-exchange&subject_token={token}\
              &subject_token_type={kind}:token-type:jwt"
         );
-        let (info, headers) = (info(false), HeaderMap::new());
+        let info = info(false);
+        let headers = HeaderMap::new();
         let answer = world.gateway.oauth_token(&info, &headers, form.as_bytes());
         let body = answer.await.into_response().into_body();
         let body = body.collect().await.unwrap().to_bytes();

@@ -36,7 +36,8 @@ fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
     let name = Name { kind: change.kind(), levels: &change.levels, name: &change.name };
     let (target, facts) = match change.change.as_ref()? {
         Change::Rename(to) => {
-            let (levels, name) = (&to.to_levels, &to.to_name);
+            let levels = &to.to_levels;
+            let name = &to.to_name;
             (Name { kind: change.kind(), levels, name }, None)
         }
         Change::Create(create) | Change::Restore(create) | Change::Undrop(create) => {

@@ -70,7 +70,8 @@ impl Drop for ClusterLock {
             return;
         };
         renewal.abort();
-        let (peers, leader) = (Arc::clone(peers), *leader);
+        let peers = Arc::clone(peers);
+        let leader = *leader;
         let request = Frame::of(number.to_be_bytes().to_vec());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
@@ -115,14 +116,16 @@ pub(super) async fn ask_to_report(
     table: u64,
     attempt: Option<Attempt>,
 ) {
-    let (method, request) = ((SERVICE, CONFLICT), with_attempt(&[table], attempt));
+    let method = (SERVICE, CONFLICT);
+    let request = with_attempt(&[table], attempt);
     let _ = peers.call(leader, Lane::Calls, method, request, DELAY_MAX + END_TIMEOUT).await;
 }
 
 async fn keep_renewing(peers: Arc<Peers>, leader: NodeId, number: [u8; NUMBER_BYTES]) {
     loop {
         sleep(RENEW_EVERY).await;
-        let (method, request) = ((SERVICE, RENEW), Frame::of(number.to_vec()));
+        let method = (SERVICE, RENEW);
+        let request = Frame::of(number.to_vec());
         let _ = peers.call(leader, Lane::Calls, method, request, END_TIMEOUT).await;
     }
 }

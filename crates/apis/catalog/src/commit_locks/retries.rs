@@ -106,7 +106,8 @@ impl RetryQueues {
     /// If the awaited commit is overdue and none is running, passes the priority on or ends the queue.
     /// Returns when to ask again.
     fn expire(&self, table: u64, is_locked: impl Fn() -> bool) -> Duration {
-        let (mut queues, now) = (self.queues.lock(), Instant::now());
+        let mut queues = self.queues.lock();
+        let now = Instant::now();
         match queues.get_mut(&table) {
             Some(queue) if queue.idle_at > now => return RETRY_TIME.min(queue.idle_at - now),
             Some(queue) if !is_locked() => {
@@ -196,7 +197,8 @@ impl RetryQueues {
 
     /// Returns `None` if the conflict is to be reported at once.
     fn enqueue(&self, table: u64, node: Option<NodeId>, repeated: Option<u64>) -> Option<Due> {
-        let (mut queues, now) = (self.queues.lock(), Instant::now());
+        let mut queues = self.queues.lock();
+        let now = Instant::now();
         let is_first = !queues.contains_key(&table);
         if is_first && queues.len() >= QUEUES_MAX {
             queues.retain(|_, queue| queue.idle_at > now);
@@ -232,11 +234,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn competing_clients_take_turns_with_one_conflict_each() {
         for n_clients in [2, 3, 16] {
-            let (queues, lock) = (&RetryQueues::default(), &tokio::sync::Mutex::new(()));
-            let (version, n_conflicts) = (&Cell::new(0), &Cell::new(0));
+            let queues = &RetryQueues::default();
+            let lock = &tokio::sync::Mutex::new(());
+            let version = &Cell::new(0);
+            let n_conflicts = &Cell::new(0);
             let is_locked = move || lock.try_lock().is_err();
             let client = |number: u64| async move {
-                let (mut base, mut n_commits) = (0, 0);
+                let mut base = 0;
+                let mut n_commits = 0;
                 while version.get() < 20 * n_clients {
                     queues.arrive(1, is_locked);
                     let guard = lock.lock().await;
@@ -266,8 +271,10 @@ mod tests {
     /// Each client appends 20 times with the default pauses of Iceberg's libraries. An attempt takes it between one and two
     /// times `work_ms`. Returns the most conflicts of one append.
     async fn append_with_backoff(n_clients: u64, work_ms: u64, reloads_first: bool) -> u32 {
-        let (queues, lock) = (&RetryQueues::default(), &tokio::sync::Mutex::new(()));
-        let (version, most) = (&Cell::new(0), &Cell::new(0));
+        let queues = &RetryQueues::default();
+        let lock = &tokio::sync::Mutex::new(());
+        let version = &Cell::new(0);
+        let most = &Cell::new(0);
         let is_locked = move || lock.try_lock().is_err();
         let commit = |snapshot: u64, base: u64| async move {
             let attempt = Some([snapshot, base]);
@@ -334,7 +341,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn conflicts_are_reported_together_if_nobody_retries() {
-        let (queues, began) = (RetryQueues::default(), Instant::now());
+        let queues = RetryQueues::default();
+        let began = Instant::now();
         assert!(queues.succeed(1, None).is_none());
         assert!(queues.conflict(1, None, None, || false).now_or_never().is_some());
         join_all((0..50).map(|_| queues.conflict(1, None, None, || false))).await;
@@ -344,7 +352,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_commit_delays_conflicts_only_for_a_while() {
-        let (queues, began) = (RetryQueues::default(), Instant::now());
+        let queues = RetryQueues::default();
+        let began = Instant::now();
         join_all((0..3).map(|_| queues.conflict(1, None, None, || true))).await;
         assert_eq!(began.elapsed(), DELAY_MAX);
     }

@@ -16,7 +16,8 @@ pub(super) async fn of_new_file(
     file: &NewFile,
 ) -> Result<Option<Sse>, Error> {
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &file.location.url());
-    let (key, mut source) = (file.location.key(), SourceEncryption::default());
+    let key = file.location.key();
+    let mut source = SourceEncryption::default();
     let Some(urls) = &file.sources else {
         let sse = engine.bookkeeping_encryption(bucket, key, &source).await;
         return sse.map_err(failed);

@@ -135,8 +135,11 @@ async fn served(
         let permit = api.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         let retained = site.bucket.with_view(ReadView::WITH_RETAINED);
-        let (site, bucket) = (Site { bucket: &retained, ..site }, site.location.bucket());
-        let (mut copies, mut files, mut has_delete_files) = (Vec::new(), Vec::new(), false);
+        let bucket = site.location.bucket();
+        let site = Site { bucket: &retained, ..site };
+        let mut copies = Vec::new();
+        let mut files = Vec::new();
+        let mut has_delete_files = false;
         for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
             has_delete_files |= listed.manifest.has_deletes && !listed.manifest.is_empty();
             if origin == Origin::Iceberg && needs_copy(&listed) {
@@ -194,7 +197,8 @@ pub(super) async fn metadata(
                        Use Delta Sharing, with the endpoint in the same profile";
         return Err(Error::new(Kind::Forbidden, message));
     };
-    let (bucket, location) = (api.bucket(warehouse).await?, Location::parse(table.location())?);
+    let bucket = api.bucket(warehouse).await?;
+    let location = Location::parse(table.location())?;
     let site = site(api, &bucket, &location);
     let served = match served(api, site, list, Origin::Iceberg).await {
         Err(error) if error.kind == Kind::Forbidden => return Err(error),
@@ -283,7 +287,8 @@ impl Copies<'_> {
     }
 
     async fn are_stored(&self, served: &Served) -> Result<bool, Error> {
-        let (stored, list) = (objects(self.site, &served.folder).await?, served.folder.join(LIST)?);
+        let stored = objects(self.site, &served.folder).await?;
+        let list = served.folder.join(LIST)?;
         if stored.len() >= served.copies.len() {
             return Ok(true);
         }
@@ -291,13 +296,15 @@ impl Copies<'_> {
             return Ok(false);
         }
         // Only the list knows how many copies are left after merging.
-        let (listed, folder) = (manifests(self.site, &list.url()).await?, served.folder.url());
+        let listed = manifests(self.site, &list.url()).await?;
+        let folder = served.folder.url();
         Ok(stored.len() > listed.iter().filter(|m| m.manifest.path.starts_with(&folder)).count())
     }
 
     /// Writes the copies unless they exist, and returns whether they are stored.
     async fn store(&self, api: &CatalogApi, served: &Served) -> Result<bool, Error> {
-        let (site, folder) = (self.site, &served.folder);
+        let site = self.site;
+        let folder = &served.folder;
         if self.are_stored(served).await? {
             return Ok(true);
         }
@@ -323,7 +330,8 @@ impl Copies<'_> {
     /// Returns the virtual folder of copies that could not be stored. Its name includes the format
     /// version and schema ID, on which their bytes also depend.
     fn generated_folder(&self) -> Result<Location, Error> {
-        let (format, schema) = (self.table.format_version(), self.table.current_schema().id());
+        let format = self.table.format_version();
+        let schema = self.table.current_schema().id();
         let folder = folder_of(self.site.location, self.list)?;
         folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
@@ -360,7 +368,8 @@ impl Copies<'_> {
         let mut copier = ManifestCopier::new(self.table, self.snapshot_id(), true, self.sync());
         let mut n_copied = 0;
         for listed in all[first..].iter().take(if merges { usize::MAX } else { 1 }) {
-            let (path, listed) = (&listed.manifest.path, listed.clone());
+            let path = &listed.manifest.path;
+            let listed = listed.clone();
             let bytes = read_source(self.site, path).await?;
             let copy = move || copier.copy(&*bytes, &listed, None).map(|fits| (copier, fits));
             let fits;
@@ -378,7 +387,8 @@ impl Copies<'_> {
     /// them are generated. With `stores` they are also written.
     async fn manifest_list(&self, folder: &Location, stores: bool) -> Result<Vec<u8>, Error> {
         let originals = manifests(self.site, self.list).await?;
-        let (mut all, mut index) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut index = 0;
         while let Some(listed) = originals.get(index) {
             if !needs_copy(listed) {
                 all.push(listed.clone());
@@ -416,7 +426,8 @@ async fn put(
 ) -> Result<(), Error> {
     let key = |key: &str| ObjectKey::new(key).map_err(|error| Error::invalid(error.to_string()));
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &location.url());
-    let (engine, bucket) = (site.engine, site.bucket);
+    let engine = site.engine;
+    let bucket = site.bucket;
     let retained = bucket.with_view(ReadView::WITH_RETAINED);
     let mut source = SourceEncryption::default();
     for original in originals {
@@ -505,14 +516,15 @@ impl CatalogApi {
                 };
                 let warehouse = Warehouse::of(warehouse)?;
                 let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
-                let (bucket, location) =
-                    (self.bucket(&warehouse).await?, Location::parse(loaded.metadata.location())?);
+                let bucket = self.bucket(&warehouse).await?;
+                let location = Location::parse(loaded.metadata.location())?;
                 // A generated copy is allowed like the stored one.
                 let stored = split_generated(key).and_then(|(folder, rest)| {
                     Some(format!("{folder}/{}", rest.split_once('/')?.1))
                 });
                 let key = stored.as_deref().unwrap_or(key);
-                let (metadata, pin) = (&loaded.metadata, pin.cast_signed());
+                let metadata = &loaded.metadata;
+                let pin = pin.cast_signed();
                 let lists = match published::state(self, view, table, At::Latest).await? {
                     Some(state) => {
                         let ids = [pin].into_iter().chain(state.snapshot_id);
@@ -551,7 +563,8 @@ impl CatalogApi {
         if let Some(generated) = generated_version(key) {
             return Ok(versions.any(|version| version == generated));
         }
-        let (bucket, location) = (delta.handle(self).await?, delta.converted_folder()?);
+        let bucket = delta.handle(self).await?;
+        let location = delta.converted_folder()?;
         let mut unwritten = Vec::new();
         for version in versions {
             let Ok(Some(list)) = state.manifest_list(self, &bucket, version).await else {
@@ -599,7 +612,8 @@ impl CatalogApi {
         let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
         let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
-        let (table, bucket) = (&loaded.metadata, self.bucket(&warehouse).await?);
+        let table = &loaded.metadata;
+        let bucket = self.bucket(&warehouse).await?;
         let location = Location::parse(table.location())?;
         let (folder, _) = split_generated(key).ok_or_else(no_such_file)?;
         let found = table.snapshots().iter().find_map(|snapshot| {

@@ -96,7 +96,8 @@ pub(super) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> 
         Box::new(move |after, n_max| {
             // Tables that can't be loaded here are omitted, because engines load every table that
             // they list.
-            let (mut tables, mut after) = (Vec::new(), after.map(str::to_owned));
+            let mut tables = Vec::new();
+            let mut after = after.map(str::to_owned);
             while tables.len() < n_max {
                 let wanted = n_max - tables.len();
                 let found =

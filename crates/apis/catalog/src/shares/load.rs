@@ -45,7 +45,8 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     audit::version(version);
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
-    let (id, generation) = (found.table.id, found.table.generation);
+    let id = found.table.id;
+    let generation = found.table.generation;
     let mut start = chain_start(req, &view, &found)?;
     let tag = |start| {
         tag(file, snapshots, &format!("{id} {generation} {}", etag_suffix(req, &found, start)))
@@ -60,7 +61,8 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     if let Some(state) = &state {
         loaded = published::metadata(&loaded, state)?;
     }
-    let (history, only_refs) = (has_own_snapshots(&view, &found.table), snapshots == "refs");
+    let history = has_own_snapshots(&view, &found.table);
+    let only_refs = snapshots == "refs";
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
     let mut json = with_chain(req, &view, (&found, version), json, &mut start).await?;
     if history && only_refs {
@@ -135,8 +137,10 @@ async fn load_delta(
 ) -> Result<Response, Error> {
     let state = State::of(&req.api, table, &found.table).await?;
     audit::version(state.version());
-    let (file, is_duckdb) = (state.url(), req.client_has(Quirk::MisreadsDeltaFiles));
-    let (id, generation) = (found.table.id, found.table.generation);
+    let file = state.url();
+    let is_duckdb = req.client_has(Quirk::MisreadsDeltaFiles);
+    let id = found.table.id;
+    let generation = found.table.generation;
     let mut start = chain_start(req, view, found)?;
     let tag = |start| {
         let suffix = etag_suffix(req, found, start);

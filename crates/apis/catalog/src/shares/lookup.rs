@@ -91,7 +91,8 @@ impl CatalogRequest {
     /// Also fails if the provider removed the table's source.
     pub(super) async fn shared_table(&self, view: &ControlView) -> Result<FoundTable, Error> {
         let share = self.share(view, self.param("prefix")).await?.id;
-        let (schema, name) = (self.param("namespace"), self.param("table"));
+        let schema = self.param("namespace");
+        let name = self.param("table");
         let Some(table) =
             view.table(share, schema, name)?.filter(|table| !table.awaits_publishing())
         else {

@@ -48,7 +48,8 @@ impl MetadataFile<'_> {
 
     fn hash(&self, source: &str) -> u64 {
         let key = self.api.gateway.sealer().derive("shared metadata files");
-        let (id, generation) = (self.shared.id, self.shared.generation);
+        let id = self.shared.id;
+        let generation = self.shared.generation;
         let text = format!("{id} {generation} {} {source}", self.version);
         let hash = blake3::keyed_hash(key.expose(), text.as_bytes());
         let [a, b, c, d, e, f, g, h, ..] = *hash.as_bytes();
@@ -56,7 +57,8 @@ impl MetadataFile<'_> {
     }
 
     async fn generate(&self, view: &ControlView, name: &str) -> Result<String, Error> {
-        let (api, shared) = (self.api, self.shared);
+        let api = self.api;
+        let shared = self.shared;
         if let TableSource::Delta { bucket, location } = &shared.source {
             let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
             return self.of_delta(&table, name).await;
@@ -74,7 +76,8 @@ impl MetadataFile<'_> {
             let mut earlier = loaded.metadata.metadata_log().iter().rev();
             let entry = earlier.find(|entry| self.name(&entry.file) == name);
             let file = entry.ok_or_else(no_such_file)?.file.to_string();
-            let (bucket, uuid) = (api.bucket(&warehouse).await?, id_of("entry", &row.uuid)?);
+            let bucket = api.bucket(&warehouse).await?;
+            let uuid = id_of("entry", &row.uuid)?;
             loaded = api.files.table(&bucket, &file, row.revision, uuid).await?;
         }
         for_recipients(api, &warehouse, &loaded, has_own_snapshots(view, shared), false).await

@@ -73,7 +73,8 @@ pub(crate) fn outlives_drop(
     warehouse: &str,
     entry: &EntryRow,
 ) -> Result<bool, Error> {
-    let (uuid, mut is_served) = (id_of("entry", &entry.uuid)?, false);
+    let uuid = id_of("entry", &entry.uuid)?;
+    let mut is_served = false;
     view.for_each_held_back_table(|_, table| {
         let is_it =
             |source: &IcebergSource| source.warehouse == warehouse && source.uuid == Some(uuid);
@@ -149,7 +150,8 @@ impl Published {
         (warehouse, entry): (&str, &EntryRow),
         reading: Duration,
     ) -> Result<Self, Error> {
-        let (mut shared, mut all) = (Vec::new(), Self::default());
+        let mut shared = Vec::new();
+        let mut all = Self::default();
         view.for_each_held_back_table(|share, table| {
             if let TableSource::Uniform(source) = &table.source
                 && source.warehouse == warehouse

@@ -15,7 +15,8 @@ pub(super) async fn open(
     view: &ControlView,
     found: &FoundTable,
 ) -> Result<IcebergCopies, Error> {
-    let (rewriter, recipient) = (&req.api.rewriter, req.recipient()?);
+    let rewriter = &req.api.rewriter;
+    let recipient = req.recipient()?;
     if recipient.is_outdated(view)? {
         return Err(Error::new(Kind::NotNow, "Your access changed during the request. Try again"));
     }

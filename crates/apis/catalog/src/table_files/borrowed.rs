@@ -273,7 +273,8 @@ impl Search<'_> {
         if let Some(buckets) = self.seen.get(&id) {
             return Ok(*buckets);
         }
-        let (locations, wanted) = (Arc::clone(&self.locations), self.bucket.to_owned());
+        let locations = Arc::clone(&self.locations);
+        let wanted = self.bucket.to_owned();
         let buckets = Arc::new(AtomicU64::new(0));
         let noted = Arc::clone(&buckets);
         let outside = move |entry: &Entry<'_>| {

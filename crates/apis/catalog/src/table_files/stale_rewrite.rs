@@ -38,8 +38,8 @@ impl Target<'_> {
             let (Some(base), Some("replace")) = (with_deletes, snapshot.operation()) else {
                 continue;
             };
-            let (bucket, owner) =
-                (self.api.bucket(self.warehouse).await?, &self.warehouse.row.owner);
+            let bucket = self.api.bucket(self.warehouse).await?;
+            let owner = &self.warehouse.row.owner;
             let site =
                 Site { engine: &self.api.engine, bucket: &bucket, location: self.location, owner };
             match stale_file(site, base, snapshot).await {
@@ -63,7 +63,8 @@ async fn stale_file(
     base: &Snapshot,
     new: &Snapshot,
 ) -> Result<Option<String>, Error> {
-    let (id, mut rewrite) = (Some(new.id), Rewrite { read_at: i64::MAX, ..Rewrite::default() });
+    let id = Some(new.id);
+    let mut rewrite = Rewrite { read_at: i64::MAX, ..Rewrite::default() };
     for manifest in manifests(site, new).await? {
         if !manifest.has_deletes && manifest.added_snapshot_id == id {
             rewrite = fold(site, manifest, rewrite, |rewrite, entry| match entry.status {
@@ -110,7 +111,8 @@ async fn fold(
     mut rewrite: Rewrite,
     each: fn(&mut Rewrite, &Entry<'_>),
 ) -> Result<Rewrite, Error> {
-    let (path, bytes) = (manifest.path.clone(), site.read_manifest(&manifest.path).await?);
+    let path = manifest.path.clone();
+    let bytes = site.read_manifest(&manifest.path).await?;
     let scan = move || {
         let mut reader = ManifestReader::open(&bytes[..], &manifest)?;
         while let Some(entry) = reader.next_entry()? {

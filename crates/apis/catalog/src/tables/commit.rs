@@ -279,7 +279,8 @@ impl Commits<'_> {
         let updates = &named.commit.updates;
         Published::check(view, (self.warehouse.name(), &row), &base.metadata, updates)?;
         base.metadata.check_sinks(updates, api.now().0.cast_signed())?;
-        let (locations, table) = (OwnedLocations::after(&row, updates)?, Arc::clone(&base));
+        let locations = OwnedLocations::after(&row, updates)?;
+        let table = Arc::clone(&base);
         let mut step = Self::validate_existing(api, view, &named.commit, row.clone(), base).await?;
         if let Step::Changed { files, validated, .. } = &mut step
             && locations.current != location_of(&row)?
@@ -361,7 +362,8 @@ impl Commits<'_> {
         if view.namespace(self.warehouse.id, &named.levels)?.is_none() {
             return Err(crate::names::no_such_namespace(&named.levels));
         }
-        let (mut wanted, mut uuid) = (None, None);
+        let mut wanted = None;
+        let mut uuid = None;
         for update in &named.commit.updates {
             match update {
                 TableUpdate::SetLocation(location) => wanted = Some(Location::parse(location)?),
@@ -417,9 +419,12 @@ impl Commits<'_> {
         file: Option<&str>,
         location: &Location,
     ) -> Result<Committed, Error> {
-        let (now, new_uuid) = (api.now(), api.new_uuid());
-        let (req, base) = (Arc::clone(req), base.cloned());
-        let (file, location) = (file.map(str::to_owned), location.url());
+        let now = api.now();
+        let new_uuid = api.new_uuid();
+        let req = Arc::clone(req);
+        let base = base.cloned();
+        let file = file.map(str::to_owned);
+        let location = location.url();
         let text_bytes = base.as_ref().map_or(0, |b| b.json.len());
         let validate = move || {
             let context = CommitContext {
@@ -461,7 +466,8 @@ impl Commits<'_> {
     ) -> Result<(), Error> {
         let locations = OwnedLocations::of(row)?;
         let table = &validated.loaded.metadata;
-        let (text, uuid) = (validated.loaded.json.clone(), self.req.api.new_uuid());
+        let text = validated.loaded.json.clone();
+        let uuid = self.req.api.new_uuid();
         let file = next_file(
             locations.for_metadata(table.properties()),
             table.properties(),

@@ -49,7 +49,8 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
         None => warehouse.default_location(uuid)?,
     };
     if wanted.is_staged {
-        let (principal, now) = (req.principal(), req.api.now());
+        let principal = req.principal();
+        let now = req.api.now();
         uuid = req.api.claims.claim(&principal, &location, now, uuid);
     }
     let properties = wanted.properties.clone().into_iter().collect();
@@ -101,7 +102,8 @@ impl Creation<'_> {
             let owner = self.req.principal();
             api.files.write(&bucket, &arrival, &owner).await?;
         }
-        let (req, name) = (self.req, &self.name);
+        let req = self.req;
+        let name = &self.name;
         Ok(answer::table(&TableResponse {
             file: None,
             json: &self.table.json,
@@ -143,7 +145,8 @@ impl Request for Creation<'_> {
     async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let table = &self.table.metadata;
-        let (text, uuid) = (self.table.json.clone(), self.req.api.new_uuid());
+        let text = self.table.json.clone();
+        let uuid = self.req.api.new_uuid();
         let file = next_file(&self.location, table.properties(), None, uuid, text)?;
         let url = file.location.url();
         let facts = facts(table, &self.location, &url);

@@ -58,7 +58,8 @@ async fn edit(req: &CatalogRequest, edit: Edit, location: &str) -> Result<Respon
         location: Location::parse(location)?,
         may_be_file: !location.ends_with('/'),
     };
-    let (principal, once) = (req.principal(), req.once.as_ref());
+    let principal = req.principal();
+    let once = req.once.as_ref();
     match req.api.change(&warehouse, &principal, once, &request).await? {
         Changed::Unchanged(row) => listed(&row),
         Changed::Now(_, rows) | Changed::Before(rows) => {
@@ -113,8 +114,9 @@ impl Request for LocationEdit<'_> {
 impl LocationEdit<'_> {
     /// Returns the location to add, or `None` if the table already has it.
     async fn addition(&self, row: &EntryRow) -> Result<Option<TableLocation>, Error> {
-        let (location, url, warehouse) =
-            (&self.location, self.location.url(), self.warehouse.name());
+        let location = &self.location;
+        let url = self.location.url();
+        let warehouse = self.warehouse.name();
         if location.bucket() != warehouse {
             return Err(Error::invalid(format!(
                 "Cannot add location {url}: a table's locations must be in the bucket of its warehouse. Copy the files \
@@ -131,7 +133,8 @@ impl LocationEdit<'_> {
 
     /// Whether the location is an object, and not also a folder with files in it.
     async fn is_file(&self) -> Result<bool, Error> {
-        let (api, location) = (&self.req.api, &self.location);
+        let api = &self.req.api;
+        let location = &self.location;
         let bucket = api.bucket(self.warehouse).await?;
         let key = ObjectKey::new(location.key());
         let key = key.map_err(|error| Error::invalid(format!("{}: {error}", location.url())))?;

@@ -247,7 +247,8 @@ impl Registration<'_> {
             facts: Some(facts),
             history: history(&self.loaded.metadata, &self.url),
         };
-        let (caller, action) = (&self.req.caller, A::DeltaSharingUpdateShare);
+        let caller = &self.req.caller;
+        let action = A::DeltaSharingUpdateShare;
         // A policy may allow it on the store, and deny it on some shares.
         let mut may_share = caller.allows_also(action, &Resource::Server).await?;
         if may_share && !matches!(caller.principal, Principal::Root) {
@@ -262,7 +263,8 @@ impl Registration<'_> {
     /// Checks that the metadata file and the current manifest list exist and are safe from sweeps.
     /// `row` is the table that is being overwritten.
     async fn check_files(&self, view: &ControlView, row: Option<&EntryRow>) -> Result<(), Error> {
-        let (api, warehouse) = (&self.req.api, self.warehouse);
+        let api = &self.req.api;
+        let warehouse = self.warehouse;
         let table = match row {
             // The current metadata may be lost, which the overwrite repairs.
             Some(row) => api.table(warehouse, row).await.ok(),

@@ -44,7 +44,8 @@ impl Relocation<'_> {
         updates: &[TableUpdate],
         table: &TableMetadata,
     ) -> Result<Option<NewFile>, Error> {
-        let (req, to) = (self.req, self.to);
+        let req = self.req;
+        let to = self.to;
         for action in [A::GetObject, A::PutObject] {
             req.refuse_if_denied(action, On::Files(to)).await?;
         }
@@ -58,7 +59,8 @@ impl Relocation<'_> {
         self.check_no_other_table()?;
         check_not_added(self.view, self.warehouse, to, uuid)?;
         let found = self.top_level().await?;
-        let (data, now) = (format!("{}/data/", to.url()), req.api.now());
+        let data = format!("{}/data/", to.url());
+        let now = req.api.now();
         if self.view.table_replaced_at(self.warehouse.id, &data, now)? == Some(uuid) {
             // The location was empty when it was staged for this table.
             self.check_own_files(&found, updates, table)?;
@@ -73,7 +75,9 @@ impl Relocation<'_> {
     }
 
     fn check_no_other_table(&self) -> Result<(), Error> {
-        let (view, warehouse, url) = (self.view, self.warehouse.id, self.to.url());
+        let view = self.view;
+        let warehouse = self.warehouse.id;
+        let url = self.to.url();
         let mut there = view.entries_within(warehouse, &url, TABLE_LOCATIONS_MAX + 2)?;
         there.extend(view.entry_at(warehouse, &url)?);
         match there.iter().any(|other| other.uuid != self.row.uuid) {
@@ -133,7 +137,8 @@ impl Relocation<'_> {
         let Some(foreign) = found.iter().find(|key| !is_own(key)) else {
             return Ok(());
         };
-        let (url, foreign) = (to.url(), format!("s3://{}/{foreign}", to.bucket()));
+        let url = to.url();
+        let foreign = format!("s3://{}/{foreign}", to.bucket());
         let remedy = location_remedy(self.row, &format!("{url}/file"));
         Err(Error::invalid(format!(
             "Cannot set location to {url}: it is not empty ({foreign}). Choose an empty folder; the table's existing files \
@@ -149,7 +154,8 @@ async fn stage(
     (bucket, folder): (&str, &str),
     table: Uuid,
 ) -> Result<(), Error> {
-    let (warehouse, target) = (Warehouse::find(view, bucket)?, Location::new(bucket, folder)?);
+    let warehouse = Warehouse::find(view, bucket)?;
+    let target = Location::new(bucket, folder)?;
     let location = target.url();
     if view.is_taken(warehouse.id, &location)? {
         return Err(location_taken(&location));

@@ -59,7 +59,9 @@ impl Request for Renaming<'_> {
     type Validated = ();
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
-        let (req, warehouse, to) = (self.req, self.warehouse, &self.to);
+        let req = self.req;
+        let warehouse = self.warehouse;
+        let to = &self.to;
         let row = req.entry(view, warehouse, &self.from, self.action).await?;
         // A caller who may rename only within one namespace must not move a table out of it.
         let on = On::Renamed(warehouse.name(), &row, to);

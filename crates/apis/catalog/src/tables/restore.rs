@@ -90,11 +90,13 @@ impl Catalog for CatalogApi {
     }
 
     async fn rewind(&self, files: &dyn PastFiles, later: PastTable) -> Result<PastTable, Failure> {
-        let (at_ms, mut row) = (files.at_ms(), later.row.clone());
+        let at_ms = files.at_ms();
+        let mut row = later.row.clone();
         if row.updated_ms <= at_ms {
             return Ok(later);
         }
-        let (mut file, mut until_ms) = (file_of(&row).to_owned(), row.updated_ms);
+        let mut file = file_of(&row).to_owned();
+        let mut until_ms = row.updated_ms;
         let mut last_ms = later.until_ms.map_or(u64::MAX, |ms| ms - 1);
         for _ in 0..COMMITS_PER_ROW {
             let times = [last_ms, until_ms, until_ms + SKEW_MS];
@@ -118,7 +120,8 @@ impl Catalog for CatalogApi {
             for earlier in table.metadata_log().iter().rev() {
                 file = earlier.file.to_string();
                 row.delta_version = row.delta_version.saturating_sub(1);
-                let (key, written_ms) = (key_of(&row, &file)?, earlier.timestamp_ms.unsigned_abs());
+                let key = key_of(&row, &file)?;
+                let written_ms = earlier.timestamp_ms.unsigned_abs();
                 // One that was neither there nor being written had been deleted. An older one must not take its place.
                 if files.exists(key, at_ms).await?
                     || (written_ms <= at_ms && !files.exists(key, until_ms).await?)
@@ -138,7 +141,8 @@ impl Catalog for CatalogApi {
     }
 
     async fn require_files(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<(), Failure> {
-        let (at_ms, file) = (files.at_ms(), file_of(past));
+        let at_ms = files.at_ms();
+        let file = file_of(past);
         files.require(vec![key_of(past, file)?.to_owned()]).await?;
         if past.kind() == EntryKind::EntryView {
             return Ok(());
@@ -191,7 +195,8 @@ impl Catalog for CatalogApi {
     ) -> Result<(), Failure> {
         let view = self.view().await?;
         let warehouse = Warehouse::find(&view, location_of(past)?.bucket())?;
-        let (bucket, uuid) = (self.bucket(&warehouse).await?, id_of("entry", &past.uuid)?);
+        let bucket = self.bucket(&warehouse).await?;
+        let uuid = id_of("entry", &past.uuid)?;
         let purges = ListObjects::new(&bucket, format!("{}/", super::purge::RECORDS), 1);
         let may_be_purged = view.entry_by_uuid(warehouse.id, uuid)?.is_none()
             && view.retained_table(warehouse.id, uuid)?.is_none()
@@ -230,7 +235,8 @@ impl Request for Restoration<'_> {
     type Validated = (Step, bool);
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
-        let (past, id) = (self.past, self.warehouse.id);
+        let past = self.past;
+        let id = self.warehouse.id;
         let live = view.entry_by_uuid(id, id_of("entry", &past.uuid)?)?;
         let named = view.entry(id, &past.levels, &past.name)?;
         if live.is_none() {
@@ -248,7 +254,8 @@ impl Request for Restoration<'_> {
                 (Step::Replace, vec![], Some(change(&Name::of(&other), Change::Remove(remove))))
             }
             (Some(live), None) => {
-                let (to_levels, to_name) = (past.levels.clone(), past.name.clone());
+                let to_levels = past.levels.clone();
+                let to_name = past.name.clone();
                 let rename = RenameEntry { to_levels, to_name, uuid: past.uuid.clone() };
                 (Step::RollBack, vec![], Some(change(&Name::of(&live), Change::Rename(rename))))
             }
@@ -279,8 +286,11 @@ impl Restoration<'_> {
     }
 
     async fn recover(&self) -> Result<Next, Error> {
-        let (api, past, mut marks) = (self.api, self.past, Vec::new());
-        let (bucket, uuid) = (api.bucket(&self.warehouse).await?, id_of("entry", &past.uuid)?);
+        let api = self.api;
+        let past = self.past;
+        let mut marks = Vec::new();
+        let bucket = api.bucket(&self.warehouse).await?;
+        let uuid = id_of("entry", &past.uuid)?;
         for location in owned_locations(past)? {
             // Restored files have lost the order by which markers tell the files of other tables.
             if api.arrivals(&bucket, &location, uuid).await? != Arrivals::default() {
@@ -294,7 +304,8 @@ impl Restoration<'_> {
 
     /// A new commit if the present metadata descends from the earlier one. Otherwise the pointer moves to the earlier file.
     async fn roll_back(&self, view: &ControlView, live: &EntryRow) -> Result<Next, Error> {
-        let (api, file) = (self.api, file_of(live));
+        let api = self.api;
+        let file = file_of(live);
         if file == file_of(self.past) {
             return Ok((Step::Nothing, vec![], None));
         }
@@ -341,7 +352,8 @@ impl Restoration<'_> {
         }) {
             new.keep_previous_file();
         }
-        let (location, table) = (location_of(live)?, &new.metadata);
+        let location = location_of(live)?;
+        let table = &new.metadata;
         let mut next =
             next_file(&location, table.properties(), Some(file), api.new_uuid(), new.json.into())?;
         next.inherit_from_snapshots(table);
@@ -359,7 +371,8 @@ impl Restoration<'_> {
         past: &TableMetadata,
         table: Option<&TableMetadata>,
     ) -> Result<(), Error> {
-        let (api, location) = (self.api, &location_of(self.past)?);
+        let api = self.api;
+        let location = &location_of(self.past)?;
         let list = past.current_snapshot().and_then(|snapshot| snapshot.manifest_list());
         let Some(list) = list.and_then(|list| location.inside(list).ok()) else {
             return Ok(());
@@ -398,7 +411,8 @@ fn continues(now: &TableMetadata, past: &TableMetadata) -> bool {
 
 /// Other branches and tags stay, because shares may publish them.
 fn updates(now: &TableMetadata, past: &TableMetadata) -> Vec<TableUpdate> {
-    let (mut removed, mut set) = (now.properties().clone(), past.properties().clone());
+    let mut removed = now.properties().clone();
+    let mut set = past.properties().clone();
     removed.retain(|name, _| !set.contains_key(name) && !PATHS.contains(&name.as_str()));
     set.retain(|name, _| !PATHS.contains(&name.as_str()));
     vec![

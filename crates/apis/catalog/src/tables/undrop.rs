@@ -59,7 +59,8 @@ pub(super) async fn until_ms(
     warehouse: &Warehouse,
     table: &EntryRow,
 ) -> Option<u64> {
-    let (view, uuid) = (api.view().await.ok()?, id_of("entry", &table.uuid).ok()?);
+    let view = api.view().await.ok()?;
+    let uuid = id_of("entry", &table.uuid).ok()?;
     Some(view.retained_table(warehouse.id, uuid).ok()??.until_ms)
 }
 
@@ -155,7 +156,8 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
     };
     let rows = view.retained_tables(warehouse.id, after, PAGE)?;
     let last = rows.get(PAGE - 1).map(uuid_of).transpose()?;
-    let (resource, mut tables) = (Resource::Warehouse(warehouse.name().to_owned()), Vec::new());
+    let resource = Resource::Warehouse(warehouse.name().to_owned());
+    let mut tables = Vec::new();
     for dropped in &rows {
         let Some(entry) = &dropped.entry else {
             continue;
@@ -211,7 +213,8 @@ async fn find(
 pub(crate) async fn release_dropped(req: CatalogRequest) -> Result<Response, Error> {
     let warehouse = req.warehouse(&req.api.view().await?).await?;
     let request = Release { req: &req, warehouse: &warehouse };
-    let (principal, once) = (req.principal(), req.once.as_ref());
+    let principal = req.principal();
+    let once = req.once.as_ref();
     req.api.change(&warehouse, &principal, once, &request).await?;
     let api = Arc::clone(&req.api);
     tokio::spawn(async move {
@@ -248,7 +251,8 @@ pub(crate) async fn undrop_table(req: CatalogRequest) -> Result<Response, Error>
             false => Some(Body::parse(&req.body)?.identifier("destination")?),
         };
     let request = Undrop { req: &req, warehouse: &warehouse, destination };
-    let (principal, once) = (req.principal(), req.once.as_ref());
+    let principal = req.principal();
+    let once = req.once.as_ref();
     req.api.change(&warehouse, &principal, once, &request).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -287,7 +291,8 @@ impl Undrop<'_> {
         row: &EntryRow,
         to: &Name<'_>,
     ) -> Result<(), Error> {
-        let (req, warehouse) = (self.req, self.warehouse.name());
+        let req = self.req;
+        let warehouse = self.warehouse.name();
         req.may(A::CreateTable, On::New(warehouse, to)).await?;
         if to.levels != row.levels.as_slice() || to.name != row.name {
             // Policies may depend on names, so a new name needs the permission to rename.
@@ -309,8 +314,10 @@ impl Undrop<'_> {
     /// Checks that the table's locations are free. Returns arrival markers for those that another
     /// table has used since, so that this table never deletes that table's files.
     async fn arrivals(&self, view: &ControlView, row: &EntryRow) -> Result<Vec<NewFile>, Error> {
-        let (api, uuid) = (&self.req.api, id_of("entry", &row.uuid)?);
-        let (bucket, mut marks) = (api.bucket(self.warehouse).await?, Vec::new());
+        let api = &self.req.api;
+        let uuid = id_of("entry", &row.uuid)?;
+        let bucket = api.bucket(self.warehouse).await?;
+        let mut marks = Vec::new();
         for location in owned_locations(row)? {
             if view.is_taken(self.warehouse.id, &location.url())? {
                 let message = format!(
@@ -336,7 +343,9 @@ impl Undrop<'_> {
         view: &ControlView,
         row: &EntryRow,
     ) -> Result<Vec<DeltaVersionRow>, Error> {
-        let (api, warehouse, file) = (&self.req.api, self.warehouse, file_of(row));
+        let api = &self.req.api;
+        let warehouse = self.warehouse;
+        let file = file_of(row);
         let owned = OwnedLocations::of(row)?;
         self.check_exists(view, &owned, file).await?;
         let loaded = api.table(warehouse, row).await?;

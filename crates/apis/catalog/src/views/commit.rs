@@ -47,7 +47,8 @@ impl Request for Replacement<'_> {
     type Validated = Validated;
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
-        let (api, warehouse) = (&self.req.api, self.warehouse);
+        let api = &self.req.api;
+        let warehouse = self.warehouse;
         let row = self.req.entry(view, warehouse, &self.name, A::UpdateView);
         let row = row.await?;
         let base = api.view_of(warehouse, &row).await?;
@@ -69,7 +70,8 @@ impl Request for Replacement<'_> {
         location.check_warehouse(warehouse.name())?;
         let loaded = Arc::new(Loaded::of_view(*metadata));
         let properties = loaded.metadata.properties();
-        let (text, uuid) = (loaded.json.clone(), api.new_uuid());
+        let text = loaded.json.clone();
+        let uuid = api.new_uuid();
         let file = next_file(&location, properties, Some(file_of(&row)), uuid, text)?;
         let url = file.location.url();
         Ok(Plan {

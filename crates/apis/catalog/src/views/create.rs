@@ -57,7 +57,8 @@ impl Request for Creation<'_> {
     async fn validate(&self, view: &ControlView) -> Result<Plan<Validated>, Error> {
         check_free(view, self.warehouse, &self.name)?;
         let metadata = &self.loaded.metadata;
-        let (text, uuid) = (self.loaded.json.clone(), self.req.api.new_uuid());
+        let text = self.loaded.json.clone();
+        let uuid = self.req.api.new_uuid();
         let file = next_file(&self.location, metadata.properties(), None, uuid, text)?;
         let url = file.location.url();
         let facts = facts(metadata, &self.location, &url);

@@ -64,7 +64,8 @@ pub(super) async fn execute<R: Request<Validated = Validated>>(
     warehouse: &Warehouse,
     request: &R,
 ) -> Result<Response, Error> {
-    let (api, once) = (&req.api, req.once.as_ref());
+    let api = &req.api;
+    let once = req.once.as_ref();
     let principal = req.principal();
     let changed = api.change(warehouse, &principal, once, request);
     match changed.await? {

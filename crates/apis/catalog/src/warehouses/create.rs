@@ -73,7 +73,8 @@ pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Er
 
 /// Returns the response of an earlier attempt with the same idempotency key.
 fn replayed_response(req: &CatalogRequest, view: &ControlView) -> Result<Option<Response>, Error> {
-    let (principal, once) = (req.principal(), req.once.as_ref());
+    let principal = req.principal();
+    let once = req.once.as_ref();
     Ok(match answered(view, NO_WAREHOUSE, &principal, once)? {
         Some(Outcome::Warehouse(row)) => Some(json(&warehouse_json(&row))),
         _ => None,

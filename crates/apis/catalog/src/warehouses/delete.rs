@@ -39,7 +39,8 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
         req.may(A::DeleteBucket, On::Bucket(name)).await?;
         req.may(A::DeleteObject, On::Objects(name)).await?;
     }
-    let (view, principal) = (req.api.view().await?, req.principal());
+    let view = req.api.view().await?;
+    let principal = req.principal();
     if answered(&view, NO_WAREHOUSE, &principal, req.once.as_ref())?.is_some() {
         if !keeps_bucket && let Some(bucket) = left_bucket(&req, &view, name)? {
             delete_bucket(&req.api.engine, &bucket).await?;

@@ -32,7 +32,8 @@ fn once(req: &CatalogRequest) -> Option<Once> {
 pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Error> {
     req.may(req.action, On::Warehouses).await?;
     let view = req.api.view().await?;
-    let (token, size) = (req.query("pageToken"), req.query("pageSize"));
+    let token = req.query("pageToken");
+    let size = req.query("pageSize");
     let page = Page::parse(token, size, "warehouses".to_owned())?;
     page.answer(
         "warehouses",

@@ -27,7 +27,8 @@ async fn an_engine_gets_the_sharing_endpoint_only_if_it_came_through_it() {
     for (host, expected) in
         [("lake.example", "https://lake.example"), ("10.1.2.3:9000", "http://10.1.2.3:9000")]
     {
-        let (path, headers) = ("/config?warehouse=lake", [("host", host)]);
+        let path = "/config?warehouse=lake";
+        let headers = [("host", host)];
         let config = world.ask("GET", path, &headers, Body::empty()).await.ok();
         assert_eq!(config["defaults"]["s3.endpoint"], expected, "{host}");
     }
@@ -43,7 +44,8 @@ async fn files_are_where_the_client_has_come_to() {
         (false, "x/y", "http://localhost:9000"),
     ] {
         node.is_secure = is_secure;
-        let (path, headers) = ("/config?warehouse=lake", [("host", host)]);
+        let path = "/config?warehouse=lake";
+        let headers = [("host", host)];
         let config = node.ask("GET", path, &headers, Body::empty()).await.ok();
         assert_eq!(config["defaults"]["s3.endpoint"], expected, "{host}");
     }

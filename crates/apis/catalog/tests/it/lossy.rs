@@ -161,7 +161,8 @@ impl MetadataClient for Lossy {
         let is_faulty =
             is_change || matches!(command, Kind::CreateWarehouse(_) | Kind::RemoveWarehouse(_));
         let fault = is_faulty.then(|| self.faults.lock().pop_front()).flatten();
-        let (plane, reason) = (Plane::Control, "injected");
+        let plane = Plane::Control;
+        let reason = "injected";
         match fault {
             None => return self.inner.propose_control(command).await,
             Some(Fault::Unavailable) => return Err(MetadataError::Unavailable { plane, reason }),

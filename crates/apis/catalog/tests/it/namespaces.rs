@@ -112,7 +112,8 @@ async fn pages() {
     {
         let whole = world.get(&format!("{list}?pageSize=2")).await.ok();
         assert_eq!(whole["next-page-token"], Value::Null);
-        let (mut found, mut token) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut token = String::new();
         loop {
             let page = world.get(&format!("{list}?pageSize=2&pageToken={token}")).await.ok();
             let items = page[field].as_array().unwrap();

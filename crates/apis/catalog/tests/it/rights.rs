@@ -59,7 +59,8 @@ async fn nothing_is_allowed_by_itself() {
 #[tokio::test]
 async fn one_table_of_many() {
     let world = World::new().await;
-    let (mine, _) = (world.table("mine").await, world.table("other").await);
+    let mine = world.table("mine").await;
+    let _ = world.table("other").await;
     let uuid = text(&mine["metadata"], "table-uuid");
     let resource = format!("arn:aws:s3tables:::bucket/lake/table/{uuid}");
     let statements =
@@ -67,7 +68,8 @@ async fn one_table_of_many() {
     let token = world.user("ada", statements).await;
     let get = |path: &str| {
         let path = format!("/lake/namespaces/n/tables{path}");
-        let (world, token) = (&world, &token);
+        let world = &world;
+        let token = &token;
         async move { ask(world, token, "GET", &path, &json!({})).await }
     };
     get("/mine").await.ok();
@@ -102,7 +104,8 @@ async fn rights_to_a_namespace_end_at_its_border() {
     let token = world.user("ada", statements).await;
     let post = |path: &str, body: Value| {
         let path = path.to_owned();
-        let (world, token) = (&world, &token);
+        let world = &world;
+        let token = &token;
         async move { ask(world, token, "POST", &path, &body).await }
     };
     post("/lake/namespaces/n/tables", new_table("t")).await.ok();

@@ -42,7 +42,8 @@ async fn who_has_the_newest_state_is_told_so() {
     let table = world.table("t").await;
     let path = "/lake/namespaces/n/tables/t";
     let ask = |query: &str, tag: &str| {
-        let (path, tag) = (format!("{path}{query}"), tag.to_owned());
+        let path = format!("{path}{query}");
+        let tag = tag.to_owned();
         let world = &world;
         async move { world.ask("GET", &path, &[("if-none-match", &tag)], Body::empty()).await }
     };

@@ -22,7 +22,8 @@ async fn snapshots(world: &World, tables: &[&str]) -> Vec<Value> {
 #[tokio::test]
 async fn all_or_nothing() {
     let world = World::new().await;
-    let (a, b) = (world.table("a").await, world.table("b").await);
+    let a = world.table("a").await;
+    let b = world.table("b").await;
     let files = world.files().await;
     let both = |of_b: Value| {
         json!({"table-changes": [
@@ -80,7 +81,8 @@ async fn what_a_transaction_only_looked_at_must_hold_when_it_is_made() {
     for _ in 0..20 {
         let world = World::new().await;
         let other = world.other_node();
-        let (a, b) = (world.table("a").await, world.table("b").await);
+        let a = world.table("a").await;
+        let b = world.table("b").await;
         let only = |table| change(table, main_at(None), json!([]));
         let first = json!({"table-changes": [only("a"), change("b", json!([]), append(&b, 1))]});
         let second = json!({"table-changes": [only("b"), change("a", json!([]), append(&a, 1))]});

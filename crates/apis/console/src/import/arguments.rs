@@ -46,7 +46,9 @@ fn invalid(message: String) -> Refusal {
 /// The parameters are the options of `table import`, `table`, and `object` in place of a body. `command` chooses
 /// `update` or `remove` instead, which also take a `location` in place of `table`.
 pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
-    let (mut words, mut input, mut table) = (vec!["import".to_owned()], "-".to_owned(), None);
+    let mut words = vec!["import".to_owned()];
+    let mut input = "-".to_owned();
+    let mut table = None;
     for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
         let in_store = || match value.split('/').any(|part| matches!(part, "" | "." | "..")) {
             true => Err(invalid(format!("'{value}' has a part that is empty, '.' or '..'"))),

@@ -66,8 +66,9 @@ pub(crate) async fn start(
         .map_err(|_| Refusal::unavailable(&"this node is running two other imports"))?;
     let (process, socket) = Process::spawn(&arguments)
         .map_err(|error| Refusal::unavailable(&format!("the import can't be started: {error}")))?;
-    let (console, apis, (uploaded, is_uploaded)) =
-        (Arc::clone(console), Arc::clone(apis), oneshot::channel());
+    let console = Arc::clone(console);
+    let apis = Arc::clone(apis);
+    let (uploaded, is_uploaded) = oneshot::channel();
     let mut job = Box::pin(async move {
         let _turn = turn;
         tokio::select! {

@@ -47,7 +47,8 @@ impl Process {
             .prefix("lakeport-import-")
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir()?;
-        let (home, opened) = (folder.path(), fs::File::open(&folder)?);
+        let home = folder.path();
+        let opened = fs::File::open(&folder)?;
         // A socket's path has at most 107 bytes, which `TMPDIR` may exceed.
         let socket = UnixListener::bind(format!("/proc/self/fd/{}/socket", opened.as_raw_fd()))?;
         let aliases = json!({"version": 1, "aliases": {ALIAS: {"url": "http://localhost", "accessKey": "", "secretKey": ""}}});
@@ -86,7 +87,8 @@ impl Process {
 
     /// Returns the command's result, with what it printed for people as `messages`.
     pub(super) async fn run(mut self, upload: (Body, u64), uploaded: oneshot::Sender<()>) -> Value {
-        let (stdout, stderr) = (read(self.child.stdout.take()), read(self.child.stderr.take()));
+        let stdout = read(self.child.stdout.take());
+        let stderr = read(self.child.stderr.take());
         let feed = async {
             self.feed(upload).await?;
             let _ = uploaded.send(());
@@ -106,7 +108,8 @@ impl Process {
     }
 
     async fn feed(&mut self, (body, size): (Body, u64)) -> io::Result<()> {
-        let (mut pieces, mut received) = (body.into_data_stream(), 0);
+        let mut pieces = body.into_data_stream();
+        let mut received = 0;
         while let Ok(Some(Ok(piece))) = timeout(UPLOAD_SILENCE_MAX, pieces.next()).await {
             received += piece.len() as u64;
             if let Some(input) = &mut self.input {

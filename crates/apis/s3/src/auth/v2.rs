@@ -74,7 +74,8 @@ pub(super) async fn verify(
     let credential = auth.credential(&claim.access_key, parts).await?;
     let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, credential.secret.expose().as_bytes());
     let signature = STANDARD.decode(&claim.signature).unwrap_or_default();
-    let (head, subresources) = (signed_head(parts, &claim.time), subresources(query)?);
+    let head = signed_head(parts, &claim.time);
+    let subresources = subresources(query)?;
     let signs = |path: &str| {
         let text = format!("{head}{path}{subresources}");
         hmac::verify(&key, text.as_bytes(), &signature).is_ok()
@@ -152,7 +153,8 @@ fn from_header(headers: &HeaderMap, now_s: u64) -> S3Result<Claim> {
 /// The signed text up to the path.
 fn signed_head(parts: &Parts, time: &str) -> String {
     let value = |name: &str| joined(&parts.headers, name).unwrap_or_default();
-    let (md5, kind) = (value("content-md5"), value("content-type"));
+    let md5 = value("content-md5");
+    let kind = value("content-type");
     let mut text = format!("{}\n{md5}\n{kind}\n{time}\n", parts.method);
     let names = parts.headers.keys().map(|name| name.as_str());
     let mut names: Vec<&str> = names.filter(|name| name.starts_with("x-amz-")).collect();

@@ -115,7 +115,8 @@ fn matches_any(
     };
     let names = claim.signed_headers.iter();
     let headers: Vec<_> = names.map(|name| (name.clone(), value(name))).collect();
-    let (pairs, query) = (query, canonical_query(query));
+    let pairs = query;
+    let query = canonical_query(query);
     let signs_with = |path: &str, query: &str| {
         let path = &match prefix {
             "" => Cow::Borrowed(path),
@@ -198,7 +199,8 @@ impl ChunkVerifier {
     }
 
     fn next(&mut self, kind: &str, hashes: &str, signature: &str) -> Result<(), BodyError> {
-        let (scope, previous) = (&self.scope, &self.previous);
+        let scope = &self.scope;
+        let previous = &self.previous;
         let text = format!("AWS4-HMAC-SHA256-{kind}\n{scope}\n{previous}\n{hashes}");
         let tag = hex::decode(signature).map_err(|_| BodyError::BadSignature)?;
         hmac::verify(&self.key, text.as_bytes(), &tag).map_err(|_| BodyError::BadSignature)?;

@@ -26,7 +26,8 @@ pub(crate) fn build<T>(
     storage_class: Option<&StorageClass>,
     owner: String,
 ) -> S3Result<ObjectMeta> {
-    let (mut headers, mut user_metadata) = (Vec::new(), Vec::new());
+    let mut headers = Vec::new();
+    let mut user_metadata = Vec::new();
     let sent = req.extensions.get::<ObjectHeaders>();
     for (name, value) in sent.into_iter().flat_map(|sent| &sent.0) {
         let name = name.as_str();

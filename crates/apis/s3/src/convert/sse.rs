@@ -36,7 +36,8 @@ pub(crate) fn of_write(headers: &HeaderMap) -> S3Result<Option<Sse>> {
             "An encryption context is not supported. Remove {CONTEXT}."
         ));
     }
-    let (algorithm, key_id) = (joined(headers, ALGORITHM), joined(headers, KMS_KEY));
+    let algorithm = joined(headers, ALGORITHM);
+    let key_id = joined(headers, KMS_KEY);
     if CUSTOMER.iter().any(|name| headers.contains_key(*name))
         && (algorithm.is_some() || key_id.is_some())
     {

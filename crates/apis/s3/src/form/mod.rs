@@ -148,7 +148,8 @@ async fn with_file(
     idle: std::time::Duration,
 ) -> S3Result<Request<s3s::Body>> {
     let mut file = Box::pin(file.fuse());
-    let (mut first, mut size) = (Vec::new(), 0);
+    let mut first = Vec::new();
+    let mut size = 0;
     let read_ahead = async {
         while let Some(piece) = file.try_next().await? {
             size += piece.len();
@@ -177,7 +178,8 @@ async fn read_fields(headers: &HeaderMap, body: RequestBody) -> S3Result<(Fields
         .map_err(malformed)?;
     let is_in_file = Arc::new(AtomicBool::new(false));
     let mut form = Multipart::new(paced(body, Arc::clone(&is_in_file)), boundary);
-    let (mut fields, mut size) = (Fields::new(), 0);
+    let mut fields = Fields::new();
+    let mut size = 0;
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let name = field.name().unwrap_or_default().to_ascii_lowercase();
         if name == "file" {
@@ -206,7 +208,9 @@ fn paced(
     body: RequestBody,
     is_in_file: Arc<AtomicBool>,
 ) -> impl Stream<Item = Result<Bytes, &'static str>> + Send {
-    let (mut body, mut size, mut pauses) = (body.into_data_stream(), 0, false);
+    let mut body = body.into_data_stream();
+    let mut size = 0;
+    let mut pauses = false;
     stream::poll_fn(move |cx| {
         if std::mem::take(&mut pauses) {
             cx.waker().wake_by_ref();

@@ -108,7 +108,8 @@ impl Policy {
             "eq" => add(first.as_str()?.strip_prefix('$')?, second, false),
             "starts-with" => add(first.as_str()?.strip_prefix('$')?, second, true),
             "content-length-range" => {
-                let (least, most) = (size(first, f64::ceil)?, size(second, f64::floor)?);
+                let least = size(first, f64::ceil)?;
+                let most = size(second, f64::floor)?;
                 self.sizes = least.max(*self.sizes.start())..=most.min(*self.sizes.end());
                 Some(())
             }

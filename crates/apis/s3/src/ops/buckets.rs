@@ -96,7 +96,8 @@ pub(crate) async fn put_document(
     name: &str,
     document: Option<Document>,
 ) -> S3Result<()> {
-    let (name, body) = (name.to_owned(), document.map(|document| document.0));
+    let name = name.to_owned();
+    let body = document.map(|document| document.0);
     configure(api, bucket, SettingsChange::Document { name, body }).await
 }
 

@@ -164,7 +164,8 @@ async fn authorize_copied_tags(
     request: &mut CopyRequest<'_>,
 ) -> S3Result<()> {
     const ACTIONS: [Action; 2] = [Action::PutObject, Action::PutObjectTagging];
-    let (gateway, principal) = (&api.gateway, &s3_caller.principal);
+    let gateway = &api.gateway;
+    let principal = &s3_caller.principal;
     let object = object_resource(request.bucket.name.as_str(), request.key.as_str());
     let mut context = s3_caller.context.clone();
     Arc::make_mut(context.request.get_or_insert_default()).has_unknown_tags = true;

@@ -23,10 +23,8 @@ pub(crate) async fn run(
     check_input(api, input)?;
     let document = req.extensions.get::<Document>();
     let tags = document.map(tags_of).transpose()?.unwrap_or_default();
-    let (bucket, object_lock) = (
-        Resource::Bucket(input.bucket.clone()),
-        input.object_lock_enabled_for_bucket == Some(true),
-    );
+    let bucket = Resource::Bucket(input.bucket.clone());
+    let object_lock = input.object_lock_enabled_for_bucket == Some(true);
     if !tags.is_empty() {
         s3_caller.authorize(&api.gateway, Action::PutBucketTagging, &bucket).await?;
     }
@@ -37,7 +35,8 @@ pub(crate) async fn run(
     }
     let mut ownership = input.object_ownership.as_ref().map(ownership::validated).transpose()?;
     if ownership.is_some() {
-        let (action, context) = (Action::PutBucketOwnershipControls, &s3_caller.context);
+        let action = Action::PutBucketOwnershipControls;
+        let context = &s3_caller.context;
         let refusal = api.gateway.refuse_if_denied(&s3_caller.principal, action, &bucket, context);
         refusal.await.map_err(from_denied)?;
     }

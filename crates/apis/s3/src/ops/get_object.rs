@@ -48,7 +48,8 @@ macro_rules! request {
 /// An output that describes the object, with the overrides of the input.
 macro_rules! output {
     ($output:ident, $bucket:expr, $head:expr, $input:expr) => {{
-        let (head, info) = (&$head, &$head.info);
+        let info = &$head.info;
+        let head = &$head;
         let header =
             |given: Option<String>, name| given.or_else(|| meta::header(&info.headers, name));
         let content_type = header($input.response_content_type, meta::CONTENT_TYPE);
@@ -262,7 +263,8 @@ fn checksums<'a>(head: &'a HeadAnswer, mode: Option<&ChecksumMode>) -> &'a [Obje
 }
 
 fn content_range(head: &HeadAnswer) -> Option<String> {
-    let (range, size) = (&head.range, head.info.size);
+    let range = &head.range;
+    let size = head.info.size;
     (head.is_partial && !range.is_empty())
         .then(|| format!("bytes {}-{}/{size}", range.start, range.end - 1))
 }

@@ -165,7 +165,8 @@ impl OperationMetrics {
 
     /// Counts an operation and times it to the moment its answer begins.
     async fn measure<T>(&self, run: impl Future<Output = S3Result<T>>) -> S3Result<T> {
-        let (started, _in_flight) = (std::time::Instant::now(), InFlight::start());
+        let started = std::time::Instant::now();
+        let _in_flight = InFlight::start();
         let result = run.await;
         self.record(result.as_ref().err(), started.elapsed());
         result

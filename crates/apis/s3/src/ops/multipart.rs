@@ -26,9 +26,11 @@ pub(crate) async fn create(
     req: S3Request<CreateMultipartUploadInput>,
 ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
     let s3_caller = S3Caller::of(&req)?;
-    let (tagging, class) = (req.input.tagging.as_deref(), req.input.storage_class.as_ref());
+    let tagging = req.input.tagging.as_deref();
+    let class = req.input.storage_class.as_ref();
     let bucket = handle(api, &req.input.bucket).await?;
-    let (target, canned) = ((&bucket, req.input.key.as_str()), req.input.acl.as_ref());
+    let target = (&bucket, req.input.key.as_str());
+    let canned = req.input.acl.as_ref();
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
     let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let owner = super::import::owner(origin.as_ref(), owner);

@@ -52,7 +52,8 @@ pub(crate) async fn put(
     }
     Document::check_elements(req.extensions.get(), ELEMENTS)?;
     let view = api.gateway.metadata().control(Freshness::Linearizable).await;
-    let (view, mut rules) = (view.map_err(|error| from_engine(error.into()))?, Vec::new());
+    let view = view.map_err(|error| from_engine(error.into()))?;
+    let mut rules = Vec::new();
     let too_large = || {
         s3_error!(
             InvalidArgument,

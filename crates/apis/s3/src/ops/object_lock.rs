@@ -117,8 +117,9 @@ async fn write(
     lock: ObjectLock,
     bypass: bool,
 ) -> S3Result<()> {
-    let (bucket, key, version) =
-        (handle(api, bucket).await?, names::key(key)?, names::version(version));
+    let bucket = handle(api, bucket).await?;
+    let key = names::key(key)?;
+    let version = names::version(version);
     let mut change = LockChange {
         bucket: bucket.name.to_string(),
         bucket_id: bucket.id.0,
@@ -183,7 +184,8 @@ pub(crate) async fn put_retention(
     api: &Operations,
     req: S3Request<PutObjectRetentionInput>,
 ) -> S3Result<S3Response<PutObjectRetentionOutput>> {
-    let (s3_caller, input) = (S3Caller::of(&req)?, &req.input);
+    let s3_caller = S3Caller::of(&req)?;
+    let input = &req.input;
     let wanted = requested_retention(req.extensions.get())?;
     check_future(&s3_caller, &wanted)?;
     let object = object_resource(&input.bucket, &input.key);
@@ -219,7 +221,8 @@ pub(crate) async fn put_hold(
     api: &Operations,
     req: S3Request<PutObjectLegalHoldInput>,
 ) -> S3Result<S3Response<PutObjectLegalHoldOutput>> {
-    let (wanted, input) = (requested_hold(req.extensions.get())?, &req.input);
+    let wanted = requested_hold(req.extensions.get())?;
+    let input = &req.input;
     write(api, (&input.bucket, &input.key, input.version_id.as_ref()), wanted, false).await?;
     Ok(S3Response::new(PutObjectLegalHoldOutput::default()))
 }

@@ -224,7 +224,8 @@ impl<'a> Overwriting<'a> {
         {
             return from_protected(protected);
         }
-        let (s3_caller, gateway) = (self.s3_caller, &self.api.gateway);
+        let s3_caller = self.s3_caller;
+        let gateway = &self.api.gateway;
         let object = object_resource(self.bucket.name.as_str(), self.key.as_str());
         let requested =
             gateway.authorize_overwriting(&s3_caller.principal, &object, &s3_caller.context);
@@ -237,7 +238,8 @@ impl<'a> Overwriting<'a> {
 /// Whether delete protection forbids replacing the object at a key. A key without an object counts as protected: that needs no
 /// look at the log, and covers a file that is written and committed before this write ends.
 async fn is_protected(api: &Operations, bucket: &BucketHandle, key: &ObjectKey) -> S3Result<bool> {
-    let (protection, name) = (&api.protection, bucket.name.as_str());
+    let protection = &api.protection;
+    let name = bucket.name.as_str();
     if !protection.covers(name, key.as_str()).await.map_err(from_protected)? {
         return Ok(false);
     }

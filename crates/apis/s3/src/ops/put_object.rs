@@ -19,13 +19,15 @@ pub(crate) async fn run(
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let s3_caller = S3Caller::of(&req)?;
     let bucket = handle(api, &req.input.bucket).await?;
-    let (target, canned) = ((&bucket, req.input.key.as_str()), req.input.acl.as_ref());
+    let target = (&bucket, req.input.key.as_str());
+    let canned = req.input.acl.as_ref();
     let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
     let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let owner = super::import::owner(origin.as_ref(), owner);
     let checks =
         body::checks(&req, req.input.content_md5.as_ref(), req.input.checksum_algorithm.as_ref())?;
-    let (tagging, class) = (req.input.tagging.as_deref(), req.input.storage_class.as_ref());
+    let tagging = req.input.tagging.as_deref();
+    let class = req.input.storage_class.as_ref();
     let meta = meta::build(&req, tagging, class, owner)?;
     let bucket_and_key = (req.input.bucket.as_str(), req.input.key.as_str());
     object_lock::authorize_new(api, &s3_caller, bucket_and_key, meta.lock).await?;

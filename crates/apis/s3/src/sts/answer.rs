@@ -137,7 +137,8 @@ impl StsError {
 
     pub(super) fn into_response(self, id: &str) -> Response<Body> {
         let blame = if self.status.is_server_error() { "Receiver" } else { "Sender" };
-        let (code, message) = (self.code, escape(&self.message));
+        let code = self.code;
+        let message = escape(&self.message);
         let text = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
              <ErrorResponse xmlns=\"{NAMESPACE}\"><Error><Type>{blame}</Type><Code>{code}</Code>\

@@ -119,7 +119,8 @@ impl Sts {
             }
             Holder::WebIdentity { token, role_arn } => {
                 audit::login("sts:AssumeRoleWithWebIdentity");
-                let (token, role_arn) = (token.expose(), role_arn.as_deref());
+                let token = token.expose();
+                let role_arn = role_arn.as_deref();
                 let identity = self.gateway.web_identity(token, role_arn, info.remote);
                 let identity = Principal::WebIdentity(identity.await?.with_rights()?);
                 (identity, Action::AssumeRoleWithWebIdentity)

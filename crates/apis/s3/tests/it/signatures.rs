@@ -112,7 +112,8 @@ impl Signer {
         let token = self.token.clone();
         let token: Vec<_> = token.map(|t| ("X-Amz-Security-Token", t)).into_iter().collect();
         let host = world.address.to_string();
-        let (key_id, ttl) = (&self.key, ttl.as_secs());
+        let key_id = &self.key;
+        let ttl = ttl.as_secs();
         let decoded = percent_decode_str(path).decode_utf8().unwrap();
         let query = presign_query(&key, key_id, &scope, now, ttl, method, &host, &decoded, &token);
         Signed { method, target: format!("{path}?{query}"), headers: vec![] }
@@ -189,7 +190,8 @@ async fn session(world: &World, who: &str) -> TemporaryCredentials {
 async fn both_checks_agree() {
     let world = with_object().await;
     let now = world.gateway.clock().wall();
-    let (earlier, later) = (TimestampMs(now.0 - 1_000_000), now.plus(HOUR));
+    let earlier = TimestampMs(now.0 - 1_000_000);
+    let later = now.plus(HOUR);
     let made = session(&world, "anna").await;
     for signer in [Signer::named("anna"), Signer::session(&made)] {
         let wrong = Signer { secret: "wrong".to_owned(), ..signer.clone() };

@@ -136,7 +136,8 @@ fn read_tables(
     page: &Page,
     read: impl Fn(Option<&SharedTable>, usize) -> Result<Vec<SharedTable>, ReadError>,
 ) -> Result<Vec<TableItem>, ReadError> {
-    let (mut items, n_at_once) = (Vec::new(), page.max.min(PAGE_MAX) + 1);
+    let mut items = Vec::new();
+    let n_at_once = page.max.min(PAGE_MAX) + 1;
     let mut last = None;
     loop {
         let mut tables = read(last.as_ref(), n_at_once)?;

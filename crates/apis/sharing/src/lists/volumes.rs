@@ -54,7 +54,8 @@ pub(crate) async fn volumes(
     request: &Parts,
 ) -> Result<Response, Error> {
     let found = api.share_to_list(caller, share).await?;
-    let (share, schema) = (&found.share, found.schema(schema)?);
+    let share = &found.share;
+    let schema = found.schema(schema)?;
     let page = Page::of(request, format!("volumes/{}/{schema}", share.id))?;
     let after = page.behind::<1>()?.map(|[name]| name);
     let volumes = found.view.volumes_of_schema(share.id, &schema, after, page.max + 1)?;

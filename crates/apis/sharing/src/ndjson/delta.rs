@@ -54,7 +54,8 @@ pub(super) fn file(
     if let Some(vector) = &vector {
         out.extend_from_slice(b",\"deletionVectorFileId\":");
         let offset = vector.offset.unwrap_or(-1).to_le_bytes();
-        let (kind, path) = (vector.storage_type.as_bytes(), vector.path_or_inline.as_bytes());
+        let kind = vector.storage_type.as_bytes();
+        let path = vector.path_or_inline.as_bytes();
         stable_id(out, &[row.path().as_bytes(), kind, path, &offset]);
     }
     out.extend_from_slice(b",\"size\":");

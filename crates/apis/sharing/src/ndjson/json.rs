@@ -28,7 +28,8 @@ fn escape(out: &mut Vec<u8>, run: &[u8]) {
         widths
     };
     // Over a run of backslashes, an escape is a byte that is stepped over. Position 0 is not used.
-    let (mut room, mut last) = ([b'\\'; 256], 0u8);
+    let mut room = [b'\\'; 256];
+    let mut last = 0u8;
     for byte in run {
         last = last.wrapping_add(WIDTHS[usize::from(*byte)]);
         room[usize::from(last)] = *byte;

@@ -155,7 +155,8 @@ impl<'a> Read<'a> {
     }
 
     async fn reopen(&self, pin: &Pin) -> Result<(SourceTable, Pin), Error> {
-        let (api, table) = (self.api, &self.found.on_day(pin.table.day)?);
+        let api = self.api;
+        let table = &self.found.on_day(pin.table.day)?;
         api.check_latest(self.found, pin.first_version()).await?;
         if let Some(subject) = api.tables.listed(table, pin.listing.to_be_bytes()) {
             if self.is_iceberg() {

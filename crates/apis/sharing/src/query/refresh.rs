@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn exchanged_tokens_end_with_the_refresh_token() {
-        let (hour, day) = (Duration::from_secs(3_600), QUERY_TTL_MS);
+        let hour = Duration::from_secs(3_600);
+        let day = QUERY_TTL_MS;
         let pinned = Pinned { version: 7, day: None, latest_at_ms: day, source: 0 };
         assert_eq!(pinned.limit(2 * day, hour), 2 * day);
         assert_eq!(pinned.limit(3 * day, hour), 2 * day + 3_600_000);

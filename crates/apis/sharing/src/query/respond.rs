@@ -56,8 +56,11 @@ impl Read<'_> {
     ) -> Result<Prepared, Error> {
         let page = self.page(&opened, token)?;
         let Opened { pin, mut head, files } = opened;
-        let (api, found, request) = (self.api, self.found, &self.request);
-        let (first, last) = (pin.first_version(), pin.last_version());
+        let api = self.api;
+        let found = self.found;
+        let request = &self.request;
+        let first = pin.first_version();
+        let last = pin.last_version();
         let is_named = self.start() != At::Latest;
         let recorded = api.tables.record_listing(
             found.for_history(),
@@ -66,7 +69,8 @@ impl Read<'_> {
         );
         recorded.await.map_err(|error| found.explain(error))?;
         let publications = found.view.publications(&found.table, first..=last)?;
-        let (format, snapshot) = (head.format, Arc::clone(head.view.snapshot()));
+        let format = head.format;
+        let snapshot = Arc::clone(head.view.snapshot());
         let urls = api.urls_for(self.caller, found, &snapshot.table, pin.last_version());
         let versioned = (request.at() != At::Latest).then_some(
             Versioned { version: snapshot.version, timestamp: snapshot.timestamp }

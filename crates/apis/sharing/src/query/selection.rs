@@ -204,7 +204,8 @@ impl Selection {
         let room = self.page.as_ref().map_or(usize::MAX, |page| page.n_left);
         let n_files = n_files.min(room).max(1);
         let mut chosen = Vec::new();
-        let (mut n_chosen, mut n_looked_at) = (0, 0);
+        let mut n_chosen = 0;
+        let mut n_looked_at = 0;
         while !self.is_over() && n_chosen < n_files && n_looked_at < LOOKED_AT_PER_CHUNK {
             if n_looked_at > 0 {
                 tokio::task::yield_now().await;
@@ -265,7 +266,8 @@ impl Selection {
 async fn through_view(view: TableView, sources: Vec<Sources>) -> Result<Vec<Chosen>, TableError> {
     let listed = sources.into_iter().map(|(batch, rows)| {
         let commit = batch.commit.map(|(timestamp, action)| {
-            let (version, timestamp) = (batch.version, Some(timestamp));
+            let version = batch.version;
+            let timestamp = Some(timestamp);
             (Versioned { version, timestamp }, action)
         });
         view.list(batch, rows).map_ok(move |ListedFiles { batch, rows, labels }| Chosen {

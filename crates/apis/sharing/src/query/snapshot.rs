@@ -11,7 +11,8 @@ use lakeport_table_read::{At, Error as TableError};
 
 impl Read<'_> {
     pub(super) async fn open_snapshot(&self) -> Result<(SourceTable, Pin), Error> {
-        let (api, found) = (self.api, self.found);
+        let api = self.api;
+        let found = self.found;
         let (snapshot, pinned) = match &self.request.refresh_token {
             Some(token) => api.open_pinned(found, self.client, token).await?,
             None => {
@@ -35,7 +36,8 @@ impl Read<'_> {
         subject: &SourceTable,
         page: Option<&PageToken>,
     ) -> Result<Head, Error> {
-        let (api, found) = (self.api, self.found);
+        let api = self.api;
+        let found = self.found;
         let view = subject.view(None).await.map_err(|error| found.explain(error))?;
         let format = api.format_for(capabilities, &view).await?;
         Box::pin(check_files(capabilities, format, found, &view)).await?;
@@ -61,7 +63,8 @@ impl Read<'_> {
 
     /// The size of a small table is known once its first files have been read.
     pub(super) fn add_totals(&self, head: &mut Head) -> Result<(), Error> {
-        let (snapshot, table) = (head.view.snapshot(), &self.found.table);
+        let snapshot = head.view.snapshot();
+        let table = &self.found.table;
         let facts = TableFacts::of(snapshot, self.request.at(), head.format, &self.capabilities);
         if facts != head.facts {
             head.lines = head_lines(snapshot, facts, &self.capabilities, head.format, table)?;

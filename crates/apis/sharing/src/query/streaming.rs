@@ -163,7 +163,8 @@ impl Streaming {
             return Ok(());
         };
         history.repeat_metadata(out, change.version.saturating_sub(1))?;
-        let (state, version) = (&history.state, change.version);
+        let state = &history.state;
+        let version = change.version;
         match &change.what {
             // The older format has one protocol only.
             Changed::Protocol(protocol)

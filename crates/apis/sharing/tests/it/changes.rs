@@ -44,7 +44,8 @@ async fn a_table_is_followed_from_a_version_on() {
     let head = answer.lines();
     assert_eq!(head[0], json!({"protocol": {"minReaderVersion": 1}}));
     assert_eq!(head[1]["metaData"]["version"], 1);
-    let (added, gone) = (of(&answer, "add"), of(&answer, "remove"));
+    let added = of(&answer, "add");
+    let gone = of(&answer, "remove");
     assert_eq!((versions(&added), versions(&gone)), (vec![1, 2], vec![2]));
     assert_eq!(answer.lines().len(), 5);
     let url = added[0]["url"].as_str().unwrap();
@@ -83,14 +84,16 @@ async fn followers_in_delta_format_get_the_actions_of_the_log() {
     let head = answer.lines();
     assert_eq!(head[0]["protocol"]["version"], 1);
     assert_eq!(head[1]["metaData"]["version"], 1);
-    let (protocols, metadata) = (of(&answer, "protocol"), of(&answer, "metaData"));
+    let protocols = of(&answer, "protocol");
+    let metadata = of(&answer, "metaData");
     assert_eq!((versions(&protocols), versions(&metadata)), (vec![2], vec![2]));
     assert_eq!(protocols[0]["deltaProtocol"]["minWriterVersion"], 7);
     let configuration = &metadata[0]["deltaMetadata"]["configuration"];
     assert_eq!(configuration, &json!({"a": "b"}));
     let files = answer.files();
     assert_eq!(versions(&files), [1, 3, 3]);
-    let (again, gone) = (&files[1], &files[2]);
+    let again = &files[1];
+    let gone = &files[2];
     assert_eq!(again["id"], gone["id"]);
     assert!(again["deletionVectorFileId"].is_string());
     let vector = &again["deltaSingleAction"]["add"]["deletionVector"];

@@ -29,7 +29,8 @@ async fn pages() {
     let world = World::new().await;
     for list in ["/shares/sales/all-tables", "/shares/sales/schemas/big/tables"] {
         let whole = world.get(list).await.json()["items"].as_array().unwrap().clone();
-        let (mut found, mut path) = (Vec::new(), format!("{list}?maxResults=2"));
+        let mut found = Vec::new();
+        let mut path = format!("{list}?maxResults=2");
         loop {
             let page = world.get(&path).await.json();
             let items = page["items"].as_array().unwrap();

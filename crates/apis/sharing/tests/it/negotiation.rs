@@ -27,7 +27,8 @@ async fn format(world: &World, capabilities: Option<&str>) -> Result<String, Str
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordinary_table_comes_as_asked() {
     let world = orders().await;
-    let (parquet, delta) = ("responseformat=parquet", "responseformat=delta");
+    let parquet = "responseformat=parquet";
+    let delta = "responseformat=delta";
     for (requested, expected) in [
         (None, parquet),
         (Some(""), parquet),

@@ -15,7 +15,8 @@ fn facts(line: &Value) -> [Option<u64>; 3] {
 #[tokio::test(flavor = "multi_thread")]
 async fn metadata_has_size_and_number_of_files() {
     for format in ["responseformat=parquet", "responseformat=delta"] {
-        let (world, headers) = (orders().await, [(CAPABILITIES, format)]);
+        let world = orders().await;
+        let headers = [(CAPABILITIES, format)];
         for (body, query, expected) in [
             (json!({}), "", [None, Some(200), Some(2)]),
             (json!({"version": 0}), "?version=0", [0, 100, 1].map(Some)),

@@ -45,7 +45,8 @@ fn remove(path: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_renewal_on_any_node_lists_the_first_version() {
-    let (world, other_node) = (orders().await, orders().await);
+    let world = orders().await;
+    let other_node = orders().await;
     let first = ask(&world, TOKEN, ORDERS, &Value::Null).await;
     let mut last = token(&first);
     for node in [&world, &other_node] {

@@ -58,7 +58,8 @@ async fn a_table_shared_from_a_version_on_hides_what_came_before() {
         let file = add(&version.to_string(), "a", version, version);
         world.commit_to("later", u64::try_from(version).unwrap(), &[file]);
     }
-    let (before, after) = ("2023-11-14T22:13:20Z", "2023-11-14T22:15:20Z");
+    let before = "2023-11-14T22:13:20Z";
+    let after = "2023-11-14T22:15:20Z";
     for (rest, version) in [
         ("version".to_owned(), "3"),
         ("metadata?version=1".to_owned(), "1"),

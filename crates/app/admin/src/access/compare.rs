@@ -58,7 +58,8 @@ pub(super) fn compare(mut old: Description, new: Description) -> Vec<AccessChang
 }
 
 fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
-    let (name, new) = (&item.name, &item.access);
+    let name = &item.name;
+    let new = &item.access;
     let holder = match &new.recipient {
         Some(recipient) => format!("recipient {recipient}"),
         None => format!("share {share}"),
@@ -114,7 +115,8 @@ pub(super) fn relaxes_rules(change: &AccessChange) -> bool {
 
 /// The changes of single fields that it would widen access to undo.
 pub(super) fn narrowings(object: &Object, old: &Access, new: &Access) -> Vec<String> {
-    let (was, now) = (json!(old), json!(new));
+    let was = json!(old);
+    let now = json!(new);
     let fields =
         [&was, &now].into_iter().filter_map(|all| all.as_object()).flat_map(|all| all.keys());
     let mut lines = Vec::new();
@@ -196,7 +198,8 @@ fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {
     lines.extend(changed.map(|(name, _)| {
         format!("property {name} has a new value, so filters may pass other rows")
     }));
-    let (old, new) = (&old.allowed_addresses, &new.allowed_addresses);
+    let old = &old.allowed_addresses;
+    let new = &new.allowed_addresses;
     let further = new.iter().filter(|range| !old.iter().any(|was| covers(was, range)));
     let further: Vec<&str> = further.map(String::as_str).collect();
     match (old.is_empty(), new.is_empty()) {
@@ -314,7 +317,8 @@ mod tests {
             ("sourceId", json!("1"), json!("2")),
             ("bucketId", json!(1), json!(2)),
         ] {
-            let (a, b) = (json!({ field: a }), json!({ field: b }));
+            let a = json!({ field: a });
+            let b = json!({ field: b });
             assert_eq!(lines(&Object::Table, &a, &b).len(), 1, "{field}");
             assert_eq!(lines(&Object::Table, &b, &a).len(), 1, "{field}");
         }

@@ -236,7 +236,8 @@ impl Description {
         let Some(recipient) = view.recipient(id)? else {
             return Ok(());
         };
-        let (name, addresses) = (recipient.name.unwrap_or_default(), recipient.allowed_addresses);
+        let name = recipient.name.unwrap_or_default();
+        let addresses = recipient.allowed_addresses;
         self.add_settings(
             (Some(id), &name),
             recipient.is_suspended,

@@ -279,7 +279,8 @@ pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
     let fields = [old, new].into_iter().filter_map(Value::as_object).flat_map(|all| all.keys());
     let mut lines = Vec::new();
     for field in fields.collect::<BTreeSet<_>>() {
-        let (old, new) = (&old[field], &new[field]);
+        let old = &old[field];
+        let new = &new[field];
         if old == new {
             continue;
         }

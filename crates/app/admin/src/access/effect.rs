@@ -35,7 +35,8 @@ impl Effect {
         object: &Object,
         subject: &Subject,
     ) -> Result<Self, AdminError> {
-        let ([before, after], mut effect) = (views, Self::default());
+        let [before, after] = views;
+        let mut effect = Self::default();
         if let Some(scope) = scope_of(object) {
             effect.changes = Difference::between(before, after, &scope)?.changes;
         }
@@ -111,7 +112,8 @@ impl Effect {
                 matches!((parse_duration(&old), parse_duration(&new)), (Ok(old), Ok(new)) if new < old && !new.is_zero())
             }
         };
-        let (old, new) = (in_words(&old), in_words(&new));
+        let old = in_words(&old);
+        let new = in_words(&new);
         match is_narrower {
             true => self.narrows.push(format!("changes from {old} to {new}")),
             false => {
@@ -178,7 +180,8 @@ fn scope_of(object: &Object) -> Option<Scope> {
 }
 
 fn statements(view: &ControlView, object: &Object) -> Result<Statements, AdminError> {
-    let (mut policies, mut own) = (Vec::new(), None);
+    let mut policies = Vec::new();
+    let mut own = None;
     match object {
         Object::User(name) => {
             if let Some(user) = view.user(name)? {

@@ -38,7 +38,8 @@ impl Difference {
         after: &ControlView,
         scope: &Scope,
     ) -> Result<Self, AdminError> {
-        let (old, new) = (describe(before, scope)?, describe(after, scope)?);
+        let old = describe(before, scope)?;
+        let new = describe(after, scope)?;
         Ok(Self {
             about: Changes {
                 share: new.share.clone().or(old.share.clone()),
@@ -125,7 +126,8 @@ impl Admin {
         command: command::Kind,
         subject: &str,
     ) -> Result<(outcome::Kind, Vec<String>), AdminError> {
-        let (mut before, mut difference) = (None, None);
+        let mut before = None;
+        let mut difference = None;
         if let Some(scope) = Scope::of(&command).filter(|_| !crate::plan::is_planning()) {
             let view = self.control(Freshness::Linearizable).await?;
             let now = self.gateway.clock().wall();

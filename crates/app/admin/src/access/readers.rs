@@ -29,7 +29,8 @@ pub(crate) fn routes(
     };
     let mut found = Vec::new();
     for table in view.tables(share.id, None, usize::MAX)? {
-        let (source, options) = (Source::of_table(view, &table.source)?, &table.options);
+        let source = Source::of_table(view, &table.source)?;
+        let options = &table.options;
         let name = (table.schema.as_str(), table.name.as_str());
         // A table that was renamed is still found by the name under which it was shared.
         let was_named = match &table.source {
@@ -69,7 +70,8 @@ pub(crate) fn add_readers(
 ) -> Result<(), AdminError> {
     if let Some(wanted) = query.table.as_deref().map(fold_name) {
         routes.retain(|route| {
-            let (schema, table) = (fold_name(&route.schema), fold_name(&route.table));
+            let schema = fold_name(&route.schema);
+            let table = fold_name(&route.table);
             [format!("{schema}.{table}"), format!("{schema}/{table}"), table].contains(&wanted)
         });
     }

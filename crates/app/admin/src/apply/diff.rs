@@ -20,7 +20,8 @@ impl Diff {
     }
 
     pub(super) fn update<T: Serialize>(&mut self, object: &str, name: &str, old: &T, new: &T) {
-        let (old, new) = (fields(old), fields(new));
+        let old = fields(old);
+        let new = fields(new);
         let text =
             |value: Option<&Value>| value.map_or_else(|| "(none)".to_owned(), Value::to_string);
         let all: BTreeSet<&String> = old.keys().chain(new.keys()).collect();

@@ -58,7 +58,9 @@ async fn apply(
     request.dry_run &= !crate::plan::is_planning();
     serde_json::from_slice::<NoBlankKeys>(body.bytes())
         .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))?;
-    let (mut first, mut n_done, mut attempts) = (None, 0, 1);
+    let mut first = None;
+    let mut n_done = 0;
+    let mut attempts = 1;
     loop {
         let view = admin.control(Freshness::Linearizable).await?;
         let mut plan = Plan {
@@ -186,7 +188,8 @@ impl Plan<'_> {
         if let Some(difference) = Difference::of_command(self.view, &edit.command(None), now)? {
             self.diff.widens.extend(difference.widens());
         }
-        let (report, name) = (edit.report(), &wanted.name);
+        let report = edit.report();
+        let name = &wanted.name;
         self.diff.notes.extend(report.notes.iter().map(|note| format!("{name}.{note}")));
         for check in report.checks {
             let warnings = check.warnings.iter();

@@ -57,8 +57,8 @@ pub(super) async fn export(
 }
 
 async fn visible(caller: &Caller, view: &ControlView) -> Result<Vec<Recipient>, AdminError> {
-    let (action, recipients) =
-        (Action::DeltaSharingListRecipients, view.recipients(None, usize::MAX)?);
+    let action = Action::DeltaSharingListRecipients;
+    let recipients = view.recipients(None, usize::MAX)?;
     let resource = |one: &Recipient| Resource::NamedRecipient(one.name.clone().unwrap_or_default());
     Ok(caller.allowed(action, recipients, resource).await?)
 }
@@ -153,7 +153,8 @@ impl Plan<'_> {
 
     async fn recipient(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
         let new = checked_spec(wanted.clone())?;
-        let (name, resource) = (new.name.clone(), Resource::NamedRecipient(new.name.clone()));
+        let name = new.name.clone();
+        let resource = Resource::NamedRecipient(new.name.clone());
         self.authorize(Action::DeltaSharingListRecipients, resource.clone()).await?;
         let settings = |spec: &RecipientSpec| RecipientSpec {
             name: String::new(),

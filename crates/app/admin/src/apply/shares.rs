@@ -170,7 +170,9 @@ impl SchemaPlan<'_, '_> {
     }
 
     async fn all(&mut self, path: &str) -> Result<(), AdminError> {
-        let (view, share, wanted) = (self.edit.view, self.edit.id, self.wanted);
+        let view = self.edit.view;
+        let share = self.edit.id;
+        let wanted = self.wanted;
         let existing = view.schema(share, &wanted.name)?;
         let old = existing.as_ref().map(|schema| schema.description.as_str());
         self.diff.describe("schema", &self.name, old, &wanted.description);
@@ -187,7 +189,8 @@ impl SchemaPlan<'_, '_> {
                 )
             })
             .collect();
-        let (mut names, mut discovered) = (Names::default(), Vec::new());
+        let mut names = Names::default();
+        let mut discovered = Vec::new();
         for (i, table) in wanted.tables.iter().enumerate() {
             let path = format!("{path}.tables[{i}]");
             names.add("table", &table.name, &path)?;
@@ -265,7 +268,8 @@ impl SchemaPlan<'_, '_> {
         old: Option<&SharedTable>,
         wanted: &TableConfig,
     ) -> Result<(), AdminError> {
-        let (schema, name) = (self.wanted.name.as_str(), self.qualified(&wanted.name));
+        let schema = self.wanted.name.as_str();
+        let name = self.qualified(&wanted.name);
         let source = table_ref(wanted)?;
         refuse_empty(&wanted.options)?;
         let config = |terms: Terms, base: &OwnOptions| {
@@ -320,7 +324,8 @@ impl SchemaPlan<'_, '_> {
         old: Option<&VolumeConfig>,
         wanted: &VolumeConfig,
     ) -> Result<(), AdminError> {
-        let (schema, name) = (self.wanted.name.as_str(), self.qualified(&wanted.name));
+        let schema = self.wanted.name.as_str();
+        let name = self.qualified(&wanted.name);
         let (bucket, location) = parse_folder(&wanted.location)?;
         match old {
             Some(old) if old.location == folder_url(bucket, location) => return Ok(()),
@@ -338,7 +343,8 @@ impl SchemaPlan<'_, '_> {
         old: Option<&SchemaSource>,
         wanted: Option<&SourceView>,
     ) -> Result<(), AdminError> {
-        let (schema, name) = (self.wanted.name.as_str(), self.qualified("*"));
+        let schema = self.wanted.name.as_str();
+        let name = self.qualified("*");
         let Some(wanted) = wanted else {
             if old.is_some() {
                 self.diff.remove("source", &name);

@@ -89,7 +89,8 @@ impl Decommission {
         };
         let mut drives = drives.iter().filter_map(|drive| self.map.drives.get(drive));
         let drive = drives.find(|drive| drive.state == DriveState::DriveDown)?;
-        let (id, path) = (drive.id, &drive.label);
+        let id = drive.id;
+        let path = &drive.label;
         let message = format!("its drive {path} is down, so the data on it can't be moved");
         let remedy = format!(
             "bring the drive back, or declare it lost: `lakeport admin drive lost ALIAS {id}`"

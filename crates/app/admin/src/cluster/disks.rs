@@ -139,7 +139,8 @@ impl Search<'_> {
         let Some(left) = budget.checked_sub(failed.len()) else {
             return false;
         };
-        let (mut lost, mut on_disks) = (0, BTreeMap::<Disk, usize>::new());
+        let mut lost = 0;
+        let mut on_disks = BTreeMap::<Disk, usize>::new();
         for (disk, node) in self.members {
             let is_stopped = self.copies.get(node).is_none_or(|on| on.is_subset(failed));
             match disk {
@@ -183,7 +184,8 @@ mod tests {
                 (disk, NodeId(below(4).into()))
             };
             let members: Vec<Member> = (0..8).map(member).collect();
-            let (spare, budget) = (usize::from(below(7)), below(5));
+            let spare = usize::from(below(7));
+            let budget = below(5);
             let sets = (0..1u32 << 7).filter(|set| set.count_ones() <= budget.into());
             let mut losses = sets.map(|set| {
                 let failed = |disk: &Disk| set & (1 << disk) != 0;

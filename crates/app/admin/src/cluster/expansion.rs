@@ -264,7 +264,8 @@ fn weakness(nodes: &[u16], requested: Geometry) -> Option<Obstacle> {
         }
     };
     let of_node = chosen.most_per_node;
-    let (needed, left) = (requested.write_quorum(of_node, of_node), requested.width() - of_node);
+    let needed = requested.write_quorum(of_node, of_node);
+    let left = requested.width() - of_node;
     let is_cluster = nodes.iter().filter(|drives| **drives > 0).count() > 1;
     let message = format!(
         "{requested} puts up to {of_node} shards of an object on one node: while that node is down, writes fail, because they \
@@ -285,7 +286,8 @@ fn zone_weakness(nodes: &[(Zone, u16)], requested: Option<Geometry>) -> Option<O
         let chosen = choose_geometry(nodes, geometry).ok()?;
         most_per_zone(nodes, chosen).map(|_| chosen.geometry)
     };
-    let (requested, default) = (requested?, surviving(None)?);
+    let requested = requested?;
+    let default = surviving(None)?;
     let message = format!(
         "{requested} puts more than {} shards of an object in one zone: losing it would lose data",
         requested.parity

@@ -111,7 +111,8 @@ impl GroupStatuses {
 
     pub fn behind(&self) -> Behind {
         let behind = self.0.values().flat_map(|group| {
-            let (plane, nodes) = (Plane::of_number(group.index_group), group.behind.iter());
+            let plane = Plane::of_number(group.index_group);
+            let nodes = group.behind.iter();
             nodes.map(move |node| (plane, NodeId(*node)))
         });
         behind.collect()

@@ -33,9 +33,10 @@ impl HealthSummary {
     ///
     /// This visits every placement group, and a large cluster has tens of thousands.
     pub fn of(store: &Redundancy<'_>, backlog: Option<&HealBacklog>) -> Self {
-        let (unreadable, without_quorum) =
-            (store.unreadable_groups(), store.groups_without_quorum());
-        let (unhealed, takes_writes) = (store.unhealed_groups(), store.takes_writes());
+        let unreadable = store.unreadable_groups();
+        let without_quorum = store.groups_without_quorum();
+        let unhealed = store.unhealed_groups();
+        let takes_writes = store.takes_writes();
         let mut problems = Vec::new();
         if unhealed > 0 {
             problems.push(format!("a lost drive is not healed yet in {unhealed} placement groups"));
@@ -79,7 +80,8 @@ fn damage(store: &Redundancy<'_>, backlog: &HealBacklog) -> Vec<String> {
     let map = store.map;
     let drives = backlog.unchecked.iter().filter_map(|id| map.drives.get(id));
     let drives = drives.map(|drive| {
-        let (path, node) = (&drive.label, drive.node);
+        let path = &drive.label;
+        let node = drive.node;
         format!("drive {path} of node {node} may have lost shards: it counts as lost until it is checked")
     });
     let mut reasons: Vec<String> = drives.collect();

@@ -38,7 +38,8 @@ async fn list(
     let statuses = GroupStatuses::ask(&*admin.groups, &map, &voters).await;
     let mut groups = vec![describe(Plane::Control, &voters, &[], &statuses)];
     groups.extend(map.index_groups.values().map(|group| {
-        let (now, before) = (&group.voters, &group.former_voters);
+        let now = &group.voters;
+        let before = &group.former_voters;
         describe(Plane::Index(group.id), now, before, &statuses)
     }));
     Ok(Json(api::MetadataGroups { groups }))
@@ -125,7 +126,8 @@ async fn move_voter(
     caller.authorize(&Resource::Server).await?;
     let api::VoteOrder { from, to } = body.parse()?;
     let state = GroupState::find(&admin, &group).await?;
-    let (from, to) = (NodeId(from), state.eligible_node(to)?);
+    let from = NodeId(from);
+    let to = state.eligible_node(to)?;
     let Some(row) = state.row() else {
         let exchanged = admin.groups.exchange_vote(state.leader, from, to).await;
         reply_to_result(exchanged, "NotMoved")?;

@@ -206,7 +206,8 @@ async fn resolve_group(
         AdminError::no_such("NoSuchGroup", "directory group", &change.group)
             .with_remedy("pass the full DN of a group below group_search_base_dn; an organisational unit is no group")
     };
-    let (name, all) = (name_of(&change.group).ok_or_else(unknown)?, view.ldap_groups()?);
+    let name = name_of(&change.group).ok_or_else(unknown)?;
+    let all = view.ldap_groups()?;
     let first = all.iter().find(|group| group.name == name);
     let present = all.iter().find(|group| {
         !group.is_missing()

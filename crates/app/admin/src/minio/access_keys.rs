@@ -140,8 +140,9 @@ pub(super) async fn update(
         find(&admin.control(Freshness::Linearizable).await?, &query.subject("accessKey").0)?;
     authorize_for(&caller, caller.action(), &user).await?;
     let enabled = wanted.new_status.as_deref().map(is_enabled).transpose()?.unwrap_or(key.enabled);
-    let (description, expires_ms, based_on) =
-        (wanted.description(), wanted.expires_ms()?, basis_revision(key.revision));
+    let description = wanted.description();
+    let expires_ms = wanted.expires_ms()?;
+    let based_on = basis_revision(key.revision);
     let policy = wanted.policy()?;
     // A new secret, a longer life or another policy is as good as a new key.
     let is_reissued = wanted.secret_key.is_some() || expires_ms.is_some() || policy.is_some();

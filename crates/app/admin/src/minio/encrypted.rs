@@ -42,7 +42,8 @@ impl Password {
     }
 
     pub(super) async fn decrypt(&self, body: Bytes) -> Result<Vec<u8>, AdminError> {
-        let (secret, permit) = (self.0.clone(), DERIVATIONS.acquire().await);
+        let secret = self.0.clone();
+        let permit = DERIVATIONS.acquire().await;
         let opening = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             open(secret.expose(), &body)
@@ -54,7 +55,9 @@ impl Password {
     }
 
     pub(super) async fn write(self, admin: &Admin, value: &Value) -> Result<Vec<u8>, AdminError> {
-        let (mut salt, mut nonce, plain) = ([0; 32], [0; 8], value.to_string());
+        let mut salt = [0; 32];
+        let mut nonce = [0; 8];
+        let plain = value.to_string();
         admin.gateway.random().fill(&mut salt);
         admin.gateway.random().fill(&mut nonce);
         let sealed = tokio::task::spawn_blocking(move || {

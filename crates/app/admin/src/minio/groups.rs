@@ -30,7 +30,8 @@ pub(super) async fn update_members(
     let Members { group, members, is_remove } = parse(&body)?;
     let action = if is_remove { Action::RemoveUserFromGroup } else { Action::AddUserToGroup };
     caller.authorize_also(action, &Resource::Server).await?;
-    let (members, mut change) = (members.unwrap_or_default(), UserGroupChange::default());
+    let members = members.unwrap_or_default();
+    let mut change = UserGroupChange::default();
     match is_remove {
         true if members.is_empty() => {
             lakeport_gateway::audit::detail(&format_args!("group={group} removed"));

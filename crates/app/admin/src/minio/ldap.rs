@@ -185,7 +185,8 @@ pub(super) async fn list_keys_bulk(
     headers: HeaderMap,
 ) -> Result<Vec<u8>, Error> {
     let view = admin.control(Freshness::Linearizable).await?;
-    let (mut named, mut owners) = (named_users(&query, "userDNs")?, Vec::new());
+    let mut named = named_users(&query, "userDNs")?;
+    let mut owners = Vec::new();
     let wants_all = query.one("all") == "true";
     if wants_all {
         // On exactly this message mc asks again, for the caller's own keys.

@@ -203,7 +203,8 @@ impl Holder {
                 groups.iter().filter_map(|group| shown(group)).map(str::to_owned).collect();
             Some((shown(name)?.to_owned(), Self { policies, groups }))
         };
-        let (users, groups) = (view.users(None, usize::MAX)?, view.groups(None, usize::MAX)?);
+        let users = view.users(None, usize::MAX)?;
+        let groups = view.groups(None, usize::MAX)?;
         Ok([
             users
                 .into_iter()
@@ -219,7 +220,8 @@ impl Holder {
 
 /// The policies of the named users and groups, and the holders of the named policies.
 pub(super) fn mappings(admin: &Admin, all: &Holders, named: &[Vec<String>; 3]) -> Value {
-    let ([users, groups], [named_users, named_groups, named_policies]) = (all, named);
+    let [users, groups] = all;
+    let [named_users, named_groups, named_policies] = named;
     let of_groups = |names: &[String]| -> Value {
         let named = groups
             .iter()

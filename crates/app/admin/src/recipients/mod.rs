@@ -70,7 +70,8 @@ async fn list(
 ) -> Result<Json<RecipientList>, AdminError> {
     caller.authorize(&Resource::SomeRecipient).await?;
     let view = admin.control(Freshness::Linearizable).await?;
-    let (mut recipients, mut after) = (Vec::new(), None);
+    let mut recipients = Vec::new();
+    let mut after = None;
     let mut required = properties::RequiredProperties::new();
     loop {
         let page = view.recipients(after.as_deref(), PAGE)?;
@@ -213,8 +214,8 @@ impl Admin {
         caller: &Caller,
         spec: RecipientSpec,
     ) -> Result<Vec<String>, AdminError> {
-        let (resource, grant) =
-            (Resource::NamedRecipient(spec.name.clone()), Action::DeltaSharingGrantShare);
+        let resource = Resource::NamedRecipient(spec.name.clone());
+        let grant = Action::DeltaSharingGrantShare;
         caller.authorize_also(Action::DeltaSharingCreateRecipient, &resource).await?;
         if !spec.shares.is_empty() {
             caller.authorize_also(grant, &resource).await?;

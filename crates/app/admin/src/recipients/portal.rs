@@ -42,7 +42,8 @@ fn recipient_of(caller: &Caller) -> Result<&RecipientInfo, AdminError> {
 }
 
 async fn account(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>, AdminError> {
-    let (recipient, view) = (recipient_of(&caller)?, admin.control(Freshness::Linearizable).await?);
+    let recipient = recipient_of(&caller)?;
+    let view = admin.control(Freshness::Linearizable).await?;
     let token = view.token(recipient.token_id)?.ok_or(AuthError::InvalidToken)?;
     let may_rotate = caller.allows_also(Action::SharingRotateToken, &Resource::Server).await?;
     Ok(Json(json!({

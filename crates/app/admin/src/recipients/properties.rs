@@ -46,7 +46,8 @@ pub(super) fn warnings(
     shares: &[String],
     required: &mut RequiredProperties,
 ) -> Result<Vec<String>, AdminError> {
-    let (mut warnings, mut used) = (Vec::new(), Properties::new());
+    let mut warnings = Vec::new();
+    let mut used = Properties::new();
     for share in shares {
         if !required.contains_key(share) {
             required.insert(

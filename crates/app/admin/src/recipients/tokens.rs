@@ -118,7 +118,8 @@ async fn rotate(
 ) -> Result<(StatusCode, Json<RecipientToken>), AdminError> {
     let (view, recipient) = admin.recipient_to_issue_for(&caller, &name).await?;
     // It also ends the old token.
-    let (action, resource) = (Action::DeltaSharingDeleteToken, Resource::NamedRecipient(name));
+    let action = Action::DeltaSharingDeleteToken;
+    let resource = Resource::NamedRecipient(name);
     caller.authorize_also(action, &resource).await?;
     authorize_shares(&caller, action, &granted_shares(&view, recipient.id)?).await?;
     let request = body.parse_or_default()?;
@@ -235,7 +236,8 @@ impl Admin {
         wanted: Wanted,
     ) -> Result<RecipientToken, AdminError> {
         let name = recipient.name.unwrap_or_default();
-        let (id, now) = (self.new_uuid(), self.gateway.clock().wall());
+        let id = self.new_uuid();
+        let now = self.gateway.clock().wall();
         let kind = wanted.kind.as_str();
         audit::detail(&format_args!("recipient={name} token={id} type={kind}"));
         // The secret of a federation policy is dropped, so its hash matches nothing.
@@ -281,7 +283,8 @@ impl Admin {
         let is_guessed =
             recipient.endpoint.is_none() && self.gateway.named_endpoint(&view).is_none();
         let endpoint = recipient.endpoint.unwrap_or_else(|| caller.profile_endpoint(&view));
-        let (secret, has_link) = (secret.token.expose(), link_ttl.is_some());
+        let secret = secret.token.expose();
+        let has_link = link_ttl.is_some();
         let mut profile = profile(&endpoint, &token, secret);
         // Tells clients that sign a person in which provider to use.
         if token.kind == TokenKind::Oidc {

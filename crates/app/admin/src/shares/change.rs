@@ -38,7 +38,8 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     let exclusions = remove(edit, &change.remove)?;
     let default_history = SHARING_DEFAULT_HISTORY.try_get(view)?;
     for added in &change.add {
-        let (schema, table) = (added.schema.as_str(), &added.table);
+        let schema = added.schema.as_str();
+        let table = &added.table;
         let options = alterations.of_table(schema, &table.name).or(&table.options);
         edit.add_table((schema, &table.name), &table.source, &options, default_history).await?;
         edit.need_schema(schema)?;
@@ -51,7 +52,8 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     let mut discovered = Vec::new();
     if !change.alter.is_empty() || edit.changes_rule() {
         for table in alterations.tables(edit)? {
-            let (schema, name) = (table.schema.as_str(), table.name.as_str());
+            let schema = table.schema.as_str();
+            let name = table.name.as_str();
             if edit.is_removed(schema, name)
                 || approved.contains(&table.id)
                 || (table.discovered && !alterations.names(schema, name))
@@ -112,7 +114,8 @@ async fn approve_views(
 /// Removes tables and volumes. A table keeps a row that withholds it. Its names also become exclusions, which an exported
 /// configuration shows and `--unexclude` undoes.
 fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminError> {
-    let (view, mut exclusions) = (edit.view, Exclusions::new());
+    let view = edit.view;
+    let mut exclusions = Exclusions::new();
     let sources = sources::of_share(view, edit.id)?;
     for text in names {
         let (schema, name) = text
@@ -174,7 +177,8 @@ async fn change_sources(
     }
     let mut added = Vec::new();
     for new in &change.add_sources {
-        let (schema, folded) = (&new.schema, fold_name(&new.schema));
+        let schema = &new.schema;
+        let folded = fold_name(&new.schema);
         if sources.contains_key(&folded) || added.contains(&folded) {
             let message = format!("schema '{schema}' already shares a namespace or prefix");
             let remedy = format!(
@@ -259,12 +263,14 @@ impl<'a> Alterations<'a> {
 
     /// Whether one is for this table alone.
     fn names(&self, schema: &str, name: &str) -> bool {
-        let (schema, name) = (fold_name(schema), fold_name(name));
+        let schema = fold_name(schema);
+        let name = fold_name(name);
         self.0.iter().any(|one| one.name.is_some() && one.is_for(&schema, Some(&name)))
     }
 
     fn of_table(&mut self, schema: &str, name: &str) -> TableOptionsView {
-        let (schema, name) = (fold_name(schema), fold_name(name));
+        let schema = fold_name(schema);
+        let name = fold_name(name);
         let mut options = TableOptionsView::default();
         for one in self.0.iter_mut().filter(|one| one.is_for(&schema, Some(&name))) {
             one.met_table = true;
@@ -279,7 +285,8 @@ impl<'a> Alterations<'a> {
         schema: &str,
         source: &mut SchemaSource,
     ) -> Result<TableOptionsView, AdminError> {
-        let (folded, mut options) = (fold_name(schema), TableOptionsView::default());
+        let folded = fold_name(schema);
+        let mut options = TableOptionsView::default();
         for one in self.0.iter_mut().filter(|one| one.is_for(&folded, None)) {
             one.met_source = true;
             one.unknown_patterns.retain(|pattern| !source.exclude.contains(pattern));

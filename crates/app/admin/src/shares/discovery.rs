@@ -109,7 +109,8 @@ impl ShareDiscovery {
         let state = (Arc::clone(self), is_leader);
         jobs.spawn("share-discovery", &state, |(discovery, is_leader), job| async move {
             job.allow_long_rounds();
-            let (mut watched, mut revision) = (BTreeMap::new(), 0);
+            let mut watched = BTreeMap::new();
+            let mut revision = 0;
             let mut followed = Followed::default();
             loop {
                 job.round_after(TICK, async {
@@ -275,7 +276,8 @@ impl ShareDiscovery {
             *spellings.entry(fold_name(name)).or_default() += 1;
         }
         let n_staying = round.share.n_tables as usize - round.command.remove_tables.len();
-        let (began, mut bytes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bytes = 0;
         let mut former = BTreeMap::new();
         if !new.is_empty() {
             // A table that was added by name, dropped and registered again can be discovered too.
@@ -326,7 +328,8 @@ impl ShareDiscovery {
         table: TableSource,
         former: &BTreeMap<String, String>,
     ) -> Result<NewTable, AdminError> {
-        let (predecessor, mut terms) = (round.predecessor(name), Terms::default());
+        let predecessor = round.predecessor(name);
+        let mut terms = Terms::default();
         if predecessor.is_none()
             && round.rows.waiting((round.schema, round.source), name).next().is_some()
         {
@@ -343,7 +346,8 @@ impl ShareDiscovery {
             &round.share.rule.clone().unwrap_or_default(),
         )?;
         let table = Source::find(round.view, round.schema, name, table)?;
-        let (rewriter, options) = (&self.rewriter, &mut terms.options);
+        let rewriter = &self.rewriter;
+        let options = &mut terms.options;
         // Only its log tells that a Delta table is a copy of a restricted one.
         if is_delta(round.source) && round.withheld.has_ids() {
             let found = rewriter.identify(&table.table, options).await;
@@ -441,7 +445,8 @@ impl ShareDiscovery {
         if !is_delta(source) {
             return iceberg_tables(view, source);
         }
-        let (bucket, prefix) = (self.bucket(&source.bucket).await?, key_prefix(source));
+        let bucket = self.bucket(&source.bucket).await?;
+        let prefix = key_prefix(source);
         let mut found = Candidates::new();
         for name in self.folders(&bucket, source).await? {
             // Engines keep their own files in such folders.
@@ -476,7 +481,8 @@ impl ShareDiscovery {
         source: &SchemaSource,
     ) -> Result<Vec<String>, AdminError> {
         let prefix = key_prefix(source);
-        let (mut names, mut after) = (Vec::new(), String::new());
+        let mut names = Vec::new();
+        let mut after = String::new();
         for _ in 0..PAGES_MAX {
             let page = self.list(bucket, &prefix, after, 1_000).await?;
             let folders = page.common_prefixes.iter();
@@ -494,7 +500,8 @@ impl ShareDiscovery {
     }
 
     async fn has_log(&self, bucket: &BucketHandle, folder: &str) -> Result<bool, AdminError> {
-        let (log, mut after) = (format!("{folder}_delta_log/"), String::new());
+        let log = format!("{folder}_delta_log/");
+        let mut after = String::new();
         loop {
             let page = self.list(bucket, &log, after, 1).await?;
             match page.next_after {

@@ -313,7 +313,8 @@ impl<'a> Edit<'a> {
                 return Err(AdminError::invalid(message));
             }
             self.remove_table(&table.schema, &table.name);
-            let (schema, name) = (table.schema.clone(), table.name.clone());
+            let schema = table.schema.clone();
+            let name = table.name.clone();
             let row = new_row(table.id, schema, name, source, &terms);
             self.command.add_tables.push(row);
         }
@@ -329,7 +330,8 @@ impl<'a> Edit<'a> {
         };
         if (is_other || was_successor) && old.history && terms.history {
             terms.options.lineage.get_or_insert_default().is_successor = true;
-            let (schema, name) = (&old.schema, &old.name);
+            let schema = &old.schema;
+            let name = &old.name;
             self.cautions.push(format!(
                 "{schema}.{name}: it replaces a table with other version numbers, so streams and change feeds are \
                  refused until their recipient has reloaded it by its version number. To allow them for all recipients, \
@@ -346,7 +348,8 @@ impl<'a> Edit<'a> {
 
     /// Warns of filters that no row passes, as far as that is seen quickly.
     async fn sample(&mut self, table: &TableSource, terms: &Terms, check: &mut TableCheckView) {
-        let (options, began) = (&terms.options, Instant::now());
+        let options = &terms.options;
+        let began = Instant::now();
         if self.sampling_left.is_zero() || !Restrictions::of(options).filters.withholds_rows() {
             return;
         }
@@ -371,7 +374,8 @@ impl<'a> Edit<'a> {
         change: &TableOptionsView,
         addressed: Addressed,
     ) -> Result<(Terms, Option<TableCheckView>), AdminError> {
-        let (name, mut old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
+        let name = format!("{}.{}", table.schema, table.name);
+        let mut old = Terms::of_table(table);
         // An older row is converted under the source that it was derived from.
         old.own(&base_of(
             table,
@@ -480,7 +484,9 @@ impl<'a> Edit<'a> {
 
     fn expose(&mut self, name: String, terms: &Terms) {
         if let Some(view) = terms.options.view.as_ref().map(report::definition) {
-            let (columns, namespace, table) = (view.columns.join(", "), view.namespace, view.table);
+            let columns = view.columns.join(", ");
+            let namespace = view.namespace;
+            let table = view.table;
             let filter = view.row_filter.map(|text| format!(" where {text}")).unwrap_or_default();
             let note = format!("the view selects {columns} from {namespace}.{table}{filter}");
             self.exposed.entry(note).or_default().push(name.clone());
@@ -575,7 +581,8 @@ impl<'a> Edit<'a> {
         self.validate()?;
         Box::pin(self.prepare_rules()).await?;
         self.admin.propose(self.command(based_on), &self.name).await?;
-        let (mut report, schemas) = (self.report(), self.schemas_to_discover()?);
+        let mut report = self.report();
+        let schemas = self.schemas_to_discover()?;
         if self.options().any(|options| options.by_name) {
             // What fails is tried again in the background.
             let _ = Box::pin(self.admin.discovery.follow(self.id)).await;

@@ -65,7 +65,8 @@ impl Folder {
 impl Overlap {
     /// `what` is what is opened of the table.
     fn message(&self, what: &str) -> String {
-        let (opened, table) = (&self.opened, &self.withheld);
+        let opened = &self.opened;
+        let table = &self.withheld;
         let how = match opened.kind {
             Kind::Volume => "volume",
             _ => "directory access to table",
@@ -104,8 +105,8 @@ impl Folders {
     fn of(view: &ControlView, share: Uuid, tables: &[SharedTable]) -> Result<Self, AdminError> {
         let mut folders = Self::default();
         for volume in view.volumes(share, None, usize::MAX)? {
-            let (name, url) =
-                ((&*volume.schema, &*volume.name), folder_url(&volume.bucket, &volume.location));
+            let name = (&*volume.schema, &*volume.name);
+            let url = folder_url(&volume.bucket, &volume.location);
             if !view.has_lost_bucket(&volume)? {
                 folders.opened.push(Folder::new(Kind::Volume, name, &url));
             }
@@ -195,14 +196,15 @@ pub(super) fn warnings(
     share: Uuid,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {
-    let (tables, mut all) = (view.tables(share, None, usize::MAX)?, Vec::new());
+    let tables = view.tables(share, None, usize::MAX)?;
+    let mut all = Vec::new();
     for (schema, source) in sources(view, share)? {
         all.extend(source_warnings(view, (&schema, &source), &tables, diagnostics)?);
     }
     let folders = Folders::of(view, share, &tables)?;
     for overlap in folders.overlaps(&folders.filtered) {
-        let (message, remedy) =
-            (overlap.message("would open the unfiltered files"), overlap.remedy());
+        let message = overlap.message("would open the unfiltered files");
+        let remedy = overlap.remedy();
         all.push(format!("{message}, so recipients get no credentials for it: {remedy}"));
     }
     for overlap in folders.overlaps(&folders.current) {
@@ -210,7 +212,8 @@ pub(super) fn warnings(
         all.push(format!("{message}: {}", overlap.remedy()));
     }
     for table in &tables {
-        let (schema, name) = (&table.schema, &table.name);
+        let schema = &table.schema;
+        let name = &table.name;
         if let Some(bucket) = view.lost_bucket(table)? {
             let message = lost_bucket_message(&bucket, (schema, name));
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
@@ -225,7 +228,8 @@ pub(super) fn warnings(
     }
     for volume in view.volumes(share, None, usize::MAX)? {
         if view.has_lost_bucket(&volume)? {
-            let (schema, name) = (&volume.schema, &volume.name);
+            let schema = &volume.schema;
+            let name = &volume.name;
             let message = lost_bucket_message(&volume.bucket, (schema, name));
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.push(format!("{schema}.{name}: {message}"));
@@ -247,7 +251,8 @@ fn source_warnings(
     tables: &[SharedTable],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {
-    let (mut restricted, mut warnings) = (Vec::new(), Vec::new());
+    let mut restricted = Vec::new();
+    let mut warnings = Vec::new();
     for table in tables.iter().filter(|table| withholds_more(table, source)) {
         let owner = format!("{}.{}", table.schema, table.name);
         if let Some(name) = name_in(view, source, &table.source)?

@@ -19,7 +19,8 @@ pub(super) async fn warnings(
     let mut tables = view.tables(share, None, TABLES_PER_SHARE_MAX as usize)?;
     // If the time is too short for all, these matter most.
     tables.sort_by_key(|table| table.start_version == 0);
-    let (deadline, mut warnings) = (Instant::now() + READING_MAX, Vec::new());
+    let deadline = Instant::now() + READING_MAX;
+    let mut warnings = Vec::new();
     for table in &tables {
         if view.lost_bucket(table)?.is_none() {
             match timeout_at(deadline, rewriter.history_warning(table)).await {

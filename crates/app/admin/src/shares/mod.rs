@@ -218,7 +218,8 @@ impl Admin {
         let began = Instant::now();
         loop {
             let view = self.control(Freshness::Linearizable).await?;
-            let (share, mut is_settled) = (find(&view, name)?, true);
+            let share = find(&view, name)?;
+            let mut is_settled = true;
             for table in view.tables(share.id, None, usize::MAX)? {
                 is_settled &= view.view_state(&table)? != ViewState::Outdated;
             }

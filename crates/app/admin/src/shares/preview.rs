@@ -28,7 +28,8 @@ pub(super) async fn preview(
     body: Body<PreviewRequest>,
 ) -> Result<Json<TablePreview>, AdminError> {
     authorize_on_share(&caller, &share).await?;
-    let (request, full_name) = (body.parse_or_default()?, format!("{schema}.{name}"));
+    let request = body.parse_or_default()?;
+    let full_name = format!("{schema}.{name}");
     let n_rows = request.rows.unwrap_or(DEFAULT_ROWS);
     if n_rows > PREVIEW_ROWS {
         return Err(AdminError::invalid(format!("a preview has at most {PREVIEW_ROWS} rows")));
@@ -92,7 +93,8 @@ async fn attributes_of(
                 "recipient '{name}' can't read share '{}'",
                 share.name
             ));
-            let (recipient, share) = (&name, &share.name);
+            let recipient = &name;
+            let share = &share.name;
             let remedy = format!(
                 "`lakeport recipient grant ALIAS/{} {}` allows it",
                 shell_word(recipient),

@@ -107,8 +107,8 @@ impl Admin {
                     Box::pin(self.discovery.replace(&view, (share.id, &table), &mut update));
                 replaced.await.map_err(|error| error.about("nothing was published"))?;
             }
-            let (replacing, now) =
-                (command::Kind::UpdateShare(update.clone()), self.gateway.clock().wall());
+            let replacing = command::Kind::UpdateShare(update.clone());
+            let now = self.gateway.clock().wall();
             let after = exposure::preview(&view, &replacing, now)?;
             update.publish =
                 Some(self.latest_versions(after.as_ref().unwrap_or(&view), share.id).await?);
@@ -123,10 +123,11 @@ impl Admin {
         view: &ControlView,
         share: Uuid,
     ) -> Result<Publish, AdminError> {
-        let (mut publish, mut buckets) =
-            (Publish::default(), BTreeMap::<String, Vec<SharedTable>>::new());
+        let mut publish = Publish::default();
+        let mut buckets = BTreeMap::<String, Vec<SharedTable>>::new();
         for table in view.tables(share, None, usize::MAX)? {
-            let (schema, name) = (&table.schema, &table.name);
+            let schema = &table.schema;
+            let name = &table.name;
             let word = shell_word(&format!("{schema}/{name}"));
             let refuse = |error| {
                 let error = of_storage(error)
@@ -229,8 +230,8 @@ impl Admin {
         if share.publishing == Publishing::Immediate {
             return Ok(());
         }
-        let (deadline, mut missing) =
-            (Instant::now() + READING_MAX, BTreeMap::<String, Vec<String>>::new());
+        let deadline = Instant::now() + READING_MAX;
+        let mut missing = BTreeMap::<String, Vec<String>>::new();
         let mut published = Vec::new();
         for table in view.tables(share.id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);

@@ -469,7 +469,8 @@ pub(crate) fn parse_folder(url: &str) -> Result<(&str, &str), AdminError> {
 /// Validates a folder, and returns its prefix without slashes at the ends.
 pub(crate) fn check_folder<'a>(bucket: &str, prefix: &'a str) -> Result<&'a str, AdminError> {
     BucketName::new(bucket).map_err(|error| AdminError::invalid(error.to_string()))?;
-    let (prefix, max) = (prefix.trim_matches('/'), limits::LOCATION_BYTES_MAX);
+    let prefix = prefix.trim_matches('/');
+    let max = limits::LOCATION_BYTES_MAX;
     if prefix.len() > max {
         return Err(AdminError::invalid(format!("a path can have at most {max} bytes")));
     }

@@ -84,7 +84,8 @@ fn schema_view(
     let skipped = skipped
         .map(|table| SkippedTableView { name: table.name.clone(), reason: table.reason.clone() });
     let with_own = |table: &SharedTable| -> Result<TableView, AdminError> {
-        let (terms, mut shown) = (Terms::of_table(table), table_view(view, table)?);
+        let terms = Terms::of_table(table);
+        let mut shown = table_view(view, table)?;
         if share.rule.is_some() {
             // A replica or a restore can leave a table under a source that its own options don't fit.
             let declared = terms.clone().declared(&base_of(table, schema.source.as_ref())).ok();

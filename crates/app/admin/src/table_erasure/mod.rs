@@ -46,14 +46,13 @@ pub(crate) async fn erase(
     body: Body<api::TableErasureSpec>,
 ) -> Result<Json<api::TableErasure>, AdminError> {
     caller.authorize(&Resource::Bucket(name.clone())).await?;
-    let (spec, view) = (body.parse()?, admin.control(Freshness::Linearizable).await?);
+    let spec = body.parse()?;
+    let view = admin.control(Freshness::Linearizable).await?;
     if view.is_read_only() {
         return Err(lakeport_metadata::MetadataError::ReadOnly.into());
     }
-    let (bucket, done) = (
-        crate::buckets::find(&admin, &name).await?,
-        api::TableErasure { left: spec.left.clone(), ..Default::default() },
-    );
+    let bucket = crate::buckets::find(&admin, &name).await?;
+    let done = api::TableErasure { left: spec.left.clone(), ..Default::default() };
     let mut run = Run {
         admin: &admin,
         caller: &caller,
@@ -172,7 +171,8 @@ impl Run<'_> {
         is_delta: bool,
         held_back: &str,
     ) -> Result<(), AdminError> {
-        let (rewriter, prefix) = (&self.admin.rewriter, folder.key(""));
+        let rewriter = &self.admin.rewriter;
+        let prefix = folder.key("");
         if !self.is_dry {
             Box::pin(self.redact_all(folder, is_delta)).await?;
         }
@@ -209,7 +209,9 @@ impl Run<'_> {
 
     /// A job that failed may have left parts with the rows, and a running one may be writing them.
     async fn abort_uploads(&mut self, prefix: &str) -> Result<(), AdminError> {
-        let (engine, mut n_left, mut next) = (&self.admin.engine, 0, Some(Default::default()));
+        let engine = &self.admin.engine;
+        let mut n_left = 0;
+        let mut next = Some(Default::default());
         while let Some((key_marker, upload_marker)) = next {
             let request = ListUploads {
                 bucket: &self.bucket,
@@ -243,7 +245,9 @@ impl Run<'_> {
     }
 
     async fn delete_noncurrent(&mut self, prefix: &str) -> Result<(), AdminError> {
-        let (engine, mut n_locked, mut next) = (&self.admin.engine, 0, Some(Default::default()));
+        let engine = &self.admin.engine;
+        let mut n_locked = 0;
+        let mut next = Some(Default::default());
         while let Some((key_marker, version_marker)) = next {
             let request = ListVersions {
                 bucket: &self.bucket,

@@ -53,8 +53,9 @@ impl Run<'_> {
         folder: &TableRef,
         is_delta: bool,
     ) -> Result<(), AdminError> {
-        let (mut files, mut known, mut failures) =
-            (Files::default(), HashSet::new(), (0, String::new()));
+        let mut files = Files::default();
+        let mut known = HashSet::new();
+        let mut failures = (0, String::new());
         // Metadata is listed before the data files, so that a file which it names is either found, or deleted.
         for pass in 0..3 {
             let mut next = Some(String::new());
@@ -86,8 +87,8 @@ impl Run<'_> {
         } else {
             "let the removal of unreferenced files delete the old manifests"
         };
-        let ((n_failed, example), n_empty) =
-            (failures, files.partitions.values().filter(|has_file| !**has_file).count());
+        let (n_failed, example) = failures;
+        let n_empty = files.partitions.values().filter(|has_file| !**has_file).count();
         self.done.left.extend((n_failed > 0).then(|| {
             format!("statistics in {n_failed} metadata files, such as {example}: {cleanup}")
         }));
@@ -114,8 +115,9 @@ impl Run<'_> {
             Err(error @ StoreError::Unavailable { .. }) => return Err(unavailable(error)),
             Err(error) => return Ok(Err(error.to_string())),
         };
-        let (folder, names, mut own) =
-            (folder.clone(), self.admin.gateway.file_names().clone(), std::mem::take(files));
+        let folder = folder.clone();
+        let names = self.admin.gateway.file_names().clone();
+        let mut own = std::mem::take(files);
         let is_manifest = kind == MetadataFile::IcebergManifest;
         let work = move || {
             let mut is_erased = |path: &str, partition: &[u8]| {
@@ -152,7 +154,8 @@ impl Run<'_> {
 
     async fn replace(&self, old: &ObjectInfo, bytes: Bytes) -> Result<(), AdminError> {
         self.authorize(Action::PutObject, &old.key).await?;
-        let (engine, bucket) = (&self.admin.engine, &self.bucket);
+        let engine = &self.admin.engine;
+        let bucket = &self.bucket;
         let source = self
             .admin
             .tables

@@ -62,7 +62,8 @@ pub(super) async fn list(
     caller: Caller,
     body: Body<InventoryQuery>,
 ) -> Result<Json<Inventory>, AdminError> {
-    let (query, sealer) = (body.parse_or_default()?, admin.gateway.sealer());
+    let query = body.parse_or_default()?;
+    let sealer = admin.gateway.sealer();
     let purpose = format!("{PURPOSE} {:?} {}", query.bucket, caller.principal.name());
     let open = |token: String| {
         serde_json::from_slice(sealer.open(&purpose, &hex::decode(token).ok()?).ok()?.expose()).ok()
@@ -72,7 +73,8 @@ pub(super) async fn list(
         Some(first.ok_or_else(|| {
             AdminError::invalid("pageToken is not the nextPageToken of this list")
         })?);
-    let (view, began) = (admin.control(Freshness::Linearizable).await?, Instant::now());
+    let view = admin.control(Freshness::Linearizable).await?;
+    let began = Instant::now();
     let mut walk =
         Walk { admin: admin.clone(), caller, view, only: query.bucket, page: Inventory::default() };
     if let Some(folder) = query.location {
@@ -263,8 +265,8 @@ impl Walk {
     }
 
     async fn delta(&mut self, search: TableSearch, n_before: u32) -> Next {
-        let (bucket, done) =
-            (search.bucket.clone(), Some(Step::Bucket(Some(search.bucket.clone()))));
+        let bucket = search.bucket.clone();
+        let done = Some(Step::Bucket(Some(search.bucket.clone())));
         let context = Context { prefix: Some(String::new()), ..self.caller.context() };
         if !self.may(Action::ListBucket, Resource::Bucket(bucket.clone()), context).await? {
             return Ok(done);

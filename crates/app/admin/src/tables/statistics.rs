@@ -53,7 +53,9 @@ async fn fill(
         snapshot.timestamp.and_then(|ms| Some(print_time(TimestampMs(ms.try_into().ok()?))));
     let unreadable = |error: Error| source.unreadable(&error);
     let mut files = admin.tables.files(&snapshot).await.map_err(unreadable)?;
-    let (mut n_rows, mut n_files, mut bytes) = (Some(0_u64), 0, 0_u64);
+    let mut n_rows = Some(0_u64);
+    let mut n_files = 0;
+    let mut bytes = 0_u64;
     while let Some(batch) = files.next().await.transpose().map_err(unreadable)? {
         for file in batch.rows() {
             n_rows = n_rows.and_then(|sum| sum.checked_add(file.n_rows()?));

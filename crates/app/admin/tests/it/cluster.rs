@@ -51,8 +51,10 @@ async fn operators_say_who_leads_and_who_votes() {
     ]);
     assert_eq!(response["groups"], expected);
 
-    let (leader, moved) = ("/cluster/groups/1/leader", "/cluster/groups/1/votes");
-    let (to_second, vote) = (json!({ "node": 2 }), json!({ "from": 1, "to": 4 }));
+    let leader = "/cluster/groups/1/leader";
+    let moved = "/cluster/groups/1/votes";
+    let to_second = json!({ "node": 2 });
+    let vote = json!({ "from": 1, "to": 4 });
     // Leaders are spread by themselves, so this one goes back.
     let led = world.done("root", "POST", leader, &to_second).await;
     assert_eq!(led["lasts"], false);

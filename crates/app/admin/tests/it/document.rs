@@ -64,8 +64,10 @@ async fn world_with_losses() -> World {
 /// The same for nodes and drives that come and go.
 #[allow(clippy::too_many_lines)] // a list
 fn membership() -> Vec<(&'static str, &'static str, String, Value)> {
-    let (sick, well) = (drive_id(1, 2), drive_id(2, 1));
-    let (order, nothing) = (json!({ "force": true }), Value::Null);
+    let sick = drive_id(1, 2);
+    let well = drive_id(2, 1);
+    let order = json!({ "force": true });
+    let nothing = Value::Null;
     let new = json!({ "path": "/mnt/d5" });
     let leave = |list: &str, way: &str, id: String| format!("/{list}/{id}/{way}");
     vec![
@@ -126,7 +128,8 @@ fn requests(issuer: &str) -> Vec<(&'static str, &'static str, &'static str, Valu
     let ttl = "/config/delta_sharing.presigned_url_expiry";
     let drive = "/drives/02020202-0202-0202-0202-020202020202/replace";
     let nothing = Value::Null;
-    let (named, sso) = ("/identity-providers/{name}", "/identity-providers/sso");
+    let named = "/identity-providers/{name}";
+    let sso = "/identity-providers/sso";
     let providers = "/identity-providers";
     vec![
         ("PUT", named, sso, provider_spec(issuer)),

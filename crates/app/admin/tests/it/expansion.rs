@@ -58,7 +58,8 @@ async fn a_cluster_that_has_grown_gets_wider_groups() {
     assert!(layout(&world, 2).await.is_empty(), "nothing was done");
 
     world.done("root", "POST", "/cluster/expansion", &Value::Null).await;
-    let (old, new) = (layout(&world, 1).await, layout(&world, 2).await);
+    let old = layout(&world, 1).await;
+    let new = layout(&world, 2).await;
     assert!(old.iter().all(|group| !group.open));
     assert!(new.iter().all(|group| group.open));
     assert_eq!((new.len(), new[0].id.0), (64, 64), "ids go on");
@@ -143,7 +144,8 @@ async fn set(world: &World, key: &str, value: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_chooses_the_geometry() {
     let world = World::of(4, 4).await;
-    let (path, nothing) = ("/cluster/expansion", Value::Null);
+    let path = "/cluster/expansion";
+    let nothing = Value::Null;
     set(&world, "storage.standard", "8+4").await;
     let plan = world.done("root", "POST", path, &nothing).await;
     assert_eq!((&plan["geometry"], &plan["closesOlder"]), (&json!("8+4"), &json!(true)));

@@ -18,7 +18,8 @@ pub(crate) async fn requests(
     let limits = json!({"requestsPerSecond": 1, "concurrency": 2, "bytesPerSecond": 3});
     let spec = json!({"name": "acme", "allowedAddresses": ["::1"], "endpoint": "https://a.example", "limits": limits});
     let federation = json!({"issuer": issuer, "audiences": ["a"], "subjects": ["s"]});
-    let (shares, nothing) = (json!({"shares": ["granted"]}), Value::Null);
+    let shares = json!({"shares": ["granted"]});
+    let nothing = Value::Null;
     let mut requests = vec![
         ("POST", "/recipients", spec),
         ("POST", "/recipients/{recipient}/revoke", shares.clone()),

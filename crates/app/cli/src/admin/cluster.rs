@@ -180,7 +180,8 @@ async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
 }
 
 fn info_text(Status { cluster, jobs }: &Status) -> String {
-    let (health, positions) = (&cluster.health, &cluster.positions);
+    let health = &cluster.health;
+    let positions = &cluster.positions;
     let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
     let nodes: Vec<&api::Node> = nodes.collect();
     let mut lines = vec![
@@ -198,7 +199,8 @@ fn info_text(Status { cluster, jobs }: &Status) -> String {
     lines.extend(health.notices.iter().map(|line| format!("Note: {line}")));
     lines.push(format!("Positions: {}", positions_text(positions)));
     lines.extend(jobs.iter().map(|JobLine(job)| {
-        let (work, progress) = (job.kind.display_name(), job::progress(job));
+        let work = job.kind.display_name();
+        let progress = job::progress(job);
         format!("Job {}: {work} on node {}, {progress}", job.id, job.node)
     }));
     let moving = match cluster.index_groups_moving.as_slice() {

@@ -154,7 +154,8 @@ fn health_text(health: &HealthResponse, lists_all_jobs: bool) -> String {
 }
 
 fn jobs_text(nodes: &[api::NodeJobs], lists_all: bool) -> Vec<String> {
-    let (mut lines, mut rows) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut rows = Vec::new();
     for api::NodeJobs { node, jobs } in nodes {
         let Some(jobs) = jobs else {
             lines.push(format!("Jobs of node {node}: no report"));

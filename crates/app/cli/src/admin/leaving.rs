@@ -86,7 +86,8 @@ impl<'a> Leaver<'a> {
 
     /// Shows the plan, then applies it.
     pub(super) async fn leave(&self, way: Way, args: &LeaveArgs) -> Result<(), ClientError> {
-        let (api, out) = (&self.api, &self.context.out);
+        let api = &self.api;
+        let out = &self.context.out;
         let (preview, apply) = match (self.kind, way) {
             (Kind::Node, Way::Drain) => (api::PLAN_NODE_DRAIN, api::DRAIN_NODE),
             (Kind::Node, Way::Lost) => (api::PLAN_NODE_LOSS, api::DECLARE_NODE_LOST),
@@ -140,7 +141,8 @@ impl<'a> Leaver<'a> {
     }
 
     fn question(&self, way: Way) -> String {
-        let (kind, id) = (self.kind.name(), &self.id);
+        let kind = self.kind.name();
+        let id = &self.id;
         match way {
             Way::Lost => format!("Declare {kind} {id} and all data on it permanently lost?"),
             Way::Drain => format!("Drain and remove {kind} {id}?"),
@@ -149,7 +151,8 @@ impl<'a> Leaver<'a> {
 
     /// Another node to be asked, when the one that leaves is asked itself: its process ends as soon as it has left.
     async fn who_stays(&self) -> Result<Option<Api>, ClientError> {
-        let (api, context) = (&self.api, self.context);
+        let api = &self.api;
+        let context = self.context;
         if self.kind != Kind::Node {
             return Ok(None);
         }
@@ -289,7 +292,8 @@ impl<'a> Progress<'a> {
     }
 
     fn show(&mut self, now: &Remaining) -> Result<(), ClientError> {
-        let (left, votes) = (now.positions as u64, &now.votes);
+        let left = now.positions as u64;
+        let votes = &now.votes;
         let waits_for =
             if votes.is_empty() { String::new() } else { format!(", voters to move: {votes}") };
         if let Some(bar) = &self.bar {

@@ -90,7 +90,10 @@ async fn dry_run(
     context: &Context,
 ) -> Result<(), ClientError> {
     let (client, bucket) = open_bucket(target, context)?;
-    let (mut scanned, mut expired, mut bytes, mut spared) = (0, 0u64, 0, 0u64);
+    let mut scanned = 0;
+    let mut expired = 0u64;
+    let mut bytes = 0;
+    let mut spared = 0u64;
     loop {
         let page = client.call(&api::PREVIEW_LIFECYCLE, [&bucket], &request).await?;
         scanned += page.scanned;

@@ -75,7 +75,8 @@ pub(super) async fn run(args: QuotaArgs, context: &Context) -> Result<(), Client
 }
 
 async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
-    let (client, mut quotas) = (context.api(alias)?, Vec::new());
+    let client = context.api(alias)?;
+    let mut quotas = Vec::new();
     for usage in super::usage::read(alias.trim_end_matches('/'), context).await? {
         quotas.push(client.get(&api::GET_QUOTA, [&usage.bucket]).await?);
     }
@@ -90,7 +91,8 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
 }
 
 fn text(quota: &api::Quota) -> String {
-    let (bucket, limit) = (&quota.bucket, human_bytes(quota.bytes));
+    let bucket = &quota.bucket;
+    let limit = human_bytes(quota.bytes);
     match quota.used_bytes {
         _ if quota.bytes == 0 => format!("Bucket '{bucket}' has no quota."),
         Some(used) => {

@@ -62,13 +62,15 @@ pub(super) async fn run(args: RebuildArgs, context: &Context) -> Result<(), Clie
             context.out.result("Rebuild", &state, || status_text(&state))
         }
         Verb::Hold { scope, duration } => {
-            let (client, name) = (context.api(&scope.alias)?, scope.name());
+            let client = context.api(&scope.alias)?;
+            let name = scope.name();
             let request = api::NewRebuildHold { duration };
             let hold = client.call(&api::PUT_REBUILD_HOLD, [&name], &request).await?;
             context.out.done("RebuildHold", &hold, &hold_text(&hold))
         }
         Verb::Release(scope) => {
-            let (client, name) = (context.api(&scope.alias)?, scope.name());
+            let client = context.api(&scope.alias)?;
+            let name = scope.name();
             client.call(&api::DELETE_REBUILD_HOLD, [&name], &()).await?;
             let mut lines = vec![format!("Released any hold on {}.", scope_text(&name))];
             let left = client.get(&api::GET_REBUILD, []).await?.holds;

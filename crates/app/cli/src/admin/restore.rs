@@ -168,7 +168,9 @@ async fn start(args: RunArgs, context: &Context) -> Result<(), ClientError> {
 /// Prints notes as they come, because one may be urgent.
 async fn follow(client: &Api, id: &str, context: &Context) -> Result<api::Restore, ClientError> {
     let bar = context.out.bar("{spinner} {human_pos} objects", 0);
-    let (mut pause, mut n_failed, mut n_notes) = (POLL_FIRST, 0, 0);
+    let mut pause = POLL_FIRST;
+    let mut n_failed = 0;
+    let mut n_notes = 0;
     loop {
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(pause + POLL_FIRST);
@@ -196,7 +198,8 @@ async fn follow(client: &Api, id: &str, context: &Context) -> Result<api::Restor
 }
 
 fn show(restore: &api::Restore, with_objects: bool, context: &Context) -> Result<(), ClientError> {
-    let (report, mut lines) = (&restore.report, Vec::new());
+    let report = &restore.report;
+    let mut lines = Vec::new();
     for item in &report.items {
         if with_objects || !["restore", "replace", "delete"].contains(&item.action.as_str()) {
             lines.push(format!("{:<8} {}", item.action, item.name));

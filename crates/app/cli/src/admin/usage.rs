@@ -94,7 +94,8 @@ pub(super) async fn read(
         return Ok(vec![client.get(&api::GET_BUCKET_USAGE, [&bucket]).await?]);
     }
     let client = context.api(target)?;
-    let (mut buckets, mut query) = (Vec::new(), api::BucketUsageQuery::default());
+    let mut buckets = Vec::new();
+    let mut query = api::BucketUsageQuery::default();
     loop {
         let page = client.call(&api::LIST_BUCKET_USAGE, [], &query).await;
         let page = page.map_err(harmless)?;

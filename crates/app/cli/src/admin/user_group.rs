@@ -124,7 +124,8 @@ pub(super) async fn run(args: GroupArgs, context: &Context) -> Result<(), Client
 }
 
 async fn put(args: ChangeArgs, is_update: bool, context: &Context) -> Result<(), ClientError> {
-    let (api, name) = (args.group.open(context)?, args.group.name.as_str());
+    let api = args.group.open(context)?;
+    let name = args.group.name.as_str();
     let (basis, done) = if is_update {
         let now = api.get(&api::GET_USER_GROUP, [name]).await?;
         (Basis::of(now.revision), "updated")

@@ -291,7 +291,8 @@ mod tests {
 
     #[test]
     fn the_error_reported_after_many_retries() {
-        let (url, cause) = (String::new(), String::new());
+        let url = String::new();
+        let cause = String::new();
         let gone = || ClientError::Network { url: url.clone(), cause: cause.clone() };
         let lost = || ClientError::OutcomeUnknown { url: url.clone(), cause: cause.clone() };
         let refused = |status| ClientError::refused(status, "", "");

@@ -249,7 +249,8 @@ mod tests {
                 "\nCREATE SECRET _2024_lake_files (",
             ),
         ] {
-            let (vended, own) = (config_of(engine, true), config_of(engine, false));
+            let vended = config_of(engine, true);
+            let own = config_of(engine, false);
             assert!(vended.contains(asking) && !vended.contains(keys), "{vended}");
             assert!(own.contains(keys), "{own}");
             for config in [vended, own] {

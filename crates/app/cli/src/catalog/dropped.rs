@@ -119,7 +119,8 @@ pub(super) fn format_time(ms: i64) -> String {
 /// The dropped tables of a warehouse or namespace, the latest first.
 async fn dropped(catalog: &Catalog, within: &Namespace) -> Result<Vec<Value>, ClientError> {
     let joined = catalog.joined(&within.warehouse, &within.levels).await?;
-    let (mut tables, mut token) = (Vec::new(), String::new());
+    let mut tables = Vec::new();
+    let mut token = String::new();
     loop {
         let mut query = vec![("pageToken", token.as_str()), ("namespace", joined.as_str())];
         query.retain(|(_, value)| !value.is_empty());
@@ -222,7 +223,8 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
 async fn release(args: &ReleaseArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table dropped release ALIAS/WAREHOUSE/NAMESPACE/TABLE";
     let (catalog, name, table) = args.table.find(form, context).await?;
-    let (rendered, purges) = (name.rendered(), table["purge"] == true);
+    let rendered = name.rendered();
+    let purges = table["purge"] == true;
     if !args.force {
         let files = if purges { ", and delete all its files" } else { "" };
         let question = format!("End the undrop period of table '{rendered}'{files}?");

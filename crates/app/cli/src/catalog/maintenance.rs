@@ -163,7 +163,8 @@ impl Subject {
 /// Says what is named, and nothing of the rest: that goes on to hold as it did.
 async fn update(args: &UpdateArgs, context: &Context) -> Result<(), ClientError> {
     let job = args.of.job.name();
-    let (status, numbers) = (args.status.as_deref(), args.numbers.given());
+    let status = args.status.as_deref();
+    let numbers = args.numbers.given();
     if numbers.is_empty() && status.is_none() {
         let remedy = "pass --status, or a setting such as --interval";
         return Err(ClientError::usage("nothing to change", remedy));

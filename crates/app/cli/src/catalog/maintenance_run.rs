@@ -71,7 +71,8 @@ pub(crate) async fn erase_history(
         context,
     )
     .await?;
-    let (flags, mut left) = ([("erase", true), ("uncommitted", takes_uncommitted)], Vec::new());
+    let flags = [("erase", true), ("uncommitted", takes_uncommitted)];
+    let mut left = Vec::new();
     for job in [Job::Compaction, Job::Files] {
         let ended = run_to_end(&subject, job.name(), &flags, context).await?;
         let run = ended.get("lastRun").unwrap_or(&ended);

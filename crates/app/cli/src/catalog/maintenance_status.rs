@@ -42,7 +42,9 @@ async fn of_many(of: &Namespace, jobs: &[&str], context: &Context) -> Result<(),
         path.extend(["namespaces", &joined]);
     }
     path.extend(["maintenance", "status"]);
-    let (mut rows, mut n_rows, mut n_tables) = (Vec::new(), 0, 0);
+    let mut rows = Vec::new();
+    let mut n_rows = 0;
+    let mut n_tables = 0;
     let mut token = String::new();
     loop {
         let page = catalog.get(&path, &[("pageToken", token.as_str())]).await?;
@@ -135,7 +137,8 @@ fn row(job: &str, status: &Value) -> Value {
 fn cells(row: &Value) -> Vec<String> {
     let seconds = row["lastRunTimestamp"].as_i64();
     let ms = seconds.map(|seconds| seconds.saturating_mul(1_000));
-    let (running, last) = (&row["running"], &row["lastRun"]);
+    let running = &row["running"];
+    let last = &row["lastRun"];
     let mut details = Vec::new();
     details.push(match running.is_null() {
         true => result(last),
@@ -181,7 +184,8 @@ pub(super) fn result(run: &Value) -> String {
     let size = |name: &str| human_bytes(number(name).unwrap_or(0));
     let files = number("files").unwrap_or(0);
     if let Some(new_files) = number("newFiles") {
-        let (bytes, new_bytes) = (size("bytes"), size("newBytes"));
+        let bytes = size("bytes");
+        let new_bytes = size("newBytes");
         let new_deletes = number("newDeleteFiles").unwrap_or(0);
         let parts = [
             (files > 0)

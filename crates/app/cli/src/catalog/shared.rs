@@ -64,7 +64,8 @@ struct Use {
 impl Uses {
     pub(crate) async fn of(alias: &str, source: &TableRef, context: &Context) -> Self {
         let shares = all_shares(alias, context).await.map(|list| list.shares);
-        let (is_known, shares) = (shares.is_some(), shares.unwrap_or_default());
+        let is_known = shares.is_some();
+        let shares = shares.unwrap_or_default();
         let is_meant = |shared: &TableView| {
             let mut own = shared.base_table();
             if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
@@ -125,7 +126,8 @@ impl Uses {
     fn risk(&self, column: &str) -> Option<String> {
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
         let has_name = |text: &String| {
-            let (text, name) = (text.to_lowercase(), column.to_lowercase());
+            let text = text.to_lowercase();
+            let name = column.to_lowercase();
             let mut found = text.match_indices(name.as_str());
             found.any(|(at, _)| {
                 !text[..at].ends_with(is_word) && !text[at + name.len()..].starts_with(is_word)

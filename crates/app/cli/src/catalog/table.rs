@@ -153,7 +153,8 @@ pub(crate) async fn create(args: CreateArgs, context: &Context) -> Result<(), Cl
         properties: parse_properties("--attr", &args.attr)?,
     };
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
-    let (list_path, path) = (route.list(), route.path());
+    let list_path = route.list();
+    let path = route.path();
     let made = catalog.change(Method::POST, &list_path, &[], &requested).await;
     let look = catalog.get(&path, &[]);
     let (made, done) = or_existing(made, args.ignore_existing, look).await?;
@@ -307,15 +308,14 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     if let Some((alias, source)) = Box::pin(existing_delta(&args.table.path(), context)).await
         && let TableRef::Delta { bucket, location } = &source
     {
-        let (uses, folder) = (
-            Uses::of(&alias, &source, context).await,
-            lakeport_table_read::TableRef::new(bucket, location),
-        );
+        let uses = Uses::of(&alias, &source, context).await;
+        let folder = lakeport_table_read::TableRef::new(bucket, location);
         return Box::pin(crate::import::correct::remove(args, (&alias, folder), &uses, context))
             .await;
     }
     let table = iceberg_table(&args.table.words, form, context).await?;
-    let (rendered, (alias, view)) = (table.rendered(), view_of(&table));
+    let rendered = table.rendered();
+    let (alias, view) = view_of(&table);
     let uses = Uses::of(&alias, &view.source, context).await;
     let check = async || {
         let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
@@ -365,7 +365,8 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
         context.out.note(&format!("`lakeport table undrop` brings it back until {until}."));
     }
     if let Some(why) = done["purgeDelayed"].as_str() {
-        let (alias, warehouse) = (&table.namespace.alias, &table.namespace.warehouse);
+        let alias = &table.namespace.alias;
+        let warehouse = &table.namespace.warehouse;
         context.out.warning(&format!(
             "{why}. `lakeport table maintenance status {alias}/{warehouse}` shows what is left"
         ));

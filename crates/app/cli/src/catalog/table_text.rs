@@ -57,7 +57,8 @@ fn rows(metadata: &Value) -> String {
     let size = count("total-files-size").map(|n| format!(", {}", human_bytes(n)));
     let deletes = count("total-delete-files").filter(|n| *n > 0);
     let deletes = deletes.map(|n| format!(", and {}", counted(n, "delete file")));
-    let (size, deletes) = (size.unwrap_or_default(), deletes.unwrap_or_default());
+    let size = size.unwrap_or_default();
+    let deletes = deletes.unwrap_or_default();
     format!("{rows} in {files} files{size}{deletes}")
 }
 
@@ -65,7 +66,8 @@ fn partitions(metadata: &Value) -> String {
     let spec = current(metadata, "partition-specs", "default-spec-id", "spec-id");
     let fields = items(&spec, "fields").into_iter();
     let fields = fields.map(|field| {
-        let (name, transform) = (text(&field, "name"), text(&field, "transform"));
+        let name = text(&field, "name");
+        let transform = text(&field, "transform");
         match transform.as_str() {
             "identity" => name,
             _ => format!("{name} ({transform})"),
@@ -96,7 +98,8 @@ fn type_text(kind: &Value) -> String {
     match kind["type"].as_str() {
         Some("list") => format!("list<{}>", type_text(&kind["element"])),
         Some("map") => {
-            let (key, value) = (type_text(&kind["key"]), type_text(&kind["value"]));
+            let key = type_text(&kind["key"]);
+            let value = type_text(&kind["value"]);
             format!("map<{key}, {value}>")
         }
         Some("struct") => {

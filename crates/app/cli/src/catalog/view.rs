@@ -165,7 +165,8 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         properties: parse_properties("--attr", &args.attr)?,
     };
     let route = EntryRoute::of(&catalog, &view, "views").await?;
-    let (list_path, path) = (route.list(), route.path());
+    let list_path = route.list();
+    let path = route.path();
     let made = catalog.change(Method::POST, &list_path, &[], &requested).await;
     let look = catalog.get(&path, &[]);
     let (made, done) = or_existing(made, args.ignore_existing, look).await?;

@@ -92,7 +92,8 @@ impl Job {
         is_dry: bool,
         takes_uncommitted: bool,
     ) -> Result<Vec<String>, MaintenanceError> {
-        let (mut left, verb) = (Vec::new(), if is_dry { "would be" } else { "are" });
+        let mut left = Vec::new();
+        let verb = if is_dry { "would be" } else { "are" };
         while maintenance.has_deletion_vectors().await? {
             let plan = maintenance.plan_erasure().await?;
             self.out.note(&format!(
@@ -103,7 +104,8 @@ impl Job {
             if is_dry {
                 break;
             }
-            let (has_more, progress) = (plan.is_partial, Progress::new(plan.bytes(), self.out));
+            let has_more = plan.is_partial;
+            let progress = Progress::new(plan.bytes(), self.out);
             let done = maintenance.compact(plan, |bytes| progress.add(bytes)).await?;
             if done.n_removed == 0 || !has_more {
                 left.extend(done.skipped.first().map(|file| {
@@ -148,7 +150,8 @@ impl Job {
     ) -> Result<(), ClientError> {
         let plan = maintenance.plan_compaction(target_bytes).await;
         let plan = plan.map_err(|error| self.explain(&error))?;
-        let (n_files, bytes) = (plan.n_files(), plan.bytes());
+        let n_files = plan.n_files();
+        let bytes = plan.bytes();
         if is_dry {
             let n_new = plan.n_new_files();
             let n_repairs = plan.n_repairs();
@@ -223,7 +226,8 @@ impl Job {
     async fn checkpoint(&self, maintenance: &DeltaMaintenance) -> Result<(), ClientError> {
         let made = maintenance.checkpoint().await;
         let made = made.map_err(|error| self.explain(&error))?;
-        let (version, name) = (made.version, &self.name);
+        let version = made.version;
+        let name = &self.name;
         let object = json!({
             "version": version,
             "isNew": made.written.is_some(),
@@ -249,7 +253,8 @@ impl Job {
         let configured = configured.map_err(|error| self.explain(&error))?;
         let retention = sweep.retain.unwrap_or(configured);
         if let Some(least) = sweep.at_least.filter(|least| retention < *least) {
-            let (kept, least) = (format_duration(retention), format_duration(least));
+            let kept = format_duration(retention);
+            let least = format_duration(least);
             let what = format!(
                 "recipients of shares may still read files that were removed {kept} ago: nothing was deleted"
             );
@@ -296,7 +301,8 @@ impl Job {
     /// long they stay.
     fn tell_of_uncommitted(&self, garbage: &Garbage, kept: Duration) {
         if garbage.n_uncommitted > 0 {
-            let (n_files, kept) = (garbage.n_uncommitted, format_duration(kept));
+            let n_files = garbage.n_uncommitted;
+            let kept = format_duration(kept);
             self.out.note(&format!(
                 "{n_files} uncommitted files are kept until they are {kept} old: jobs may be about to commit them"
             ));

@@ -230,8 +230,9 @@ impl Demo {
         profile: &Path,
         out: Output,
     ) -> Result<(), ClientError> {
-        let (access_key, secret_key, profile_path) =
-            (&self.access_key, &self.secret_key, profile.display());
+        let access_key = &self.access_key;
+        let secret_key = &self.secret_key;
+        let profile_path = profile.display();
         let object = json!({
             "endpoint": endpoint, "console": console, "accessKey": access_key, "secretKey": secret_key, "profile": profile,
             "tables": ["sales.retail.orders", "sales.retail.customers"],

@@ -13,7 +13,8 @@ fn pick<'a>(random: &SeededRandom, words: &[&'a str]) -> &'a str {
 }
 
 pub(super) fn customers() -> String {
-    let (random, mut csv) = (SeededRandom::new(1), "customer_id,name,segment,region\n".to_owned());
+    let random = SeededRandom::new(1);
+    let mut csv = "customer_id,name,segment,region\n".to_owned();
     for id in 1..=CUSTOMERS {
         let segment = pick(&random, &["energy", "logistics", "manufacturing", "retail"]);
         let region = pick(&random, &["americas", "apac", "emea"]);
@@ -23,11 +24,11 @@ pub(super) fn customers() -> String {
 }
 
 pub(super) fn orders() -> String {
-    let (random, mut csv) =
-        (SeededRandom::new(2), "order_id,customer_id,order_date,status,total\n".to_owned());
+    let random = SeededRandom::new(2);
+    let mut csv = "order_id,customer_id,order_date,status,total\n".to_owned();
     for id in 1..=ORDERS {
-        let (customer, cents) =
-            (1 + random.next_u64() % CUSTOMERS, 1_000 + random.next_u64() % 500_000);
+        let customer = 1 + random.next_u64() % CUSTOMERS;
+        let cents = 1_000 + random.next_u64() % 500_000;
         let day = date!(2025 - 01 - 01) + Duration::days((id * 364 / ORDERS).cast_signed());
         let status = pick(&random, &["delivered", "delivered", "delivered", "open", "returned"]);
         let _ = writeln!(csv, "{id},{customer},{day},{status},{}.{:02}", cents / 100, cents % 100);

@@ -152,7 +152,8 @@ mod tests {
     #[test]
     fn a_commit_may_have_succeeded_behind_a_gateway_error() {
         let is_retryable = |status| {
-            let (url, cause) = (String::new(), String::new());
+            let url = String::new();
+            let cause = String::new();
             RequestError::from(ClientError::Foreign { url, status, cause }).is_retryable
         };
         assert_eq!([502, 503, 504].map(is_retryable), [false, true, false]);

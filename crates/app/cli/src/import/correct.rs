@@ -79,7 +79,8 @@ impl UpdateArgs {
         context: &Context,
     ) -> Result<Effects, ClientError> {
         let scratch = tempfile::tempdir().map_err(|e| ClientError::local("temporary folder", e))?;
-        let (table, columns) = (self.description.clone(), self.column_description.clone());
+        let table = self.description.clone();
+        let columns = self.column_description.clone();
         let options = ImportOptions {
             mode: self.mode(),
             types: self.types.clone(),
@@ -90,7 +91,8 @@ impl UpdateArgs {
             ..ImportOptions::default()
         };
         let import = Import::new(options, Arc::new(SystemClock::new()), terminal.clone())?;
-        let (path, key) = (self.table.path(), self.kms_key.clone());
+        let path = self.table.path();
+        let key = self.kms_key.clone();
         let summary = match source {
             api::TableRef::Delta { bucket, location } => {
                 into_delta(import, &path, (alias, TableRef::new(bucket, location)), key, context)
@@ -119,7 +121,8 @@ async fn update_table(
 ) -> Result<(), ClientError> {
     let name = args.table.path();
     let (alias, table) = table_path::resolve_existing(&name, context).await?;
-    let (uses, table) = (Uses::of(&alias, &table.source, context).await, (&*alias, &table.source));
+    let uses = Uses::of(&alias, &table.source, context).await;
+    let table = (&*alias, &table.source);
     let changes_rows = args.mode() != Mode::Describe && !args.dry_run;
     if changes_rows && !args.force && uses.may_be_shared() && crate::confirm::can_ask(context) {
         let plan = args.run(table, true, terminal, context).await?;
@@ -178,7 +181,8 @@ pub(crate) async fn remove(
     if !args.proceeds(&name, uses, context).await? {
         return Ok(());
     }
-    let (alias, folder) = (alias_of(alias)?, shell_word(&format!("{}/", with_alias(&name)?)));
+    let alias = alias_of(alias)?;
+    let folder = shell_word(&format!("{}/", with_alias(&name)?));
     let store = Arc::new(RemoteTables::new(Store::new(alias.clone(), &context.trust)?, None));
     let removed =
         remove_delta(&name, &table, store.clone(), &SystemClock::new(), args.if_version.as_deref())

@@ -13,7 +13,8 @@ pub(super) fn of<'a>(messages: impl Iterator<Item = &'a String>) -> Vec<Diagnost
             }
         }
         for (at, dashes) in message.match_indices("--") {
-            let (before, rest) = (&message[..at], &message[at + dashes.len()..]);
+            let before = &message[..at];
+            let rest = &message[at + dashes.len()..];
             let end = rest.find(|c: char| !c.is_ascii_lowercase() && c != '-');
             let option = &rest[..end.unwrap_or(rest.len())];
             let starts_word = before.is_empty() || before.ends_with([' ', '(']);
@@ -21,10 +22,8 @@ pub(super) fn of<'a>(messages: impl Iterator<Item = &'a String>) -> Vec<Diagnost
                 continue;
             }
             // A suggestion may begin a sentence.
-            let (up_to, suggested) = (
-                &message[..at + dashes.len() + option.len()],
-                Code::ImportOptionSuggested { option },
-            );
+            let up_to = &message[..at + dashes.len() + option.len()];
+            let suggested = Code::ImportOptionSuggested { option };
             let passage = up_to.get(up_to.len().saturating_sub(suggested.advice().len())..);
             match passage.filter(|passage| passage.eq_ignore_ascii_case(&suggested.advice())) {
                 Some(passage) => found.insert(passage.to_owned(), suggested),

@@ -98,7 +98,8 @@ async fn into_table(
     args: &ImportArgs,
     context: &Context,
 ) -> Result<Summary, ClientError> {
-    let (name, kms_key) = (words.join("/"), args.kms_key.clone());
+    let name = words.join("/");
+    let kms_key = args.kms_key.clone();
     let ask = async |(alias, table): (String, lakeport_admin_api::TableView)| {
         if args.overwrite && !args.force && !args.dry_run && crate::confirm::can_ask(context) {
             let uses = Uses::of(&alias, &table.source, context).await;

@@ -63,7 +63,8 @@ impl Progress {
         let mut last_printed = self.last_printed.lock();
         if last_printed.elapsed() >= PRINT_INTERVAL {
             *last_printed = Instant::now();
-            let (doing, total) = (self.doing, self.total);
+            let doing = self.doing;
+            let total = self.total;
             let mut line = json!({ "bytes": done, "totalBytes": total });
             if !doing.is_empty() {
                 line["doing"] = doing.into();

@@ -24,7 +24,8 @@ impl Terminal {
 
     /// Adds the warnings so far, and the diagnostics.
     pub(super) fn failure(&self, error: ClientError) -> ClientError {
-        let (warnings, own) = (self.warnings.lock().clone(), [error.to_string(), error.remedy()]);
+        let warnings = self.warnings.lock().clone();
+        let own = [error.to_string(), error.remedy()];
         let mut diagnostics = error.diagnostics().to_vec();
         diagnostics.extend(diagnostics::of(own.iter().chain(&warnings)));
         ClientError::Import { error: Box::new(error), warnings, diagnostics }

@@ -42,7 +42,8 @@ fn open(mut body: Vec<u8>) -> Option<Vec<u8>> {
         nonce[8..].copy_from_slice(&number.to_le_bytes());
         Nonce::assume_unique_for_key(nonce)
     };
-    let (mut tag, mut plain) = (Vec::new(), Vec::new());
+    let mut tag = Vec::new();
+    let mut plain = Vec::new();
     key.seal_in_place_append_tag(nonce(0), Aad::empty(), &mut tag).ok()?;
     let mut chunks = sealed.chunks_mut(SEALED_CHUNK_BYTES).zip(1..).peekable();
     while let Some((chunk, number)) = chunks.next() {

@@ -130,8 +130,10 @@ impl Plan {
             row
         };
         let all = &self.identities;
-        let [users, groups, keys, policies] =
-            [all.users.len(), all.groups.len(), all.keys.len(), all.policies.len()];
+        let users = all.users.len();
+        let groups = all.groups.len();
+        let keys = all.keys.len();
+        let policies = all.policies.len();
         let object = json!({
             "buckets": self.buckets.iter().map(describe).collect::<Vec<_>>(),
             "users": users, "groups": groups, "accessKeys": keys, "policies": all.policies,

@@ -33,7 +33,8 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) async fn read(run: &Migration, bucket: &str) -> Result<Self, ClientError> {
-        let (s3, report) = (&run.source.s3, &run.report);
+        let s3 = &run.source.s3;
+        let report = &run.report;
         let mut documents = BTreeMap::new();
         for name in COPIED.into_iter().chain([LIFECYCLE]) {
             documents.extend(get(s3, bucket, name).await?.map(|document| (name, document)));
@@ -158,7 +159,8 @@ impl Settings {
 
     async fn is_equal(&self, s3: &S3, name: &str) -> Result<bool, ClientError> {
         let found = get(s3, &self.bucket, name).await?;
-        let [wanted, found] = [self.documents.get(name), found.as_ref()];
+        let wanted = self.documents.get(name);
+        let found = found.as_ref();
         if name == LIFECYCLE {
             let rules = |document: &Element| lifecycle::parse_rules(document.to_xml().into());
             return Ok(wanted.map(rules) == found.map(rules));

@@ -135,7 +135,8 @@ impl Contents {
 }
 
 pub(super) async fn bucket_names(s3: &S3) -> Result<BTreeSet<String>, ClientError> {
-    let (mut names, mut token) = (BTreeSet::new(), None::<String>);
+    let mut names = BTreeSet::new();
+    let mut token = None::<String>;
     loop {
         let (page, next) = s3.buckets(token.as_deref()).await?;
         names.extend(page.iter().map(|bucket| bucket.key.trim_end_matches('/').to_owned()));

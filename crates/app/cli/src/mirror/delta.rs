@@ -55,9 +55,11 @@ pub(super) async fn discover<'a>(
     from: &TableRef,
     to: &TableRef,
 ) -> Result<Found<'a>, ClientError> {
-    let (s3, bucket, root) = (&mirror.transfer.source, from.bucket.as_str(), from.key(""));
-    let (mut found, mut pending): (Found<'a>, _) =
-        (Vec::new(), vec![(root.clone(), None::<String>)]);
+    let s3 = &mirror.transfer.source;
+    let bucket = from.bucket.as_str();
+    let root = from.key("");
+    let mut found: Found<'a> = Vec::new();
+    let mut pending = vec![(root.clone(), None::<String>)];
     while let Some((prefix, token)) = pending.pop() {
         let log = lakeport_table_read::ListFrom {
             bucket,
@@ -86,8 +88,8 @@ pub(super) async fn discover<'a>(
             continue;
         }
         let target = TableRef::new(&to.bucket, &to.key(&prefix[root.len()..]));
-        let (name, folder) =
-            (target.to_string(), Folder::new(mirror, TableRef::new(bucket, &prefix), target));
+        let name = target.to_string();
+        let folder = Folder::new(mirror, TableRef::new(bucket, &prefix), target);
         found.push((
             name,
             Box::new(DeltaTable { folder, readers, version: None, compared: [None; 2] }),
@@ -183,7 +185,8 @@ impl DeltaTable<'_> {
         latest: u64,
         round: &Round,
     ) -> Result<(), ClientError> {
-        let (folder, reader) = (&self.folder, &self.readers.0);
+        let folder = &self.folder;
+        let reader = &self.readers.0;
         let read = async |version| {
             folder
                 .source
@@ -194,8 +197,8 @@ impl DeltaTable<'_> {
         let newest = read(latest).await?;
         let snapshot =
             reader.open(&folder.source.table, At::Version(latest)).await.map_err(unreadable)?;
-        let (mut files, mut needed) =
-            (reader.files(&snapshot).await.map_err(unreadable)?, Vec::new());
+        let mut files = reader.files(&snapshot).await.map_err(unreadable)?;
+        let mut needed = Vec::new();
         while let Some(batch) = files.next().await.transpose().map_err(unreadable)? {
             batch.rows().try_for_each(|row| {
                 add_paths(&folder.target.table, row.path(), row.deletion_vector(), &mut needed)
@@ -207,7 +210,8 @@ impl DeltaTable<'_> {
             .take_while(|version| theirs.contains_key(&commit_path(*version)))
             .collect();
         versions.reverse();
-        let (mut earlier, mut hashes) = (Vec::new(), Vec::new());
+        let mut earlier = Vec::new();
+        let mut hashes = Vec::new();
         for version in versions {
             let commit = read(version).await?;
             earlier.extend(self.files_of(&commit, &["remove", "cdc"], round)?);
@@ -231,7 +235,8 @@ impl DeltaTable<'_> {
 
     /// Fails unless the source's log continues that of the copy, which ends at `version`.
     async fn check_continuity(&self, version: u64, latest: u64) -> Result<(), ClientError> {
-        let (folder, path) = (&self.folder, commit_path(version));
+        let folder = &self.folder;
+        let path = commit_path(version);
         let (theirs, ours) =
             futures::try_join!(folder.source.read(&path), folder.target.read(&path))?;
         let detail = format!("the copy is at version {version}, and the source at {latest}");
@@ -262,7 +267,8 @@ impl DeltaTable<'_> {
         latest: u64,
         round: &Round,
     ) -> Result<(), ClientError> {
-        let (folder, path) = (&self.folder, commit_path(version));
+        let folder = &self.folder;
+        let path = commit_path(version);
         let commit = folder.source.read(&path).await?;
         // After that read, so that the commit can't be one of a rebuilt table.
         self.check_continuity(version - 1, latest).await?;
@@ -287,8 +293,8 @@ impl DeltaTable<'_> {
         latest: u64,
         round: &Round,
     ) -> Result<(), ClientError> {
-        let (folder, new) =
-            (&self.folder, || theirs.keys().filter(|path| !ours.contains_key(*path)));
+        let folder = &self.folder;
+        let new = || theirs.keys().filter(|path| !ours.contains_key(*path));
         let is_mirrored = |path: &&String| {
             is_checkpoint(path) && parse_name(path).is_some_and(|(version, _)| version <= latest)
         };
@@ -336,8 +342,8 @@ impl Table for DeltaTable<'_> {
             logs = self.list(0).await?;
         }
         let [theirs, ours] = &logs;
-        let (latest, last) =
-            (commits(theirs).next_back().ok_or_else(|| lacks(LOG))?, commits(ours).next_back());
+        let latest = commits(theirs).next_back().ok_or_else(|| lacks(LOG))?;
+        let last = commits(ours).next_back();
         let can_be_opened = self.version.is_some()
             || ours.keys().any(|path| *path == commit_path(0) || is_checkpoint(path));
         match last {
@@ -376,7 +382,8 @@ impl Table for DeltaTable<'_> {
     }
 
     async fn vacuum(&mut self, round: &Round) -> Result<(), ClientError> {
-        let (latest, table) = (self.version.unwrap_or(0), &self.folder.target.table);
+        let latest = self.version.unwrap_or(0);
+        let table = &self.folder.target.table;
         self.copy_checkpoints(&self.list(0).await?, latest, round).await?;
         let mut vanished = self.folder.vanished(&commit_path(latest)).await?;
         if !vanished.is_empty() {

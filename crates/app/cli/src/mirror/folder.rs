@@ -66,7 +66,8 @@ impl Side<'_> {
     }
 
     pub(super) async fn list(&self, prefix: &str, after: &str) -> Result<Listing, ClientError> {
-        let (table, folder) = (&self.table, self.table.key(""));
+        let table = &self.table;
+        let folder = self.table.key("");
         let after = if after.is_empty() { String::new() } else { table.key(after) };
         let all = self.s3.list_all(&table.bucket, &table.key(prefix), &after).await?.into_iter();
         Ok(all
@@ -80,7 +81,8 @@ impl Side<'_> {
 impl<'a> Folder<'a> {
     pub(super) fn new(mirror: &'a Mirror<'a>, from: TableRef, to: TableRef) -> Self {
         let mark = blake3::hash(to.prefix.as_bytes()).to_hex()[..16].to_owned();
-        let (source, target) = (&mirror.transfer.source, &mirror.transfer.target);
+        let source = &mirror.transfer.source;
+        let target = &mirror.transfer.target;
         Self {
             mirror,
             source: Side { s3: source, table: from },
@@ -130,7 +132,8 @@ impl<'a> Folder<'a> {
     }
 
     async fn copy_one(&self, path: &str, round: &Round) -> Result<bool, ClientError> {
-        let (_turn, transfer) = (self.mirror.files.acquire().await, &self.mirror.transfer);
+        let _turn = self.mirror.files.acquire().await;
+        let transfer = &self.mirror.transfer;
         let (theirs, ours) = futures::try_join!(self.source.head(path), self.target.head(path))?;
         let Some(theirs) = theirs else {
             return self.is_mirrored(path).await;
@@ -159,13 +162,13 @@ impl<'a> Folder<'a> {
                 .await?;
             count(size);
         } else {
-            let (key, complete) =
-                (self.target.table.key(path), self.target.request(Method::POST, path));
+            let key = self.target.table.key(path);
+            let complete = self.target.request(Method::POST, path);
             transfer
                 .abort_uploads(&self.target.table.bucket, &key, |other, _| other == key)
                 .await?;
-            let (create, path) =
-                (complete.clone().header(MARK, &mark)?, &self.target.path_of(path));
+            let create = complete.clone().header(MARK, &mark)?;
+            let path = &self.target.path_of(path);
             transfer.in_parts(Multipart { get, size, path, create, complete }, &count).await?;
         }
         round.files.update(|n| n + 1);
@@ -174,7 +177,8 @@ impl<'a> Folder<'a> {
 
     /// The mirrored files that the source no longer has. There are none unless it lists `anchor`, the last mirrored commit.
     pub(super) async fn vanished(&self, anchor: &str) -> Result<Vec<String>, ClientError> {
-        let (ours, theirs) = (self.target.list("", "").await?, self.source.list("", "").await?);
+        let ours = self.target.list("", "").await?;
+        let theirs = self.source.list("", "").await?;
         let unlisted = ours
             .into_keys()
             .filter(|path| theirs.contains_key(anchor) && !theirs.contains_key(path));
@@ -202,7 +206,8 @@ impl<'a> Folder<'a> {
         paths: &[String],
         round: &Round,
     ) -> Result<(), ClientError> {
-        let (table, mut result) = (&self.target.table, Ok(()));
+        let table = &self.target.table;
+        let mut result = Ok(());
         for some in paths.chunks(lakeport_table_read::DELETE_KEYS_MAX) {
             let keys: Vec<_> = some.iter().map(|path| table.key(path)).collect();
             let deleted = s3.delete_all(&table.bucket, &keys).await;

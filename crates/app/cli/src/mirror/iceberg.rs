@@ -53,8 +53,8 @@ impl Catalogs {
         selection: &Selection,
         is_first: bool,
     ) -> Result<Found<'a>, ClientError> {
-        let (mut found, items): (Found<'a>, _) =
-            (Vec::new(), self.source.items(selection, mirror.context).await?);
+        let mut found: Found<'a> = Vec::new();
+        let items = self.source.items(selection, mirror.context).await?;
         if is_first {
             selection.check_found(&items)?;
         }
@@ -127,8 +127,9 @@ impl Side<'_> {
         let new = statistics
             .filter(|file| !seen.contains(file.path()))
             .map(|file| self.relative(file.path()));
-        let [mut paths, mut manifests, mut lists] =
-            [new.collect::<Result<_, _>>()?, HashSet::new(), HashSet::new()];
+        let mut paths = new.collect::<Result<HashSet<_>, _>>()?;
+        let mut manifests = HashSet::new();
+        let mut lists = HashSet::new();
         for snapshot in table
             .snapshots()
             .iter()
@@ -152,9 +153,8 @@ impl Side<'_> {
                 .iter()
                 .filter(|manifest| seen.insert(manifest.path.clone()))
             {
-                let (bytes, failed) = (self.read_uri(&manifest.path).await?, |error| {
-                    unreadable(&manifest.path, error)
-                });
+                let bytes = self.read_uri(&manifest.path).await?;
+                let failed = |error| unreadable(&manifest.path, error);
                 let mut entries = ManifestReader::open(&bytes[..], manifest).map_err(failed)?;
                 let only_added = has_parent && manifest.added_snapshot_id == Some(snapshot.id);
                 while let Some(entry) = entries.next_entry().map_err(failed)? {
@@ -213,7 +213,8 @@ impl<'a> IcebergTable<'a> {
         latest: &str,
         round: &Round,
     ) -> Result<(), ClientError> {
-        let (known, mut files) = (folder.target.metadata(&own).await?, vec![latest.to_owned()]);
+        let known = folder.target.metadata(&own).await?;
+        let mut files = vec![latest.to_owned()];
         // Each file names only the last hundred.
         while !files.contains(&own)
             && let Some(oldest) = crate::migrate::optional(folder.source.metadata(&files[0]).await)?
@@ -301,10 +302,8 @@ impl Table for IcebergTable<'_> {
             folder.target.files(&folder.target.metadata(&mirrored.file).await?, None).await?;
         vanished.retain(|path| !needed.iter().any(|kind| kind.contains(path)));
         // The catalog protects its tables' files even from the root key.
-        let (own, vended) = (
-            &self.mirror.transfer.target,
-            self.catalogs.target.vended_credentials(&self.item).await,
-        );
+        let own = &self.mirror.transfer.target;
+        let vended = self.catalogs.target.vended_credentials(&self.item).await;
         let vended = vended.map(|keys| S3::new(own.store().with_session(keys)));
         folder.delete_with(vended.as_ref().unwrap_or(own), &vanished, round).await
     }

@@ -103,8 +103,8 @@ pub(crate) fn run(args: &MirrorArgs, context: &Context) -> Result<(), ClientErro
 }
 
 async fn start(args: &MirrorArgs, context: &Context) -> Result<(), ClientError> {
-    let ((source_alias, from), (alias, to)) =
-        (parse_place(&args.source), parse_place(&args.target));
+    let (source_alias, from) = parse_place(&args.source);
+    let (alias, to) = parse_place(&args.target);
     let selection = Selection::new(&args.selection)?;
     let fits = match args.catalog {
         Some(_) => from.bucket.is_empty() && to.prefix.is_empty(),
@@ -154,7 +154,9 @@ impl Mirror<'_> {
         &self,
         discover: impl AsyncFn(bool) -> Result<Found<'a>, ClientError>,
     ) -> Result<(), ClientError> {
-        let (mut known, mut running, mut n_failed) = (BTreeSet::new(), FuturesUnordered::new(), 0);
+        let mut known = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
+        let mut n_failed = 0;
         let later = async || {
             tokio::time::sleep(self.args.interval * INTERVALS_PER_DISCOVERY).await;
             let warn = |error: &ClientError| {
@@ -162,7 +164,8 @@ impl Mirror<'_> {
             };
             discover(false).await.inspect_err(warn).unwrap_or_default()
         };
-        let (mut found, mut looking) = (discover(true).await?, Box::pin(later()));
+        let mut found = discover(true).await?;
+        let mut looking = Box::pin(later());
         if found.is_empty() {
             let error = ClientError::refused(404, "NotFound", "the source has no such table");
             return Err(error.with_remedy("check the path, and what the source's keys may list; Iceberg tables need --source-uri"));

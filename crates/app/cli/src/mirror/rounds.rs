@@ -75,9 +75,12 @@ pub(super) async fn follow(
     name: String,
     mut table: Box<dyn Table + '_>,
 ) -> Result<bool, ClientError> {
-    let (args, mut vacuum_at, mut was_current) = (mirror.args, Instant::now(), false);
+    let args = mirror.args;
+    let mut vacuum_at = Instant::now();
+    let mut was_current = false;
     loop {
-        let (turn, round) = (mirror.rounds.acquire().await, Round::default());
+        let turn = mirror.rounds.acquire().await;
+        let round = Round::default();
         let mut work = pin!(async {
             table.catch_up(&round).await?;
             if !args.no_vacuum && (round.saw_vacuum.get() || vacuum_at <= Instant::now()) {
@@ -120,7 +123,8 @@ fn report(
     state: &str,
     error: Option<&ClientError>,
 ) -> Result<(), ClientError> {
-    let (out, now_ms) = (mirror.context.out, mirror.transfer.target.store().now().0);
+    let out = mirror.context.out;
+    let now_ms = mirror.transfer.target.store().now().0;
     let lag = round
         .behind_since_ms
         .get()
@@ -134,8 +138,9 @@ fn report(
             format!("{:<8} {name}: {error}\n{:<8} {}", state.to_uppercase(), "", error.remedy());
         return out.result("MirrorRound", &object, || text.trim_end().to_owned());
     }
-    let (commits, files, bytes) =
-        (round.commits.get(), round.files.get(), human_bytes(round.bytes.get()));
+    let commits = round.commits.get();
+    let files = round.files.get();
+    let bytes = human_bytes(round.bytes.get());
     let mut parts = vec![format!("{state:<8} {name}: commits {commits}, files {files} ({bytes})")];
     parts.extend(
         Some(round.pending_files.get()).filter(|n| *n > 0).map(|n| format!("at least {n} to go")),

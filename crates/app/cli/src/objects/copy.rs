@@ -73,7 +73,8 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
             Location::Local(path) => path.is_dir(),
             Location::Remote(remote) => remote.key.is_empty(),
         };
-    let (mut found, mut input) = (Found::default(), None);
+    let mut found = Found::default();
+    let mut input = None;
     for source in &args.sources {
         match (parse_location(source)?, &target) {
             (Location::Local(_), Location::Local(_)) => {
@@ -95,7 +96,8 @@ pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientE
         }
     }
     let is_into_folder = is_into_folder || found.has_folder || args.sources.len() > 1;
-    let (n_files, bytes) = (found.items.len(), found.items.iter().map(|item| item.size).sum());
+    let n_files = found.items.len();
+    let bytes = found.items.iter().map(|item| item.size).sum();
     let progress = Progress::new(bytes, context.out);
     let add = |bytes| progress.add(bytes);
     match &target {
@@ -284,7 +286,8 @@ async fn to_files(
             return Ok(());
         };
         let path = if is_folder { target.join(&item.name) } else { target.to_owned() };
-        let (failed, rendered) = (local_error(&path), path.display().to_string());
+        let failed = local_error(&path);
+        let rendered = path.display().to_string();
         let existing = fs::symlink_metadata(&path).ok();
         if existing.as_ref().is_some_and(|found| !found.is_file()) {
             // A link or a device, which must not be replaced.

@@ -134,7 +134,8 @@ impl Remote {
 
     /// A page of what is in it, taken as a folder.
     async fn entries(&self, is_recursive: bool, token: Option<&str>) -> Result<Page, ClientError> {
-        let (bucket, folder) = (&self.bucket, self.folder());
+        let bucket = &self.bucket;
+        let folder = self.folder();
         self.s3.entries(bucket, &folder, is_recursive, token).await
     }
 
@@ -233,7 +234,9 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
 
 /// Prints each page as it arrives, so the columns have fixed widths.
 async fn list(target: &Remote, is_recursive: bool, context: &Context) -> Result<(), ClientError> {
-    let (folder, mut token, mut is_empty) = (target.folder(), None, true);
+    let folder = target.folder();
+    let mut token = None;
+    let mut is_empty = true;
     let print = |entry: &crate::s3::Entry, kind: &str, base: &str| {
         context.out.result(kind, entry, || {
             let time = entry.last_modified.as_deref().and_then(|time| time.get(..19));

@@ -263,7 +263,8 @@ pub(crate) async fn update(
 
 pub(crate) async fn remove(api: &Api, id: &str, context: &Context) -> Result<(), ClientError> {
     api.call(&api::DELETE_TOKEN, [id], &()).await?;
-    let (object, text) = (json!({ "tokenId": id }), format!("Token '{id}' removed."));
+    let object = json!({ "tokenId": id });
+    let text = format!("Token '{id}' removed.");
     context.out.done("TokenRemoved", &object, &text)
 }
 

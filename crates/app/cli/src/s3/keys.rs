@@ -79,7 +79,8 @@ impl S3 {
         prefix: &str,
         after: &str,
     ) -> Result<Vec<ObjectFacts>, ClientError> {
-        let (mut all, mut next) = (Vec::new(), Some(after.to_owned()));
+        let mut all = Vec::new();
+        let mut next = Some(after.to_owned());
         while let Some(after) = &next {
             let page = self
                 .list(&ListFrom { bucket, prefix, is_recursive: true, after, max: 1_000 })

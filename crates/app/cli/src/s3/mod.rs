@@ -77,7 +77,8 @@ impl S3 {
         key: &str,
         options: GetOptions,
     ) -> Result<GetResult, ClientError> {
-        let (client, path) = (self.client(bucket, RESUMES_MAX)?, path_of(key)?);
+        let client = self.client(bucket, RESUMES_MAX)?;
+        let path = path_of(key)?;
         let is_head = options.head;
         let opened = client.get_opts(&path, options).await;
         opened.map_err(|e| match self.explain(&e) {
@@ -94,7 +95,8 @@ impl S3 {
         bytes: Bytes,
         mode: PutMode,
     ) -> Result<(), ClientError> {
-        let (client, path) = (self.client(bucket, 0)?, path_of(key)?);
+        let client = self.client(bucket, 0)?;
+        let path = path_of(key)?;
         let written = client.put_opts(&path, bytes.into(), mode.into()).await;
         written.map(drop).map_err(|e| self.explain(&e))
     }

@@ -143,8 +143,10 @@ impl TableStore for RemoteTables {
         let options = GetOptions::new().with_range(range.filter(|range| !range.is_empty()));
         let object = self.s3.open(bucket, key, options).await;
         let object = object.map_err(|error| self.explain(error, key))?;
-        let (facts, range) = (facts(key, &object.meta), object.range.clone());
-        let (tables, key) = (self.clone(), key.to_owned());
+        let facts = facts(key, &object.meta);
+        let range = object.range.clone();
+        let tables = self.clone();
+        let key = key.to_owned();
         let body = object.into_stream();
         let body = body.map_err(move |error| tables.explain(tables.s3.explain(&error), &key));
         Ok((facts, range, body.boxed()))
@@ -199,13 +201,16 @@ impl TableStore for RemoteTables {
             WriteMode::Overwrite | WriteMode::Bookkeeping => PutMode::Overwrite,
         };
         let put = |s3: S3| {
-            let (bytes, put_mode) = (bytes.clone(), put_mode.clone());
+            let bytes = bytes.clone();
+            let put_mode = put_mode.clone();
             async move { s3.put(bucket, key, bytes, put_mode).await }.boxed()
         };
         let Err(error) = self.encrypted(bucket, &source, put).await? else {
             return Ok(());
         };
-        let (status, key, what) = (status_of(&error), key.to_owned(), error.to_string());
+        let status = status_of(&error);
+        let key = key.to_owned();
+        let what = error.to_string();
         // 409: two came at once, and this one did nothing.
         if mode == WriteMode::Create && matches!(status, Some(409 | 412)) {
             return Err(StoreError::Exists { key });

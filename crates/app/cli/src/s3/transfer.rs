@@ -76,7 +76,8 @@ impl Transfer {
         let upload = created.text_at("UploadId");
         let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
         let copy_part = |index: u64| async move {
-            let (start, number) = (index * part_bytes, (index + 1).to_string());
+            let start = index * part_bytes;
+            let number = (index + 1).to_string();
             let len = part_bytes.min(size - start);
             let get = get.clone().header("range", &format!("bytes={start}-{}", start + len - 1))?;
             let (_, body, _memory) = self.download(&get, len).await?;

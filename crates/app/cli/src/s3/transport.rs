@@ -72,7 +72,8 @@ impl Transport {
     /// Sends a request until it succeeds or fails for good. Each try is signed again, and has the same invocation id.
     pub(super) async fn send(&self, request: &Request) -> Result<Response, ClientError> {
         let id = Uuid::from_bytes(SystemRandom.uuid_bytes()).to_string();
-        let (path, headers) = (encode_path(&request.path), [("amz-sdk-invocation-id", id)]);
+        let path = encode_path(&request.path);
+        let headers = [("amz-sdk-invocation-id", id)];
         let mut retries = RESENDS.start();
         loop {
             let ask = Ask {
@@ -112,7 +113,8 @@ impl Transport {
         }
         let url = self.0.alias().url.clone();
         let broken = move |error: reqwest::Error| {
-            let (url, cause) = (url.clone(), chain(&error));
+            let url = url.clone();
+            let cause = chain(&error);
             carry(ClientError::Network { url, cause })
         };
         let response = http::Response::<reqwest::Body>::from(response);

@@ -35,7 +35,8 @@ pub(super) struct PreviewArgs {
 pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), ClientError> {
     let name = args.share.parse("table share preview ALIAS/SHARE --as RECIPIENT")?;
     super::names::replace_paths(&mut args.table, &name, context).await?;
-    let (store, mut tables) = (context.api(&name.alias)?, parse_names("--table", &args.table)?);
+    let store = context.api(&name.alias)?;
+    let mut tables = parse_names("--table", &args.table)?;
     if tables.is_empty() {
         let share = store.get(&api::GET_SHARE, [&name.share]).await?;
         for schema in &share.schemas {
@@ -63,7 +64,8 @@ pub(super) async fn run(mut args: PreviewArgs, context: &Context) -> Result<(), 
             .await
         {
             Ok(preview) => {
-                let (name, mut object) = (format!("{schema}.{table}"), json!(preview));
+                let name = format!("{schema}.{table}");
+                let mut object = json!(preview);
                 object["table"] = json!(name);
                 context.out.result("SharePreview", &object, || text(&name, &preview))?;
             }

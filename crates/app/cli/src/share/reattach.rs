@@ -44,7 +44,9 @@ pub(super) fn reattach(
         if !given.is_empty() {
             return Err(super::options_without_table());
         }
-        let (name, bucket, location) = (old.name, old.bucket, old.location);
+        let name = old.name;
+        let bucket = old.bucket;
+        let location = old.location;
         change.remove.push(path.to_owned());
         change.add_volumes.push(VolumeChange { schema, name, bucket, location });
     }

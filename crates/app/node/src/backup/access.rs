@@ -38,7 +38,8 @@ impl Backups {
             return Ok(());
         }
         let view = self.node.client().control(Freshness::Confirmed).await?;
-        let (all, revision) = (view.counters(), view.revision());
+        let all = view.counters();
+        let revision = view.revision();
         let revisions = [
             all.iam_revision,
             all.sharing_revision,
@@ -55,14 +56,15 @@ impl Backups {
                 let configured = view
                     .sealed_secret(lakeport_admin::BACKUP_CONFIG)?
                     .map_or(0, |row| row.revision);
-                let (began, now) = (Instant::now(), view.clock().running_time());
+                let began = Instant::now();
+                let now = view.clock().running_time();
                 let snapshot =
                     tokio::task::spawn_blocking(move || AccessSnapshot::of(&view)).await??;
                 saved.rest = began.elapsed() * REST_FACTOR;
                 let digest = Some((snapshot.digest, configured));
                 if digest != saved.digest {
-                    let (repository, recipient) =
-                        (self.open(&config.location).await?, Recipient::parse(&config.recipient)?);
+                    let repository = self.open(&config.location).await?;
+                    let recipient = Recipient::parse(&config.recipient)?;
                     if let Err(error) = snapshot
                         .write(
                             (&repository, &recipient),

@@ -27,7 +27,8 @@ const EVERY_MAX: Duration = Duration::from_hours(366 * 24);
 impl BackupService for Backups {
     async fn status(&self) -> Result<api::BackupStatus, AdminError> {
         let view = self.view().await?;
-        let (config, status) = (self.read::<Option<Config>>(&view)?, self.latest_runs(&view)?);
+        let config = self.read::<Option<Config>>(&view)?;
+        let status = self.latest_runs(&view)?;
         let pending = latest_restore(&view).filter(|_| view.is_restore_pending());
         let now = view.clock().running_time();
         let next = config.as_ref().and_then(|config| due(config, &status, now));

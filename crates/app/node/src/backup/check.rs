@@ -49,7 +49,8 @@ impl Backups {
         let map = view.map()?;
         let groups = map.iter().flat_map(|map| map.groups_and_retired());
         let placement_groups: Vec<u32> = groups.map(|(id, _)| id.0).collect();
-        let (mut page, mut n_retained) = (ObjectCheckPage::default(), 0);
+        let mut page = ObjectCheckPage::default();
+        let mut n_retained = 0;
         for _ in 0..QUERIES_PER_PAGE {
             let Some(current) =
                 bucket.as_ref().filter(|_| page.checked + n_retained < OBJECTS_PER_PAGE)
@@ -112,7 +113,8 @@ impl Backups {
         // A position without the tag is not one of this bucket, whose check then begins anew.
         ask.after =
             if ask.after.starts_with(&tag) { ask.after.slice(tag.len()..) } else { Bytes::new() };
-        let (client, mut retries) = (self.node.client(), HANDOVER.start());
+        let client = self.node.client();
+        let mut retries = HANDOVER.start();
         loop {
             match ranges::scan_bodies(&*client, &map, ask.clone()).await? {
                 answer::Kind::Missing(missing) if missing.reason() == Reason::StaleRange => {}

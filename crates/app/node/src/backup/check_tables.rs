@@ -79,7 +79,8 @@ impl Backups {
         let invalid =
             || AdminError::new(ErrorClass::InvalidInput, "InvalidArgument", "invalid cursor");
         let mut cursor = parsed.ok_or_else(invalid)?;
-        let (mut page, started) = (ObjectCheckPage::default(), Instant::now());
+        let mut page = ObjectCheckPage::default();
+        let started = Instant::now();
         while started.elapsed() < PAGE_TIME {
             let has_more = match cursor.bucket.clone() {
                 None => self.step_in_catalog(&mut cursor, &mut page).await?,
@@ -219,7 +220,8 @@ impl Backups {
         }
         let name = BucketName::new(&table.bucket).map_err(|error| internal(error.to_string()))?;
         let bucket = self.engine.bucket(&name).await?;
-        let (keys, started) = (Vec::from_iter(files.keys.into_inner()), Instant::now());
+        let keys = Vec::from_iter(files.keys.into_inner());
+        let started = Instant::now();
         for keys in keys.chunks(CHECKS_AT_ONCE) {
             if started.elapsed() >= PAGE_TIME {
                 return Ok(Finding::Unfinished);
@@ -286,7 +288,8 @@ impl Backups {
         match record.body.and_then(|body| body.kind) {
             Some(body::Kind::Striped(write)) => writes.push(write),
             Some(body::Kind::Multipart(set)) => {
-                let (client, mut next) = (self.node.client(), Some(0));
+                let client = self.node.client();
+                let mut next = Some(0);
                 while let Some(start) = next {
                     let ask = query::Kind::PartsOfRange(PartsOfRange {
                         bucket_id: bucket.id.0,

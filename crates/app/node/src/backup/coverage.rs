@@ -132,7 +132,8 @@ impl Backups {
         view: &ControlView,
         config: Option<&Config>,
     ) -> Result<Retention, AdminError> {
-        let (grace, map) = (GARBAGE_GRACE.try_get(view)?, view.map()?);
+        let grace = GARBAGE_GRACE.try_get(view)?;
+        let map = view.map()?;
         let free = map.as_ref().and_then(|map| self.engine.least_free_percent(map));
         let every = config.and_then(|config| parse_duration(config.every.as_deref()?).ok());
         Ok(Retention { grace, shortened: lakeport_heal::shortened_grace(free, grace), every })
@@ -172,7 +173,8 @@ impl Backups {
     /// The status with the end of its newest backup's coverage, if that has just passed. It is stored, because more space
     /// or a longer grace brings no shard back.
     pub(super) fn with_lapse(&self, view: &ControlView) -> Result<Option<Status>, AdminError> {
-        let (config, mut status): (Option<Config>, Status) = (self.read(view)?, self.read(view)?);
+        let config: Option<Config> = self.read(view)?;
+        let mut status: Status = self.read(view)?;
         let Some(run) = status.last_success.as_mut() else {
             return Ok(None);
         };
@@ -230,7 +232,8 @@ mod tests {
 
     #[test]
     fn coverage_is_never_longer_than_garbage_is_kept() {
-        let (mut retention, mut newest) = (every(Some(24)), run(0));
+        let mut retention = every(Some(24));
+        let mut newest = run(0);
         assert_eq!(retention.shards_until(&newest).0, 48 * HOUR);
         retention.every = None;
         assert_eq!(retention.shards_until(&newest).0, HOUR);

@@ -121,7 +121,8 @@ impl<'a> Job<'a> {
         let Some(bucket) = frozen.audit_archive else {
             return Ok(0);
         };
-        let (mut n_objects, mut after) = (0, Bytes::new());
+        let mut n_objects = 0;
+        let mut after = Bytes::new();
         loop {
             let ask = query::Kind::ListBodies(ListBodies {
                 bucket_id: bucket.0,
@@ -294,12 +295,14 @@ impl<'a> Job<'a> {
     }
 
     async fn ask(&self, node: NodeId, request: Request, body: Bytes) -> Result<Bytes> {
-        let (backups, id) = (self.backups, &self.run.id);
+        let backups = self.backups;
+        let id = &self.run.id;
         let answer = match backups.peers.as_ref().filter(|_| node != backups.node.node()) {
             None => backups.exports.handle(id, request, body).await,
             Some(peers) => {
                 let head = serde_json::to_vec(&(id, request))?.into();
-                let (call, frame) = ((Exports::SERVICE, Exports::METHOD), Frame { head, body });
+                let call = (Exports::SERVICE, Exports::METHOD);
+                let frame = Frame { head, body };
                 let answer = peers.call(node, Lane::Calls, call, frame, CALL_TIMEOUT).await;
                 answer.map(|frame| frame.body).map_err(|error| error.to_string())
             }

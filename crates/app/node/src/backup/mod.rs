@@ -93,7 +93,8 @@ impl Backups {
 
     /// On a thread that may block: the folder may be on a network file system.
     async fn open(&self, location: &Location) -> Result<Repository, Error> {
-        let (location, ca_file) = (location.clone(), self.ca_file.clone());
+        let location = location.clone();
+        let ca_file = self.ca_file.clone();
         let opening = tokio::task::spawn_blocking(move || {
             let authorities = lakeport_http::read_authorities(ca_file.as_deref());
             Repository::open(&location, &authorities.map_err(Error::failed)?)

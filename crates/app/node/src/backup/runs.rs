@@ -23,7 +23,8 @@ impl Backups {
     /// Keeps the schedule and the metrics.
     pub(crate) async fn run(self, job: lakeport_jobs::Job) {
         // Without a quorum the age still has to grow.
-        let (mut last_good, mut reported) = (None, None);
+        let mut last_good = None;
+        let mut reported = None;
         loop {
             self.exports.release_expired();
             job.round(self.round(&mut last_good, &mut reported)).await;
@@ -40,7 +41,8 @@ impl Backups {
         reported: &mut Option<BackupId>,
     ) -> Result<Round, Failure> {
         let view = self.node.client().control(Freshness::Confirmed).await?;
-        let (config, status) = (self.read::<Option<Config>>(&view)?, self.latest_runs(&view)?);
+        let config = self.read::<Option<Config>>(&view)?;
+        let status = self.latest_runs(&view)?;
         let is_paused = view.is_restore_pending();
         metrics::gauge!("lakeport_restore_pending").set(f64::from(u8::from(is_paused)));
         let now = view.clock().running_time();
@@ -114,7 +116,8 @@ impl Backups {
             }
         })
         .await?;
-        let (backups, id) = (self.clone(), run.id.clone());
+        let backups = self.clone();
+        let id = run.id.clone();
         tokio::spawn(async move {
             backups.complete(run, &config).await;
             drop(guard);
@@ -127,7 +130,8 @@ impl Backups {
             Ok(warning) => (warning, true),
             Err(error) => (Some(format!("{error:#}")), false),
         };
-        let (backup, result) = (run.id.to_string(), if is_good { "ok" } else { "failed" });
+        let backup = run.id.to_string();
+        let result = if is_good { "ok" } else { "failed" };
         metrics::counter!("lakeport_backups_total", "result" => result).increment(1);
         match (&error, is_good) {
             (None, _) => tracing::info!(backup, "backup complete"),

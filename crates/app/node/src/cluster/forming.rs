@@ -116,7 +116,8 @@ impl Forming<'_> {
         };
         let mut offer = self.offer(status, layouts)?;
         formed.announce(offer.clone());
-        let (mut logged, mut retries) = (None, BOOTSTRAP_RETRIES.start());
+        let mut logged = None;
+        let mut retries = BOOTSTRAP_RETRIES.start();
         let mut look = tokio::time::interval(LOOK_EVERY);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -257,7 +258,8 @@ impl Forming<'_> {
             });
             match welcome {
                 Ok(Welcome::Taken(package)) => {
-                    let (cluster, node) = (package.cluster, package.node);
+                    let cluster = package.cluster;
+                    let node = package.node;
                     self.setup.prepare(&package, layouts).await?;
                     Bootstrap::end(layouts)?;
                     tracing::info!(%cluster, %node, "this node joined the cluster");
@@ -287,7 +289,8 @@ impl Forming<'_> {
         let new = new_store::plan(&nodes, n_groups, makes_root, cluster, random)?;
         tracing::info!(%cluster, n_nodes = nodes.len(), "bootstrapping a new store");
         let made = others.iter().map(|(index, _)| {
-            let (address, package) = (&nodes[*index].cluster_address, new.package(*index));
+            let address = &nodes[*index].cluster_address;
+            let package = new.package(*index);
             async move { self.send_package(address, &package).await }
         });
         let own_package = new.package(self.nodes.me);
@@ -337,7 +340,9 @@ struct Waiting {
 /// What still keeps the store from being bootstrapped, if anything does. A node that was started in another way than this
 /// one is waited for like one that is not there: it may be the one that was wrong, and comes back right.
 fn waits_for(nodes: &Others, others: &[ProbeResult], own: &Offer) -> Option<Waiting> {
-    let (mut silent, mut wrong, mut is_unexpected) = (Vec::new(), Vec::new(), false);
+    let mut silent = Vec::new();
+    let mut wrong = Vec::new();
+    let mut is_unexpected = false;
     for (index, other) in others {
         let name = &nodes.nodes[*index].origin;
         match other {
@@ -367,11 +372,13 @@ fn waits_for(nodes: &Others, others: &[ProbeResult], own: &Offer) -> Option<Wait
 /// In what another node was not started as this one was.
 fn difference(other: &Offer, own: &Offer) -> Option<String> {
     if other.feature_level != own.feature_level {
-        let [theirs, ours] = [other.feature_level, own.feature_level];
+        let theirs = other.feature_level;
+        let ours = own.feature_level;
         return Some(format!("runs another version (feature level {theirs}, here {ours})"));
     }
     if other.list != own.list {
-        let (theirs, ours) = (&other.listed, &own.listed);
+        let theirs = &other.listed;
+        let ours = &own.listed;
         return Some(match theirs == ours {
             true => format!("was started with another list of {ours}"),
             false => format!("was started with another list: {theirs}, here {ours}"),

@@ -91,7 +91,8 @@ impl Links {
             .on(TRUSTED_AUTHORITIES, |keyring, _, ()| async move { Ok(keyring.load().names()) })
             .register(&services);
         let (stop, mut stopped) = watch::channel(false);
-        let (mut serving, on_quick) = (runner.job_set(), quick.enter());
+        let mut serving = runner.job_set();
+        let on_quick = quick.enter();
         serving.spawn_essential("cluster-listener", |_| {
             server.serve(async move {
                 let _ = stopped.wait_for(|stop| *stop).await;

@@ -108,7 +108,8 @@ impl Links {
     /// then nobody is where control state says. Who answers there must still prove who it is. Says who is missing when
     /// the start takes long.
     pub(crate) async fn find_members(self: Arc<Self>, nodes: Others, job: Job) {
-        let (began, mut logged) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut logged = Vec::new();
         loop {
             job.round(async {
                 let missing = self.probe_or_leave(&nodes).await.missing;

@@ -39,7 +39,8 @@ impl Forming<'_> {
     /// Waits until the cluster has admitted this node again, or until its own metadata is back. Nothing on the drives is
     /// changed before the cluster has agreed.
     pub(crate) async fn rejoin(&self, paths: &[String], caution: &Caution<'_>) -> Result<Reopened> {
-        let (mut admitted, mut logged) = (None, String::new());
+        let mut admitted = None;
+        let mut logged = String::new();
         loop {
             let Plan::Open { present, absent } = survey(paths, caution)? else {
                 bail!("all drives of this node are empty now");
@@ -130,7 +131,8 @@ impl Forming<'_> {
             let identity = read.await.context("timed out").and_then(|read| read);
             (layout, identity)
         });
-        let (mut found, mut failures) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut failures = String::new();
         for (layout, identity) in join_all(read).await {
             match identity {
                 Ok(identity) => found.push((layout, identity)),
@@ -173,7 +175,9 @@ impl Admission {
             ));
         };
         if let Some((drive, row)) = known.iter().find(|(_, row)| row.node != former.id) {
-            let (path, other, first) = (drive.path.display(), row.node, former.id);
+            let path = drive.path.display();
+            let other = row.node;
+            let first = former.id;
             return Ok(Err(format!(
                 "{path} belongs to node {other}, and another drive to node {first}\n  fix: return each to its machine"
             )));

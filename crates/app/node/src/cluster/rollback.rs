@@ -206,7 +206,8 @@ impl RollbackCheck {
     }
 
     async fn ask_enough(&self, voters: &BTreeSet<u64>) -> Responses {
-        let (began, mut logged) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut logged = Instant::now();
         loop {
             let responses = self.ask(None).await;
             if is_enough(&responses, self.node, voters, began.elapsed()) {
@@ -364,8 +365,10 @@ mod tests {
         let check = |responses: &Responses, n_voters: u64, waited| {
             is_enough(responses, NodeId(1), &(1..=n_voters).collect(), waited)
         };
-        let (none, mut one) = (Responses::new(), response(0, &[]));
-        let (soon, late) = (Duration::ZERO, MAJORITY_WAIT * 2);
+        let none = Responses::new();
+        let mut one = response(0, &[]);
+        let soon = Duration::ZERO;
+        let late = MAJORITY_WAIT * 2;
         assert!(check(&none, 1, soon) && !check(&none, 3, late));
         assert!(check(&one, 3, soon) && !check(&one, 5, soon) && check(&one, 5, late));
         one.get_mut(&NodeId(2)).unwrap().has_leader = true;

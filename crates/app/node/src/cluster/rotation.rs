@@ -60,7 +60,8 @@ impl AuthorityRotation for Rotation {
 impl Rotation {
     /// Lets the next authority certify, once every node trusts it.
     async fn exchange(&self) -> Result<(), AdminError> {
-        let [authority, next] = [self.must(AUTHORITY).await?, self.must(NEXT).await?];
+        let authority = self.must(AUTHORITY).await?;
+        let next = self.must(NEXT).await?;
         let name = name_of(&next.key);
         self.all_nodes(&|names| names.contains(&name)).await?;
         let former = self.row(FORMER).await?;

@@ -14,7 +14,8 @@ pub(super) fn devices_of(
     folders_are_drives: bool,
 ) -> (BTreeSet<DriveId>, usize) {
     let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
-    let (mut on_drives, mut others) = (BTreeSet::new(), BTreeSet::new());
+    let mut on_drives = BTreeSet::new();
+    let mut others = BTreeSet::new();
     for dir in dirs.iter().filter_map(|dir| dir.canonicalize().ok()) {
         let holds = |(_, layout): &&(DriveId, Layout)| {
             let is_inside = layout.mount.canonicalize().is_ok_and(|m| dir.starts_with(m));

@@ -141,7 +141,9 @@ impl MetaReconciler {
             if !drive.is_healthy || self.adopted.contains(&drive.id) || self.has_failed(drive.id) {
                 continue;
             }
-            let (kv, layout, set) = (self.kv.clone(), drive.layout.clone(), report.set.clone());
+            let kv = self.kv.clone();
+            let layout = drive.layout.clone();
+            let set = report.set.clone();
             let is_known = !self.named.is_empty() || copy_on(report, &layout).is_some();
             let location = self.opener.copy_location(layout.meta());
             let adopted = on_drive(move || {
@@ -231,7 +233,8 @@ impl MetaReconciler {
     }
 
     async fn add_copy(&mut self, drive: &OwnDrive) {
-        let (kv, dir) = (Arc::clone(&self.kv), drive.layout.meta());
+        let kv = Arc::clone(&self.kv);
+        let dir = drive.layout.meta();
         let location = self.opener.copy_location(dir.clone());
         let added = on_drive(move || {
             make_inside(&dir)?;
@@ -248,7 +251,8 @@ impl MetaReconciler {
         let live = report.copies.iter();
         let live = live.filter(|copy| held(Some(copy), true) == Held::Live);
         let dirs: Vec<PathBuf> = live.map(|copy| PathBuf::from(&copy.location)).collect();
-        let (drives, allow_folders) = (self.drives.open_drives(), self.allow_folders);
+        let drives = self.drives.open_drives();
+        let allow_folders = self.allow_folders;
         let devices = on_drive(move || {
             let disks = crate::hardware::disks_of(&dirs);
             Ok((devices_of(&dirs, &drives, allow_folders), disks))
@@ -299,7 +303,8 @@ impl MetaReconciler {
     }
 
     fn fail(&mut self, drive: &OwnDrive, error: &anyhow::Error) {
-        let (path, error) = (drive.layout.mount.display(), format!("{error:#}"));
+        let path = drive.layout.mount.display();
+        let error = format!("{error:#}");
         tracing::warn!(%path, error, "can't use this drive for metadata");
         self.failed_at.insert(drive.id, Instant::now());
     }

@@ -17,9 +17,11 @@ pub(crate) fn metrics(
     duties: &Arc<dyn Duties>,
     clock: Arc<dyn Clock>,
 ) -> Metrics {
-    let (health, usage) = (Arc::clone(health), Usage::new(engine.clone(), Arc::clone(duties)));
+    let health = Arc::clone(health);
+    let usage = Usage::new(engine.clone(), Arc::clone(duties));
     Arc::new(move || {
-        let (health, usage) = (Arc::clone(&health), Arc::clone(&usage));
+        let health = Arc::clone(&health);
+        let usage = Arc::clone(&usage);
         let jobs = health.jobs.metrics(clock.wall());
         Box::pin(async move {
             // This also sets the gauges of what may be lost, which nobody may have asked for in a long time.

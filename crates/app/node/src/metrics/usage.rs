@@ -114,7 +114,8 @@ impl Usage {
             self.last.lock().0.iter().map(|bucket| (bucket.name.clone(), bucket.clone())).collect();
         let mut counted = Vec::new();
         for chunk in buckets.chunks(CONCURRENCY) {
-            let (requested, mut reads) = (Instant::now(), Vec::new());
+            let requested = Instant::now();
+            let mut reads = Vec::new();
             for entry in chunk {
                 reads.push(self.count(&entry.name, previous.remove(&entry.name)));
             }

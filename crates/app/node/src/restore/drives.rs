@@ -127,7 +127,8 @@ async fn survey_drive(layout: &Layout, drive: &Drive) -> Result<SurveyedDrive> {
 }
 
 pub(super) async fn groups_with_shards(drive: &Drive) -> Result<Vec<PlacementGroupId>> {
-    let (mut groups, mut from) = (Vec::new(), Some(0));
+    let mut groups = Vec::new();
+    let mut from = Some(0);
     while let Some(first) = from {
         let found = drive.first_group(PlacementGroupId(first)).await;
         let found = found.map_err(|answer| anyhow!("{answer}"))?;

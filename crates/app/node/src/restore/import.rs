@@ -34,7 +34,8 @@ async fn for_each_row(
         backup: backup.clone(),
         what: error.to_string(),
     };
-    let (mut current, mut group) = (Plane::Control, ExportReader::new(Plane::Control));
+    let mut current = Plane::Control;
+    let mut group = ExportReader::new(Plane::Control);
     while let Some((plane, frame)) = reader.frame().await? {
         if std::mem::replace(&mut current, plane) != plane {
             let ended = std::mem::replace(&mut group, ExportReader::new(plane));

@@ -49,7 +49,8 @@ impl Marker {
 
     /// Durable when it returns.
     pub(super) fn write(&self, layout: &Layout) -> Result<()> {
-        let (path, content) = (layout.node().join(FILE), serde_json::to_vec(self)?);
+        let path = layout.node().join(FILE);
+        let content = serde_json::to_vec(self)?;
         Ok(replace_file(&path, &content, DEFAULT_MODE)?)
     }
 }

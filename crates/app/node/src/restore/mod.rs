@@ -69,11 +69,13 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     let mut reader = Reader::open(&request.repository, &id, &request.key).await?;
     let backup = reader.summary().clone();
     let replay = Replay::new(&backup, &surveys);
-    let (mut control, mut locks) = (OfflineControl::default(), replay.locks());
+    let mut control = OfflineControl::default();
+    let mut locks = replay.locks();
     // All of it is validated before anything is changed.
     let rows = import::validate(&mut reader, &mut control, &mut locks).await?;
     let keys = SealingKeys::decode(reader.sealing_keys().expose()).map_err(Error::failed)?;
-    let (revision, mut repeated) = (rows.counters.revision, Repeated::default());
+    let revision = rows.counters.revision;
+    let mut repeated = Repeated::default();
     if !request.replay {
         // This also changes the plan's ID, so that nodes which disagree on the option can't connect.
         surveys.iter_mut().for_each(|survey| survey.journal = None);

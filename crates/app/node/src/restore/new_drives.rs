@@ -20,12 +20,14 @@ pub(super) async fn format(request: &Request, node: Option<u64>) -> Result<NewDr
         None => request.repository.latest_of_only_store().await?,
     };
     let mut reader = Reader::open(&request.repository, &id, &request.key).await?;
-    let (cluster, level) = (reader.summary().cluster, reader.summary().feature_level);
+    let cluster = reader.summary().cluster;
+    let level = reader.summary().feature_level;
     if level > FEATURE_LEVEL {
         let message = format!("backup {id} is of a later version");
         return Err(Error::refused(message, "restore it with the version that made it"));
     }
-    let (mut control, mut locks) = (OfflineControl::default(), LockReplay::default());
+    let mut control = OfflineControl::default();
+    let mut locks = LockReplay::default();
     let rows = import::validate(&mut reader, &mut control, &mut locks).await?;
     let paths =
         expand_all(&request.node.drives).map_err(|error| Error::Invalid(format!("{error:#}")))?;

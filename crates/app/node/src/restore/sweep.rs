@@ -25,7 +25,8 @@ pub(crate) fn sweep_after_restore(jobs: &mut JobSet, store: &Store) {
 
 async fn watch((metadata, drives): (Arc<dyn MetadataClient>, Arc<DriveSet>), job: Job) {
     job.allow_long_rounds();
-    let (mut done, mut has_warned) = (BTreeSet::new(), false);
+    let mut done = BTreeSet::new();
+    let mut has_warned = false;
     loop {
         job.round_after(LOOK_EVERY, async {
             let view = metadata.control(Freshness::Confirmed).await?;

@@ -38,7 +38,8 @@ struct Entry {
 
 /// Reads the keys of all of these folders: a drive may have missed a rotation.
 pub(crate) fn read_sealing_key(dirs: &[PathBuf]) -> Result<SealingKeys> {
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
     let read = |dir: PathBuf| DriveCall::start(dir.clone(), move || read_file(&dir.join(FILE)));
     let read = wait_for_drives(dirs.iter().cloned().map(read));
     for (dir, keys) in dirs.iter().zip(read) {
@@ -120,13 +121,15 @@ pub(super) struct KeyFiles {
 impl KeyFiles {
     /// Writes what differs. Returns the number of open drives that are up to date, and of those that are not.
     pub(super) async fn sync(&mut self, keys: &SealingKeys, drives: &DriveSet) -> (usize, usize) {
-        let (content, open) = (encode(keys.all()), drives.open_drives());
+        let content = encode(keys.all());
+        let open = drives.open_drives();
         self.written.retain(|drive, _| open.iter().any(|(id, _)| id == drive));
         for (id, layout) in &open {
             if self.written.get(id) == Some(&content) || self.writing.contains_key(id) {
                 continue;
             }
-            let (layout, content) = (layout.clone(), content.clone());
+            let layout = layout.clone();
+            let content = content.clone();
             let write = move || {
                 let dir = layout.node();
                 if std::fs::read(dir.join(FILE)).ok().as_ref() != Some(&content) {

@@ -165,7 +165,8 @@ mod tests {
         let keys = SealingKeys::generate(&random);
         assert_eq!(keys.encode().len(), 64);
         let old = keys.sealer().seal("x", b"secret");
-        let (second, rival) = (keys.next(&random), keys.next(&random));
+        let second = keys.next(&random);
+        let rival = keys.next(&random);
         keys.add(second.clone());
         keys.add(rival);
         let third = keys.next(&random);

@@ -62,8 +62,8 @@ impl Space {
         metrics::counter!("lakeport_recovery_window_gave_way_bytes_total").increment(0);
         metrics::counter!("lakeport_retained_gave_way_bytes_total").increment(0);
         let reclaimed_within = RECLAIMED_WITHIN / self.timer_speedup;
-        let (mut data, mut metadata_at) =
-            (Pending { reclaimed_within, ..Pending::default() }, None);
+        let mut data = Pending { reclaimed_within, ..Pending::default() };
+        let mut metadata_at = None;
         loop {
             let began = Instant::now();
             job.round(async {
@@ -80,7 +80,8 @@ impl Space {
         if !self.is_leader() {
             return Ok(());
         }
-        let (engine, view) = (&self.engine, self.metadata.control(Freshness::Confirmed).await?);
+        let engine = &self.engine;
+        let view = self.metadata.control(Freshness::Confirmed).await?;
         // Until a restore is confirmed, nothing that is released becomes free space.
         let map = view.map()?.filter(|_| !view.is_restore_pending());
         let Some(free) = map.as_ref().and_then(|map| engine.least_free_percent(map)) else {
@@ -149,7 +150,8 @@ impl Space {
 
     /// It runs in every round while space is short, so it asks each group and not about each bucket.
     async fn held(&self) -> Result<Retained, Failure> {
-        let (metadata, mut held) = (&self.metadata, self.engine.retained_total().await?);
+        let metadata = &self.metadata;
+        let mut held = self.engine.retained_total().await?;
         let view = metadata.control(Freshness::Confirmed).await?;
         let Some(map) = view.map()? else { return Ok(held) };
         for group in map.index_groups.keys() {
@@ -163,7 +165,8 @@ impl Space {
 
     /// Returns the bytes that it has released. A holder that fails does not keep the next one from making room.
     async fn give_way(&self, bytes: u64) -> Result<u64, Failure> {
-        let (mut released, mut result) = (0, Ok(()));
+        let mut released = 0;
+        let mut result = Ok(());
         for holder in Holder::ALL {
             let step = match holder {
                 _ if released >= bytes => break,
@@ -191,8 +194,8 @@ impl Space {
     async fn shorten_streams(&self, bytes: u64) -> Result<u64, Failure> {
         let mut freed = 0;
         while freed < bytes && self.engine.retained_total().await?.objects > 0 {
-            let (before, released) =
-                (self.only_in_windows().await?, self.rewriter.give_way(bytes - freed).await?);
+            let before = self.only_in_windows().await?;
+            let released = self.rewriter.give_way(bytes - freed).await?;
             if released.files == 0 {
                 break;
             }
@@ -238,12 +241,13 @@ mod tests {
 
     #[test]
     fn a_shortage_is_covered_once_unless_the_space_does_not_come() {
-        let (mut pending, start) =
-            (Pending { reclaimed_within: RECLAIMED_WITHIN, ..Pending::default() }, Instant::now());
+        let mut pending = Pending { reclaimed_within: RECLAIMED_WITHIN, ..Pending::default() };
+        let start = Instant::now();
         let flapping =
             [(0, 0, 50, 50), (2, 50, 10, 0), (4, 50, 50, 0), (6, 50, 70, 20), (400, 70, 70, 0)];
-        let (overdue, being_reclaimed, used_up) =
-            ((421, 70, 70, 50), (430, 1, 30, 0), (460, 1, 30, 29));
+        let overdue = (421, 70, 70, 50);
+        let being_reclaimed = (430, 1, 30, 0);
+        let used_up = (460, 1, 30, 29);
         for (seconds, waiting, lacking, released) in
             flapping.into_iter().chain([overdue, being_reclaimed, used_up])
         {

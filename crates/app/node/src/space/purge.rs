@@ -40,7 +40,8 @@ impl Space {
         let Some(map) = view.map()? else {
             return Ok(());
         };
-        let (mut rows, is_standby) = (view.erasures(0)?, view.is_read_only());
+        let mut rows = view.erasures(0)?;
+        let is_standby = view.is_read_only();
         // A view would keep the erased rows from being compacted.
         drop(view);
         rows.retain(|row| {
@@ -82,8 +83,8 @@ impl Space {
         let groups = self.engine.space_of_groups(1).await?;
         let now_ms = groups.iter().map(|group| group.last_stamp_ms).max().unwrap_or(0).max(1);
         for row in rows {
-            let (mut purge, applied_ms) =
-                (row.purge.clone().unwrap_or_default(), row.applied_ms.max(row.at_ms));
+            let mut purge = row.purge.clone().unwrap_or_default();
+            let applied_ms = row.applied_ms.max(row.at_ms);
             if purge.released_ms != 0 {
                 purge.is_collected |= groups
                     .iter()

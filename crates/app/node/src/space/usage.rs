@@ -55,7 +55,8 @@ fn allocated_bytes(directory: &Path, skipped: &[PathBuf]) -> u64 {
 async fn measure_node(set: Arc<DriveSet>) -> Option<NodeSpace> {
     let permit = WALKING.acquire().await.ok()?;
     let measure = move || {
-        let (mut sum, mut devices) = (NodeSpace::default(), BTreeSet::new());
+        let mut sum = NodeSpace::default();
+        let mut devices = BTreeSet::new();
         for (id, layout) in set.open_drives() {
             let Some(drive) = set.shards().drive(id) else { continue };
             let space = drive.space();
@@ -117,8 +118,8 @@ impl Space {
         let members = map.nodes.values().filter(|node| node.state != NodeState::NodeRemoved);
         let asked: Vec<_> = members.map(|node| self.of_node(node.id)).collect();
         let nodes = join_all(asked).await;
-        let (cached, published) =
-            (self.cached_bytes().await?, self.rewriter.retained_bytes(None).await?.published);
+        let cached = self.cached_bytes().await?;
+        let published = self.rewriter.retained_bytes(None).await?.published;
         let groups = self.engine.space_of_groups(SAMPLED_ROWS).await?;
         let on_nodes = |of: fn(&NodeSpace) -> u64| nodes.iter().flatten().map(of).sum::<u64>();
         let in_groups = |of: fn(&GroupSpace) -> u64| groups.iter().map(of).sum::<u64>();
@@ -187,7 +188,8 @@ impl Space {
 
     async fn report(&self) -> Result<(), Failure> {
         let view = self.metadata.control(Freshness::Confirmed).await?;
-        let (least, is_leader) = (RECOVERY_MIN_FREE_PERCENT.get(&view), self.is_leader());
+        let least = RECOVERY_MIN_FREE_PERCENT.get(&view);
+        let is_leader = self.is_leader();
         let free = view.map()?.and_then(|map| self.engine.least_free_percent(&map));
         let short = free.filter(|free| *free < least + WARNING_MARGIN_PERCENT);
         let is_wanted = is_leader || short.is_some();

@@ -163,7 +163,8 @@ impl Disk {
     }
 
     fn drop_unreachable(&mut self) {
-        let (names, handles) = (&self.names, &self.handles);
+        let names = &self.names;
+        let handles = &self.handles;
         let reachable: BTreeSet<u64> = names.values().chain(handles.values()).copied().collect();
         self.files.retain(|inode, _| reachable.contains(inode));
     }

@@ -145,7 +145,8 @@ impl SimDrive {
     /// # Panics
     /// When there is no such file.
     pub fn swap(&self, a: (&str, u64), b: (&str, u64), len: usize) {
-        let (first, second) = (self.peek(a.0, a.1, len), self.peek(b.0, b.1, len));
+        let first = self.peek(a.0, a.1, len);
+        let second = self.peek(b.0, b.1, len);
         self.poke(a.0, a.1, &second);
         self.poke(b.0, b.1, &first);
     }

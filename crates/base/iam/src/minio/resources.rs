@@ -38,7 +38,8 @@ impl Resources {
         if self.arns.is_empty() {
             return Err("Resource is missing".to_owned());
         }
-        let (mut buckets, mut objects) = (BTreeSet::new(), BTreeSet::new());
+        let mut buckets = BTreeSet::new();
+        let mut objects = BTreeSet::new();
         for arn in &self.arns {
             let path = path(arn)?;
             match of_bucket {

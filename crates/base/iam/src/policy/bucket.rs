@@ -25,7 +25,8 @@ impl BucketPolicy {
     /// Reads the policy of `bucket`. Every statement names its principals and is about the bucket
     /// or what is in it. One without a `Sid` gets its position as that.
     pub fn parse(document: &str, bucket: &str) -> Result<Self, Error> {
-        let (mut everybody, mut users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut everybody = Vec::new();
+        let mut users = BTreeMap::<_, Vec<_>>::new();
         let mut principals = BTreeSet::new();
         for (at, mut raw) in read(document)?.statements.into_iter().enumerate() {
             let named = raw.principal.iter().flat_map(|named| &named.0);

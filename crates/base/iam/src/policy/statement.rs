@@ -110,7 +110,8 @@ impl Statement {
         let actions = actions.0.iter().map(|a| action_pattern(a));
         let actions = actions.collect::<Result<_, _>>()?;
         if is_about_kms {
-            let (action, resource) = (matcher(actions, false), Some(matcher(Vec::new(), false)));
+            let action = matcher(actions, false);
+            let resource = Some(matcher(Vec::new(), false));
             return Ok(Self { sid: raw.sid, effect, action, resource, conditions: Vec::new() });
         }
         let resource = match resource {

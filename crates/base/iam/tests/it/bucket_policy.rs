@@ -22,7 +22,8 @@ fn decide(document: &str, requester: Option<&str>) -> Decision {
 
 #[test]
 fn principals() {
-    let (anna, bob) = (Some("anna"), Some("bob"));
+    let anna = Some("anna");
+    let bob = Some("bob");
     for everybody in [r#""*""#, r#"{"AWS":"*"}"#, r#"{"AWS":["anna","*"]}"#] {
         let document = policy(everybody, "Allow");
         for requester in [anna, bob, None] {

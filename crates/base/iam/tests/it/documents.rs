@@ -248,7 +248,8 @@ fn what_cannot_be_evaluated_is_not_allowed_and_is_denied() {
     let own_home = r#""Resource":"arn:aws:s3:::home/${aws:username}/*""#;
     let of_prefix = r#""Resource":"*","Condition":
         {"StringNotEquals":{"s3:delimiter":"${aws:username}"},"Null":{"s3:delimiter":"true"}}"#;
-    let (home, open) = ("arn:aws:s3:::home/anna/x", "arn:aws:s3:::open/x");
+    let home = "arn:aws:s3:::home/anna/x";
+    let open = "arn:aws:s3:::open/x";
     assert!(!decide("Allow", other_homes, home).is_allowed());
     assert!(!decide("Allow", own_home, home).is_allowed());
     assert!(matches!(decide("Deny", own_home, home), Decision::ExplicitDeny { .. }));

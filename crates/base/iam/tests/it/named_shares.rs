@@ -32,7 +32,8 @@ fn names_are_matched_without_case() {
 
 #[test]
 fn the_arn_of_the_store_covers_every_share() {
-    let (all, store) = (("Allow", "Resource", "*"), "arn:aws:s3:::*");
+    let all = ("Allow", "Resource", "*");
+    let store = "arn:aws:s3:::*";
     check(&[("Allow", "Resource", store)], [true; 3]);
     check(&[("Allow", "NotResource", store)], [false; 3]);
     check(&[all, ("Deny", "Resource", store)], [false; 3]);

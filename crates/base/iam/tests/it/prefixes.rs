@@ -107,7 +107,9 @@ fn any_statement(tokens: &'static [&'static str]) -> impl Strategy<Value = Value
 
 /// The decision about the folder, and those about the keys in it.
 fn decisions(statements: &[Value], folder: &str) -> (Decision, Vec<Decision>) {
-    let (policy, context, prefix) = (policy(statements), context(), format!("{LAKE}{folder}"));
+    let policy = policy(statements);
+    let context = context();
+    let prefix = format!("{LAKE}{folder}");
     let of_key = |suffix| evaluate([&policy], GET, &format!("{prefix}{suffix}"), &context);
     let each = suffixes().into_iter().map(of_key).collect();
     (evaluate_prefix([&policy], GET, &prefix, &context), each)
@@ -151,7 +153,8 @@ fn only_an_unconditional_deny_of_everything_makes_an_allowed_action_impossible()
         });
         let statements = statements.collect::<Vec<_>>().join(",");
         let policy = Policy::parse(&format!(r#"{{"Statement":[{statements}]}}"#)).unwrap();
-        let (folder, context) = ("arn:aws:s3:::lake/", EvalContext::new());
+        let folder = "arn:aws:s3:::lake/";
+        let context = EvalContext::new();
         lakeport_iam::evaluate_possible([&policy], "s3:PutObject", folder, &context).is_allowed()
     };
     let sometimes = r#","Condition":{"StringNotEquals":{"s3:prefix":"a"}}"#;

@@ -98,7 +98,8 @@ impl Lease {
     /// Takes the response to a login or renewal. Returns false if the token is near its maximum lifetime.
     fn extend(&mut self, response: &Value) -> bool {
         let seconds = response["auth"]["lease_duration"].as_u64().unwrap_or(0);
-        let (ttl, now) = (Duration::from_secs(seconds), Instant::now());
+        let ttl = Duration::from_secs(seconds);
+        let now = Instant::now();
         self.longest = self.longest.max(ttl);
         if self.longest.is_zero() {
             self.renew_at = now + RENEW_AFTER_MAX;
@@ -147,7 +148,8 @@ impl Auth {
         }
         let lease = state.lease.get_or_insert_with(|| Lease::new(token));
         if Instant::now() >= lease.renew_at {
-            let (path, body) = ("auth/token/renew-self", json!({}));
+            let path = "auth/token/renew-self";
+            let body = json!({});
             let renewed = transport.send(Method::POST, path, Some(&lease.token), Some(&body)).await;
             let renewal_problem = match renewed {
                 Ok(response) if lease.extend(&response) => None,

@@ -93,7 +93,8 @@ impl Vault {
     }
 
     pub(crate) async fn unwrap(&self, name: &str, wrapped: &str) -> Result<Key, Error> {
-        let (path, body) = (format!("decrypt/{name}"), json!({ "ciphertext": wrapped }));
+        let path = format!("decrypt/{name}");
+        let body = json!({ "ciphertext": wrapped });
         let data = self.send(Method::POST, &path, Some(&body)).await;
         let data = data.map_err(|failure| {
             let mut texts = MISSING_KEY_ERRORS.iter();
@@ -158,7 +159,8 @@ impl Vault {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Option<Value>, Failure> {
-        let (path, transport) = (format!("{}/{path}", self.mount), &self.transport);
+        let path = format!("{}/{path}", self.mount);
+        let transport = &self.transport;
         let token = self.auth.token(transport).await?;
         let mut response = transport.send(method.clone(), &path, Some(&token), body).await;
         let is_denied =

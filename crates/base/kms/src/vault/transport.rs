@@ -36,7 +36,8 @@ impl Failure {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let status = failure.status.map(|status| format!("{status} "));
-        let (location, status) = (failure.location, status.unwrap_or_default());
+        let location = failure.location;
+        let status = status.unwrap_or_default();
         Self::Unavailable(format!("{location}: {status}{}", failure.message))
     }
 }

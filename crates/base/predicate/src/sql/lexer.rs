@@ -44,7 +44,8 @@ impl Token<'_> {
 }
 
 pub(super) fn tokens(text: &str, dialect: Dialect) -> Result<Vec<Token<'_>>, String> {
-    let (mut tokens, mut rest) = (Vec::new(), skip_space(text, dialect)?);
+    let mut tokens = Vec::new();
+    let mut rest = skip_space(text, dialect)?;
     while let Some(first) = rest.chars().next() {
         if dialect == Dialect::Hint && tokens.len() == HINT_TOKENS_MAX {
             return Err(format!("it has more than {HINT_TOKENS_MAX} tokens"));
@@ -147,7 +148,8 @@ fn quoted(text: &str, quote: char, dialect: Dialect) -> Result<(String, &str), S
 
 /// A string in which a backslash escapes only quotes.
 fn spark_string(text: &str, quote: char) -> Result<(TokenKind, &str), String> {
-    let (mut value, mut chars) = (String::new(), text[1..].chars());
+    let mut value = String::new();
+    let mut chars = text[1..].chars();
     while let Some(c) = chars.next() {
         match c {
             '\\' => value.push(chars.next().filter(|next| matches!(next, '\'' | '"')).ok_or(
@@ -167,7 +169,8 @@ fn spark_string(text: &str, quote: char) -> Result<(TokenKind, &str), String> {
 
 /// Words and quoted names, with dots between them.
 fn name(mut text: &str, dialect: Dialect) -> Result<(TokenKind, &str), String> {
-    let (mut parts, mut may_be_string) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut may_be_string = false;
     loop {
         let (part, rest) = match text.chars().next() {
             Some(quote @ ('`' | '"')) => {

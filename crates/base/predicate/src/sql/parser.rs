@@ -74,7 +74,8 @@ fn ends_operand(token: &Token<'_>) -> bool {
 
 /// Tokens of the operand of `AND` or `OR` that these begin with. `None` when its end can't be told.
 fn operand_len(tokens: &[Token<'_>]) -> Option<usize> {
-    let (mut depth, mut is_in_between) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut is_in_between = false;
     for (at, token) in tokens.iter().enumerate() {
         match token {
             _ if token.is("(") => depth += 1,
@@ -207,7 +208,8 @@ impl<'a> Parser<'a> {
             }
             Operand::Literal(_) => return Err(self.unexpected()),
         };
-        let (is_test, is_negated) = (self.take("is"), self.take("not"));
+        let is_test = self.take("is");
+        let is_negated = self.take("not");
         let predicate = if is_test {
             self.test(column)?
         } else if self.take("in") {

@@ -107,7 +107,8 @@ impl Outflow {
             true => Priority::current(),
             false => Priority::current().deferred(Priority::NEW_TRANSFER),
         };
-        let (bytes, stopwatch) = (frame.len() as u64, Stopwatch::current());
+        let bytes = frame.len() as u64;
+        let stopwatch = Stopwatch::current();
         let permit =
             self.peers.writes.acquire(self.to.node, None, bytes, priority, &stopwatch).await;
         if permit.is_tracked {
@@ -126,7 +127,8 @@ impl Outflow {
     /// link does not count, here or on the current [`Stopwatch`].
     pub async fn within<T>(&self, allowed: Duration, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
-        let (mut left, mut is_drained) = (allowed, false);
+        let mut left = allowed;
+        let mut is_drained = false;
         while !left.is_zero() {
             let pause = PING_AFTER.max(allowed - left).min(left);
             if let Ok(done) = timeout(pause, &mut work).await {

@@ -315,7 +315,8 @@ impl Peers {
             });
             Arc::clone(link)
         };
-        let (tls, told) = (Arc::clone(&self.tls), Arc::clone(pulse));
+        let tls = Arc::clone(&self.tls);
+        let told = Arc::clone(pulse);
         let open = async move {
             told.ask();
             let tls = tls.client(to, lane.protocol());

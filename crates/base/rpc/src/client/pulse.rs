@@ -56,7 +56,8 @@ impl Pulse {
 
     /// Something arrived.
     pub(crate) fn beat(&self) {
-        let (now, requested) = (self.now_ms(), self.requested_ms.load(Ordering::Relaxed));
+        let now = self.now_ms();
+        let requested = self.requested_ms.load(Ordering::Relaxed);
         let heard = self.heard_ms.swap(now, Ordering::Relaxed);
         let took = now.saturating_sub(requested);
         if requested > heard && took <= 2 * SLOWEST_MS {

@@ -134,7 +134,8 @@ impl FramedConnection {
             return Err(self.unsent(CLOSED));
         }
         calls.last_id += 1;
-        let (id, (respond, response)) = (calls.last_id, oneshot::channel());
+        let id = calls.last_id;
+        let (respond, response) = oneshot::channel();
         calls.open.insert(id, Call { respond, credit: None, progress });
         self.pulse.ask();
         self.check_pulse.notify_one();
@@ -266,7 +267,8 @@ impl FramedStream {
         request: Request,
         frames: BoxStream<'static, Frame>,
     ) -> Outcome {
-        let (connection, mut batches) = (&*self.connection, frames.ready_chunks(BATCH_FRAMES));
+        let connection = &*self.connection;
+        let mut batches = frames.ready_chunks(BATCH_FRAMES);
         // The peer learns of a stream only once it has credit, so those of a hung drive don't pile up there.
         let first = batches.next().await.unwrap_or_default();
         let credit = self.take_credit(&first).await?;
@@ -300,7 +302,8 @@ impl FramedStream {
             return Err(self.connection.lost(TOO_LARGE));
         }
         let bytes: u32 = frames.iter().map(|frame| streams::cost(frame.len())).sum();
-        let (bytes, [drive, peer]) = (bytes.min(DRIVE_CREDIT_BYTES), self.credit.clone());
+        let bytes = bytes.min(DRIVE_CREDIT_BYTES);
+        let [drive, peer] = self.credit.clone();
         let drive = drive.acquire_many_owned(bytes).await.expect("it is never closed");
         Ok([drive, peer.acquire_many_owned(bytes).await.expect("it is never closed")])
     }

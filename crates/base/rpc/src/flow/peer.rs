@@ -115,7 +115,8 @@ impl Peer {
 
     /// The waiter that is next.
     pub(super) fn next_turn(&self) -> Option<Turn> {
-        let (client, background) = (self.clients.keys().next(), self.background.keys().next());
+        let client = self.clients.keys().next();
+        let background = self.background.keys().next();
         let next =
             if self.client_credit > 0 { client.or(background) } else { background.or(client) };
         next.copied()

@@ -123,7 +123,8 @@ impl Stopwatch {
     }
 
     pub(super) fn enter(&self, phase: Phase) {
-        let (mut times, now) = (self.0.lock(), Instant::now());
+        let mut times = self.0.lock();
+        let now = Instant::now();
         times.progressed = now;
         if times.phase == phase {
             return;

@@ -119,7 +119,8 @@ async fn background_work_yields_and_does_not_starve() {
 
 #[tokio::test(start_paused = true)]
 async fn started_transfers_go_first_and_cancelled_ones_leave_nothing_behind() {
-    let (window, watch) = (Window::new(Direction::Write), Stopwatch::start());
+    let window = Window::new(Direction::Write);
+    let watch = Stopwatch::start();
     let acquire = |priority| Box::pin(window.acquire(NodeId(1), None, 8 * CELL, priority, &watch));
     let first = acquire(CLIENT).await;
     let mut waiters = [CLIENT.deferred(Priority::NEW_TRANSFER), CLIENT, CLIENT].map(acquire);
@@ -141,8 +142,9 @@ async fn started_transfers_go_first_and_cancelled_ones_leave_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_drive_is_timed_and_loses_its_room() {
-    let (window, hung, next) =
-        (Window::new(Direction::Read), Stopwatch::start(), Stopwatch::start());
+    let window = Window::new(Direction::Read);
+    let hung = Stopwatch::start();
+    let next = Stopwatch::start();
     let _permit = window.acquire(NodeId(1), None, 8 * CELL, CLIENT, &hung).await;
     timeout(MS(1_000), window.acquire(NodeId(1), None, CELL, CLIENT, &next)).await.unwrap();
     assert!(hung.elapsed() >= MS(500));
@@ -152,7 +154,9 @@ async fn a_hung_drive_is_timed_and_loses_its_room() {
 #[tokio::test(start_paused = true)]
 async fn one_slow_peer_is_timed_and_does_not_block_the_others() {
     let link = Link::new(Direction::Write, 10_000 * MBIT);
-    let (window, slow, watch) = (&link.window, NodeId(9), Stopwatch::start());
+    let window = &link.window;
+    let slow = NodeId(9);
+    let watch = Stopwatch::start();
     let _permit = window.acquire(slow, None, 64 * CELL, CLIENT, &watch).await;
     let mut queued = pin!(window.acquire(slow, None, CELL, CLIENT, &watch));
     assert!(poll!(&mut queued).is_pending());
@@ -163,7 +167,8 @@ async fn one_slow_peer_is_timed_and_does_not_block_the_others() {
 
 /// Reads a cell from a drive that takes `time`. It checks its stopwatch as a hedged read does.
 async fn read(window: &Arc<Window>, drive: u128, time: Duration, n_started: &Cell<u32>) {
-    let (drive, watch) = (DriveId(Uuid::from_u128(drive)), Stopwatch::start());
+    let drive = DriveId(Uuid::from_u128(drive));
+    let watch = Stopwatch::start();
     let mut read = pin!(async {
         let permit = window.acquire(NodeId(1), Some(drive), CELL, CLIENT, &watch).await;
         n_started.set(n_started.get() + 1);
@@ -178,7 +183,8 @@ async fn read(window: &Arc<Window>, drive: u128, time: Duration, n_started: &Cel
 #[tokio::test(start_paused = true)]
 async fn hung_drives_do_not_delay_the_other_drives_of_their_node() {
     for n_hung in 1..=3 {
-        let (window, n_started) = (&Window::new(Direction::Read), &Cell::new(0));
+        let window = &Window::new(Direction::Read);
+        let n_started = &Cell::new(0);
         // A backlog at first, and then a new read every 50 ms.
         let hung = join_all((0..100u64).map(|n| async move {
             sleep(MS(50 * n.saturating_sub(40))).await;
@@ -199,7 +205,8 @@ async fn hung_drives_do_not_delay_the_other_drives_of_their_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_link_that_delivers_nothing_gets_only_a_few_probes() {
-    let (window, n_started) = (Window::new(Direction::Read), Cell::new(0));
+    let window = Window::new(Direction::Read);
+    let n_started = Cell::new(0);
     let reads = (0..24).map(|drive| read(&window, drive, MS(60_000), &n_started));
     timeout(MS(450), join_all(reads)).await.unwrap_err();
     assert_eq!(n_started.get(), 4);
@@ -207,7 +214,8 @@ async fn a_link_that_delivers_nothing_gets_only_a_few_probes() {
 
 #[tokio::test(start_paused = true)]
 async fn the_reads_of_a_drive_take_room_again_once_it_responds() {
-    let (window, n_started) = (Window::new(Direction::Read), Cell::new(0));
+    let window = Window::new(Direction::Read);
+    let n_started = Cell::new(0);
     let slow = || join_all((0..20).map(|_| read(&window, 1, MS(200), &n_started)));
     let both = futures::future::join(slow(), read(&window, 2, MS(2), &n_started));
     timeout(MS(300), both).await.unwrap();
@@ -221,8 +229,9 @@ async fn a_frozen_peer_is_timed_although_the_others_are_busy() {
     for (others_ms, is_heard, is_timed) in
         [(40, false, true), (40, true, false), (500, false, false)]
     {
-        let (window, watch, pulse) =
-            (Window::new(Direction::Write), Stopwatch::start(), Pulse::new());
+        let window = Window::new(Direction::Write);
+        let watch = Stopwatch::start();
+        let pulse = Pulse::new();
         let other = window.acquire(NodeId(1), None, CELL, CLIENT, &watch).await;
         sleep(MS(others_ms)).await;
         other.complete(CELL);

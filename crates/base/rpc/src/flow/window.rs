@@ -97,7 +97,8 @@ impl Drop for Permit {
         if !self.is_tracked {
             return;
         }
-        let (mut state, now) = (self.window.state.lock(), Instant::now());
+        let mut state = self.window.state.lock();
+        let now = Instant::now();
         if state.peer(self.peer).dequeue(self.turn).is_some() {
             self.window.n_waiting.fetch_sub(1, Ordering::Relaxed);
             return;
@@ -160,7 +161,8 @@ impl Window {
             if state.limit.has_room() && state.peer(peer).limit.has_room() {
                 return permit(turn, state.start(peer, turn.1, transfer, now), false);
             }
-            let ((start, started), queues) = (oneshot::channel(), state.peer(peer));
+            let (start, started) = oneshot::channel();
+            let queues = state.peer(peer);
             if priority == Priority::Background {
                 queues.background.insert(turn, Waiter { transfer, start });
             } else {
@@ -230,7 +232,8 @@ impl Window {
     }
 
     fn reviewed(&self) -> MutexGuard<'_, State> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         if now >= state.next_review {
             state.next_review = now + REVIEW_EVERY.0;
             state.release_stalled(now);
@@ -312,7 +315,8 @@ impl State {
             return;
         };
         if let Some(bytes) = delivered {
-            let (bytes, delay) = (bytes.min(transfer.bytes), transfer.delay(now));
+            let bytes = bytes.min(transfer.bytes);
+            let delay = transfer.delay(now);
             self.limit.delivered += bytes;
             peer.limit.delivered += bytes;
             peer.limit.adapt(bytes, transfer.delivered.1, delay);

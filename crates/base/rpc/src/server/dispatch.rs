@@ -24,7 +24,9 @@ pub(super) async fn answer(
 ) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let mut words = path.trim_start_matches('/').split('/');
-    let (kind, name, method) = (words.next(), words.next(), words.next());
+    let kind = words.next();
+    let name = words.next();
+    let method = words.next();
     let (Some(kind), Some(name), Some(method)) = (kind, name, method) else {
         return refuse(&path);
     };
@@ -45,14 +47,16 @@ pub(super) async fn answer(
     match kind {
         CALL => {
             let serve = tower::service_fn(|message: Message<Frame>| {
-                let (service, method) = (Arc::clone(&service), method.clone());
+                let service = Arc::clone(&service);
+                let method = method.clone();
                 async move { call(service, caller, method, message).await }
             });
             grpc.unary(serve, request).await
         }
         TAKE => {
             let serve = tower::service_fn(|message: Message<Streaming<Frame>>| {
-                let (service, method) = (Arc::clone(&service), method.clone());
+                let service = Arc::clone(&service);
+                let method = method.clone();
                 async move { take(service, caller, method, message).await }
             });
             grpc.client_streaming(serve, request).await

@@ -217,7 +217,8 @@ impl Connection {
         Box::pin(async move {
             let Caller::Node(node) = caller else { return };
             BULK_PINGS.keep_short(stream.get_ref().0.get_ref());
-            let (handlers, streams_max) = ((self.services, self.admit), self.settings.calls_max);
+            let handlers = (self.services, self.admit);
+            let streams_max = self.settings.calls_max;
             let serving = streams::serve(stream, node, handlers, streams_max, self.running);
             if let Err(error) = serving.await {
                 tracing::debug!(%error, ?caller, "a peer's connection for shards ended");
@@ -253,9 +254,11 @@ impl Connection {
         watcher: Watcher,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (services, admit) = (self.services, self.admit);
+            let services = self.services;
+            let admit = self.admit;
             let service = service_fn(move |request: Request<Incoming>| {
-                let (services, admit) = (services.clone(), Arc::clone(&admit));
+                let services = services.clone();
+                let admit = Arc::clone(&admit);
                 async move {
                     let is_member = match caller {
                         Caller::Node(node) => admit(node),

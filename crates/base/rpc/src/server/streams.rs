@@ -55,9 +55,11 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     socket.get_mut().1.set_buffer_limit(Some(WRITE_BYTES));
     let (incoming, outgoing) = tokio::io::split(socket);
-    let ((outbox, writer), watchdog) = (streams::outbox(), Watchdog::default());
+    let (outbox, writer) = streams::outbox();
+    let watchdog = Watchdog::default();
     outbox.signal(Kind::Keepalive, 0);
-    let (open, slots) = (Mutex::default(), Arc::new(Semaphore::new(streams_max as usize)));
+    let open = Mutex::default();
+    let slots = Arc::new(Semaphore::new(streams_max as usize));
     let queue_room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX as usize));
     let connection =
         Arc::new(Connection { node, services, admit, outbox, open, slots, queue_room });

@@ -81,11 +81,13 @@ struct Pair {
 
 impl Pair {
     async fn new() -> Self {
-        let (authority, services, sink) =
-            (authority(), Services::default(), Arc::new(Sink::default()));
+        let authority = authority();
+        let services = Services::default();
+        let sink = Arc::new(Sink::default());
         services.add("sink", sink.clone());
         let settings = ServerSettings { drain: 2 * LONG, ..ServerSettings::default() };
-        let (member, address) = (Arc::clone(&sink), "127.0.0.1:0".parse().unwrap());
+        let member = Arc::clone(&sink);
+        let address = "127.0.0.1:0".parse().unwrap();
         let admit = Arc::new(move |_| !member.is_removed.load(Relaxed));
         let server = Server::bind(address, settings, node(THERE, &authority), services, admit);
         let server = server.await.unwrap();
@@ -113,7 +115,8 @@ impl Pair {
         let to = Destination { node: THERE, drive, service: "sink", method };
         let peers = Arc::clone(&self.peers);
         let n_taken = Arc::clone(&self.n_taken);
-        let (expected, lengths) = (format!("{lengths:?}"), lengths.to_vec());
+        let expected = format!("{lengths:?}");
+        let lengths = lengths.to_vec();
         let frames = stream::iter(lengths).map(move |len| {
             n_taken.fetch_add(1, Relaxed);
             frame(len)

@@ -43,7 +43,8 @@ impl Service for WaitingService {
 async fn many_calls_given_up_end_no_other() {
     let authority = authority();
     let (go_on, stands_still) = mpsc::channel();
-    let (may_answer, is_still) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let may_answer = Arc::new(Notify::new());
+    let is_still = Arc::new(Notify::new());
     let service = Arc::new(WaitingService {
         may_answer: Arc::clone(&may_answer),
         stands_still: parking_lot::Mutex::new(stands_still),

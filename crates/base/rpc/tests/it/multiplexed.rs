@@ -47,13 +47,15 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Self {
-        let (authority, services, echo) =
-            (authority(), Services::default(), Arc::new(Echo::default()));
+        let authority = authority();
+        let services = Services::default();
+        let echo = Arc::new(Echo::default());
         services.add("echo", echo.clone());
         let settings = ServerSettings { drain: 2 * LONG, ..ServerSettings::default() };
         let member = Arc::clone(&echo);
         let admit = Arc::new(move |_| !member.is_removed.load(Ordering::Relaxed));
-        let (here, tls) = ("127.0.0.1:0".parse().unwrap(), node(THERE, &authority));
+        let here = "127.0.0.1:0".parse().unwrap();
+        let tls = node(THERE, &authority);
         let server = Server::bind(here, settings, tls, services, admit).await.unwrap();
         let peers = caller(&authority, server.address().unwrap());
         let (stop, stopped) = oneshot::channel();

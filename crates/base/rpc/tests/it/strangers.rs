@@ -101,7 +101,8 @@ async fn a_node_is_who_the_authority_of_this_cluster_says() {
 
 #[tokio::test]
 async fn the_join_secret_reaches_no_service_by_default() {
-    let (there, here) = (node(THERE, &authority()), Tls::new());
+    let there = node(THERE, &authority());
+    let here = Tls::new();
     learn(&there, SECRET, 0);
     learn(&here, SECRET, 0);
     let address = serve(there, Arc::new(|_| true)).await;

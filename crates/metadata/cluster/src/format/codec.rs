@@ -167,7 +167,8 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn plane(&mut self) -> Result<Plane, FormatError> {
-        let (byte, number) = (self.u8("plane")?, self.u32("group")?);
+        let byte = self.u8("plane")?;
+        let number = self.u32("group")?;
         keys::plane_from_parts(byte, number).ok_or_else(|| self.malformed("plane"))
     }
 

@@ -353,7 +353,8 @@ mod tests {
 
     #[test]
     fn append_responses_keep_the_released_encoding() {
-        let (previous, last) = (Some(id(4, 10)), Some(id(5, 12)));
+        let previous = Some(id(4, 10));
+        let last = Some(id(5, 12));
         let conflict = || Err(AppendError::Conflict { log_id: id(4, 10), hint: None });
         for (response, kind, fields) in
             [(Ok(last), 0, 0), (conflict(), 2, 0), (Err(AppendError::HigherVote(vote())), 3, 17)]

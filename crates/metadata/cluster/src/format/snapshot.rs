@@ -72,7 +72,8 @@ impl SnapshotEncoder {
     fn page_frame(&mut self, after: Option<&Bytes>) -> Result<Option<(Vec<u8>, Bytes)>, KvError> {
         let from = after.map_or(Bound::Unbounded, |key| Bound::Excluded(&key[..]));
         let mut body = Vec::new();
-        let (mut n, mut last) = (0u32, None);
+        let mut n = 0u32;
+        let mut last = None;
         for row in self.rows.scan(from, Bound::Unbounded, Direction::Forward) {
             let (key, value) = row?;
             body.extend_from_slice(&length(&key));

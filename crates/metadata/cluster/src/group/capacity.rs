@@ -63,7 +63,8 @@ impl RaftGroup {
     /// [`MetadataError::OutOfSpace`], or `no_leader` if leadership is about to move to a node that
     /// takes the command.
     pub(crate) fn admit(&self, command: &Bytes) -> Result<(), MetadataError> {
-        let (own, others) = (self.capacity(), *self.admission.others.lock());
+        let own = self.capacity();
+        let others = *self.admission.others.lock();
         if own == Capacity::Ready && !others.lack_room {
             return Ok(());
         }

@@ -84,7 +84,8 @@ impl ReadIndex {
         transport: Arc<dyn PeerTransport>,
     ) -> Arc<Self> {
         Self::new(move || {
-            let (raft, transport) = (raft.clone(), transport.clone());
+            let raft = raft.clone();
+            let transport = transport.clone();
             Box::pin(async move {
                 let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
                 let leader = match confirmed {
@@ -190,7 +191,8 @@ mod tests {
     fn gated() -> (Arc<ReadIndex>, Arc<Semaphore>, Arc<AtomicUsize>) {
         let gate = Arc::new(Semaphore::new(0));
         let begun = Arc::new(AtomicUsize::new(0));
-        let (g, b) = (gate.clone(), begun.clone());
+        let g = gate.clone();
+        let b = begun.clone();
         let reads = ReadIndex::new(move || {
             let gate = g.clone();
             b.fetch_add(1, Ordering::SeqCst);

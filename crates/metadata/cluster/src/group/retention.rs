@@ -94,7 +94,8 @@ impl Retention {
     fn report(&self) {
         let m = seen(&self.raft.data_metrics());
         let index = |id: &Option<crate::types::LogId>| id.map_or(0, |id| id.index);
-        let (committed, applied) = (index(&m.local_committed), index(&m.last_applied));
+        let committed = index(&m.local_committed);
+        let applied = index(&m.last_applied);
         let group = self.plane.to_string();
         metrics::gauge!("lakeport_raft_commit_index", "group" => group.clone())
             .set(committed as f64);

@@ -23,7 +23,8 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(plane: Plane, raft: RaftHandle, deps: &GroupDeps) -> Self {
-        let (timing, witnesses) = (deps.settings.timing, deps.witnesses.clone());
+        let timing = deps.settings.timing;
+        let witnesses = deps.witnesses.clone();
         Self { plane, raft, timing, origin: deps.started, witnesses }
     }
 
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn heartbeats_of_all_groups_fall_on_the_same_instants() {
-        let (origin, ms) = (Instant::now(), Duration::from_millis);
+        let origin = Instant::now();
+        let ms = Duration::from_millis;
         for (now, next) in [(0, 200), (1, 200), (199, 200), (200, 400), (1_234, 1_400)] {
             let found = next_beat(origin, ms(200), origin + ms(now));
             assert_eq!(found, origin + ms(next), "at {now} ms");

@@ -309,7 +309,8 @@ mod tests {
 
     #[test]
     fn a_trailing_guard_is_waited_for_only_once_the_others_have_failed() {
-        let ((release, blocked), (written, records)) = (channel::<()>(), channel());
+        let (release, blocked) = channel::<()>();
+        let (written, records) = channel();
         let disk = GuardDir::spawn("disk/guard".into(), STALL_LIMIT, move |record| {
             let _ = blocked.recv();
             written.send(record.to_vec()).map_err(io::Error::other)
@@ -329,8 +330,10 @@ mod tests {
 
     #[test]
     fn the_newest_of_all_directories_counts() {
-        let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (a, b) = (a.path().to_owned(), b.path().to_owned());
+        let a = tempfile::tempdir().unwrap();
+        let b = tempfile::tempdir().unwrap();
+        let a = a.path().to_owned();
+        let b = b.path().to_owned();
         for (path, sequence) in [(&a, 5), (&b, 9)] {
             let (guard, _) =
                 VoteGuard::open(std::slice::from_ref(path), CLUSTER, NodeId(1)).unwrap();

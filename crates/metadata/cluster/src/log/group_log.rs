@@ -216,7 +216,8 @@ impl GroupLog {
         bytes: &mut usize,
         out: &mut Vec<StoredEntry>,
     ) -> io::Result<()> {
-        let (first, end) = (keys::log(self.plane, from), keys::log(self.plane, to));
+        let first = keys::log(self.plane, from);
+        let end = keys::log(self.plane, to);
         let scan =
             self.rows.scan(Bound::Included(&first), Bound::Excluded(&end), Direction::Forward);
         let mut next = from;

@@ -51,7 +51,8 @@ impl GroupLog {
 /// The first entry must follow what was purged.
 fn check_start(plane: Plane, kv: &dyn Kv, purged: Option<&LogId>) -> Result<(), Error> {
     let expected = purged.map_or(0, |id| id.index + 1);
-    let (from, to) = (keys::log(plane, 0), keys::log(plane, u64::MAX));
+    let from = keys::log(plane, 0);
+    let to = keys::log(plane, u64::MAX);
     let rows = kv.rows(keys::LOG);
     let mut scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Forward);
     let Some(row) = scan.next() else {
@@ -66,11 +67,13 @@ fn check_start(plane: Plane, kv: &dyn Kv, purged: Option<&LogId>) -> Result<(), 
 /// Walks back from the newest entry.
 fn read_end(plane: Plane, kv: &dyn Kv, applied_next: u64, state: &mut State) -> Result<(), Error> {
     let first = state.purged.map_or(0, |id| id.index + 1);
-    let (from, to) = (keys::log(plane, first), keys::log(plane, u64::MAX));
+    let from = keys::log(plane, first);
+    let to = keys::log(plane, u64::MAX);
     let rows = kv.rows(keys::LOG);
     let scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Reverse);
     let mut expected: Option<u64> = None;
-    let (mut n, mut bytes) = (0, 0);
+    let mut n = 0;
+    let mut bytes = 0;
     for row in scan {
         let (key, value) = row?;
         let index = keys::log_index(&key).unwrap_or(u64::MAX);

@@ -88,7 +88,8 @@ impl LogWriter {
         let worker = Worker::new(kv, guard, record, fatal);
         let (queue, requests) = channel();
         let (running, ended) = watch::channel(());
-        let (space_retry, pace) = (worker.space_retry.clone(), worker.pace.clone());
+        let space_retry = worker.space_retry.clone();
+        let pace = worker.pace.clone();
         thread::Builder::new()
             .name("raft-log".into())
             .spawn(move || {
@@ -112,7 +113,8 @@ impl LogWriter {
         let worker = Worker::new(kv, guard, record, fatal);
         let (queue, requests) = channel();
         let (running, ended) = watch::channel(());
-        let (space_retry, pace) = (worker.space_retry.clone(), worker.pace.clone());
+        let space_retry = worker.space_retry.clone();
+        let pace = worker.pace.clone();
         let wake = Arc::new(Notify::new());
         let woken = wake.clone();
         tokio::spawn(async move {

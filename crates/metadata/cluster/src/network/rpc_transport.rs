@@ -119,7 +119,8 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
     ) -> Result<AppendResult<TypeConfig>, PeerError> {
         let (head, body) = encode_append(to.plane, &request);
         let head = Bytes::from(head);
-        let (previous, last) = (request.prev_log_id, request.last_log_id());
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
         let request = Frame { head, body };
         let answer = self.call(to, (Lane::Raft, "append"), request, allowed);
         decode_appended(&answer.await?.head, previous, last).map_err(|e| garbled(to, &e))

@@ -78,7 +78,8 @@ pub(super) async fn send(
 ) -> Result<Vote, String> {
     let mut first = 0;
     loop {
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(frame) = frames.next().await
         {
@@ -110,7 +111,8 @@ async fn send_part(
         let mut frames =
             vec![Frame { head: head.clone(), body: encode_part(first, part.len() as u64).into() }];
         for body in part {
-            let (head, body) = (Bytes::new(), body.clone());
+            let head = Bytes::new();
+            let body = body.clone();
             frames.push(Frame { head, body });
         }
         let sent = calls.send(
@@ -147,7 +149,8 @@ pub(super) async fn receive(
 ) -> Result<Frame, Refusal> {
     let invalid = |error: &dyn std::fmt::Display| Refusal::NotUnderstood(error.to_string());
     let (first, n_frames) = decode_part(numbers).map_err(|e| invalid(&e))?;
-    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut part = Vec::new();
+    let mut bytes = 0;
     while (part.len() as u64) < n_frames {
         if bytes >= PART_BYTES {
             return Err(invalid(&"a snapshot part is too large"));

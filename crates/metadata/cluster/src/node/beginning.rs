@@ -172,7 +172,8 @@ impl Groups {
         command: impl Fn() -> Command,
     ) -> Result<Outcome, Error> {
         let started = Instant::now();
-        let (mut logged_at, mut retries) = (started, RETRY.within(settings.start_timeout).start());
+        let mut logged_at = started;
+        let mut retries = RETRY.within(settings.start_timeout).start();
         loop {
             if logged_at.elapsed() > LOG_EVERY {
                 logged_at = Instant::now();

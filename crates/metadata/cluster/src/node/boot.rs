@@ -74,7 +74,8 @@ pub(crate) fn open(
     let (working, all) = guard.health();
     metrics::gauge!("lakeport_raft_vote_guards", "state" => "working").set(working as f64);
     metrics::gauge!("lakeport_raft_vote_guards", "state" => "failed").set((all - working) as f64);
-    let (kv, fatal) = (kv.clone(), fatal.clone());
+    let kv = kv.clone();
+    let fatal = fatal.clone();
     let writer = match simulated {
         Some(drives) => LogWriter::start_task(kv, guard, record, fatal, drives),
         None => LogWriter::start(kv, guard, record, fatal),

@@ -105,7 +105,8 @@ impl Known {
     fn blocks(&self, voters: &[NodeId]) -> bool {
         let up = voters.iter().filter(|node| self.is_up(**node));
         let is_able = |node: &&NodeId| self.of(**node).is_none_or(|c| c == Capacity::Ready);
-        let (n_up, n_able) = (up.clone().count(), up.filter(is_able).count());
+        let n_up = up.clone().count();
+        let n_able = up.filter(is_able).count();
         n_able < n_up && n_able <= voters.len() / 2
     }
 }
@@ -123,7 +124,8 @@ impl Groups {
         let Some(control) = self.local(Plane::Control) else {
             return (true, Vec::new());
         };
-        let (own, control_voters) = (control.capacity(), control.voters());
+        let own = control.capacity();
+        let control_voters = control.voters();
         let mut known = self.capacities.0.lock();
         known.learn(self.node, Some(own));
         let nodes = known.reports.iter();
@@ -184,7 +186,8 @@ impl Groups {
     /// Tells a group the capacity of its other voters, and transfers its leadership if they can
     /// commit writes that this node can't.
     async fn steer(&self, group: &RaftGroup) {
-        let (own, voters) = (group.capacity(), group.voters());
+        let own = group.capacity();
+        let voters = group.voters();
         let next = {
             let known = self.capacities.0.lock();
             let others = known.other_voters(self.node, &voters);

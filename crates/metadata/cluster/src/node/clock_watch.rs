@@ -52,7 +52,8 @@ impl ClockError {
 
 /// Runs on every node.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
-    let (mut compared, mut reported) = (None::<Instant>, None);
+    let mut compared = None::<Instant>;
+    let mut reported = None;
     while let Some(control) = groups.local(Plane::Control) {
         job.round(async {
             let is_paused = groups.deps.clock_guard.now().is_err();

@@ -171,7 +171,8 @@ impl ClusterNode {
             };
             let beginning = decode_beginning(&row)?;
             let is_bootstrapper = matches!(row.beginning, Beginning::Bootstrap(_));
-            let (mut groups, mut map) = (HashMap::new(), None);
+            let mut groups = HashMap::new();
+            let mut map = None;
             // The control plane comes first, so the map is available for the index groups.
             for (log, state) in opened.groups {
                 if log.plane() == Plane::Control {

@@ -25,7 +25,8 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// Runs on every node, until it is removed from the cluster.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
-    let (mut leading, mut is_removed) = (Leading::default(), false);
+    let mut leading = Leading::default();
+    let mut is_removed = false;
     while !is_removed {
         job.round_after(EVERY, async {
             let view = groups.control(Freshness::Confirmed).await?;

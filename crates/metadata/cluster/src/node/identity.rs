@@ -112,7 +112,8 @@ impl IdentityRow {
     /// Writes and syncs the row. Fails with [`Error::TooManyGroups`] if a start would reject the
     /// row.
     pub(crate) fn store(&self, kv: &dyn Kv) -> Result<(), Error> {
-        let (n, max) = (self.groups.len(), GROUPS_MAX);
+        let n = self.groups.len();
+        let max = GROUPS_MAX;
         if n > max {
             return Err(Error::TooManyGroups { n, max });
         }

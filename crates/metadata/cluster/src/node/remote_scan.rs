@@ -105,9 +105,12 @@ async fn first_answer(
     plane: Plane,
     idle_limit: Duration,
 ) -> Result<Bytes, MetadataError> {
-    let (mut scans, mut scanning) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut scans = FuturesUnordered::new();
+    let mut scanning = BTreeSet::new();
     let mut queue = VecDeque::from(voters.list().await?);
-    let (mut last_alive, mut may_hedge, mut reason) = (Instant::now(), true, "no_copy");
+    let mut last_alive = Instant::now();
+    let mut may_hedge = true;
+    let mut reason = "no_copy";
     while last_alive.elapsed() < idle_limit {
         let Some(node) = queue.pop_front() else {
             sleep(PAUSE).await;

@@ -53,7 +53,8 @@ impl Groups {
         command: Bytes,
     ) -> Result<Bytes, MetadataError> {
         let deadline = Instant::now() + self.propose_timeout;
-        let (mut reason, mut retries) = ("no_leader", rounds(self.propose_timeout));
+        let mut reason = "no_leader";
+        let mut retries = rounds(self.propose_timeout);
         loop {
             let here = self.local(plane);
             if let Some(group) = here.as_ref().filter(|g| g.leads() || g.is_alone()) {
@@ -124,7 +125,8 @@ impl Groups {
         query: Bytes,
     ) -> Result<Bytes, MetadataError> {
         let deadline = Instant::now() + self.read_timeout;
-        let (mut reason, mut retries) = ("no_copy", rounds(self.read_timeout));
+        let mut reason = "no_copy";
+        let mut retries = rounds(self.read_timeout);
         let at_leader = self.leader_lookups.try_acquire();
         loop {
             let mut nodes = self.candidates(plane, None).await?;

@@ -133,7 +133,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_detected_failure_is_not_a_notice_and_notices_expire() {
-        let (silent, leaving) = (NodeId(1), NodeId(2));
+        let silent = NodeId(1);
+        let leaving = NodeId(2);
         let mut notices = ShutdownNotices::default();
         for is_up in [true, false] {
             for node in [silent, leaving] {

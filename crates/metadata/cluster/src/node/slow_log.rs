@@ -82,8 +82,10 @@ mod tests {
     /// Otherwise leadership would rotate every few seconds when all logs are slow.
     #[test]
     fn a_new_leader_keeps_its_group_for_the_minimum_tenure() {
-        let (clock, mut led) = (ManualClock::default(), Led::default());
-        let (old, new) = (Plane::Control, Plane::Index(IndexGroupId(1)));
+        let clock = ManualClock::default();
+        let mut led = Led::default();
+        let old = Plane::Control;
+        let new = Plane::Index(IndexGroupId(1));
         led.observe([old].into_iter(), clock.monotonic());
         assert!(!led.may_transfer(old, clock.monotonic()));
         clock.advance(MIN_TENURE);

@@ -80,7 +80,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_ends_by_itself_even_if_an_entry_is_stuck() {
         for is_stuck in [false, true] {
-            let (barrier, started) = (WriteBarrier::new(), Instant::now());
+            let barrier = WriteBarrier::new();
+            let started = Instant::now();
             let _in_flight = barrier.slot().await.filter(|_| is_stuck);
             barrier.pause(started + LIMIT).await;
             assert!(barrier.slot().await.is_some());

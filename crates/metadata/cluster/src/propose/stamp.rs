@@ -33,7 +33,8 @@ impl Stamper {
         applied: TimestampMs,
     ) -> Self {
         let now = guard.stamp_bounds().map_or(clock.wall(), |bounds| bounds.min);
-        let (last, at) = (applied.max(now), clock.monotonic());
+        let last = applied.max(now);
+        let at = clock.monotonic();
         Self { clock, guard, last, at, slack: SLACK }
     }
 
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn stamps_stay_in_the_future_while_older_nodes_apply_them() {
-        let (clock, future) = (clock(), TimestampMs(START + 86_400_000));
+        let clock = clock();
+        let future = TimestampMs(START + 86_400_000);
         let guard = ClockGuard::new(clock.clone(), TimestampMs(0));
         guard.observe(None);
         assert_eq!(Stamper::begin(clock, guard, future).next(), future);
@@ -156,7 +158,8 @@ mod tests {
         ) {
             let clock = clock();
             let mut stamper = begin(&clock, TimestampMs(0));
-            let (mut last, mut passed) = (TimestampMs(START), 0);
+            let mut last = TimestampMs(START);
+            let mut passed = 0;
             for (advance, jump) in steps {
                 clock.advance(ms(advance));
                 passed += advance;

@@ -40,12 +40,14 @@ impl Wire {
 const CALLER: Caller = Caller::Node(NodeId(9));
 
 fn refused(reason: impl ToString) -> Error {
-    let (peer, reason) = ("peer".into(), reason.to_string());
+    let peer = "peer".into();
+    let reason = reason.to_string();
     Error::Refused { peer, reason }
 }
 
 fn lost() -> Error {
-    let (peer, reason) = ("peer".into(), "cut".into());
+    let peer = "peer".into();
+    let reason = "cut".into();
     Error::Lost { peer, reason }
 }
 
@@ -72,7 +74,8 @@ impl Calls for Wire {
     ) -> Result<Frame, Error> {
         let frames: Vec<Frame> = frames.collect().await;
         let loses_response = arrive(&self.net.script, &frames)?;
-        let (service, frames) = (self.service(to), Frames::here(stream::iter(frames)));
+        let service = self.service(to);
+        let frames = Frames::here(stream::iter(frames));
         let response = service.take(CALLER, method, frames, allowed).await;
         if loses_response { Err(lost()) } else { response.map_err(refused) }
     }

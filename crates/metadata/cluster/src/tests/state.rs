@@ -128,8 +128,10 @@ async fn a_store_that_fails_under_a_snapshot_ends_the_node() {
 
 #[tokio::test]
 async fn a_snapshot_takes_the_place_of_all_rows() {
-    let (from, to): (Arc<dyn Kv>, Arc<dyn Kv>) = (Arc::new(MemKv::new()), Arc::new(MemKv::new()));
-    let (source, target) = (state(&from), state(&to));
+    let from: Arc<dyn Kv> = Arc::new(MemKv::new());
+    let to: Arc<dyn Kv> = Arc::new(MemKv::new());
+    let source = state(&from);
+    let target = state(&to);
     for i in 0..2000 {
         source.apply(&[commands(1, i, 1000 + i, &["x"])]).unwrap();
     }

@@ -181,7 +181,8 @@ async fn a_voter_that_can_not_write_is_not_quick() {
     cluster.write("before".into()).await;
     cluster.settle(1).await;
     let leader = cluster.leader().await;
-    let (slow, well) = ((leader + 1) % 3, (leader + 2) % 3);
+    let slow = (leader + 1) % 3;
+    let well = (leader + 2) % 3;
     stores[slow].set(Room::Nothing);
     let node = |at: usize| NodeId(at as u64 + 1);
     let group = &cluster.members[leader].group;
@@ -198,7 +199,8 @@ async fn a_voter_that_can_not_write_is_not_quick() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_group_goes_on_while_it_is_looked_at() {
     let cluster = Arc::new(cluster().await);
-    let (looked_at, leader) = (Arc::clone(&cluster), cluster.leader().await);
+    let looked_at = Arc::clone(&cluster);
+    let leader = cluster.leader().await;
     let is_over = Arc::new(AtomicBool::new(false));
     let ends = Arc::clone(&is_over);
     let looking = std::thread::spawn(move || {
@@ -367,7 +369,8 @@ async fn a_witness_with_the_newest_log_is_elected_and_runs_no_jobs() {
     cluster.cut(0);
     cluster.take_for_gone(&[1, 2], 0);
     assert_eq!(cluster.leader().await, 2);
-    let (survivor, witness) = (&cluster.members[1].group, &cluster.members[2].group);
+    let survivor = &cluster.members[1].group;
+    let witness = &cluster.members[2].group;
     assert_eq!(witness.job_runner(), None);
 
     witness.hand_over().await;

@@ -27,7 +27,8 @@ async fn restarts(n: u64, guard_dirs: Vec<PathBuf>, keep: impl Fn(&MemKv, u64) -
         }
         let mut writers = tokio::task::JoinSet::new();
         for _ in 0..16 {
-            let (client, next) = (node.client(), next.clone());
+            let client = node.client();
+            let next = next.clone();
             let acknowledged = acknowledged.clone();
             writers.spawn(async move {
                 loop {

@@ -18,7 +18,8 @@ async fn rig() -> Rig {
 }
 
 async fn rig_waiting(read_timeout: Duration) -> Rig {
-    let (gate, clock) = (GatedKv::new(), manual_clock());
+    let gate = GatedKv::new();
+    let clock = manual_clock();
     let kv: Arc<dyn Kv> = gate.clone();
     let (mut settings, _) = settings();
     settings.read_timeout = read_timeout;

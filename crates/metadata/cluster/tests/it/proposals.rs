@@ -99,7 +99,8 @@ async fn the_queue_is_bounded_in_bytes() {
             client.propose_index(GROUP, command).await
         });
     }
-    let (mut full, mut unknown) = (0, 0);
+    let mut full = 0;
+    let mut unknown = 0;
     while let Some(result) = proposals.join_next().await {
         match result.unwrap().unwrap_err() {
             MetadataError::Unavailable { reason: "queue_full", .. } => full += 1,
@@ -172,7 +173,8 @@ async fn committed_time_never_goes_back_whatever_the_clock_does() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pause_delays_commands_but_not_reads_and_exports_show_its_end() {
     let (_, node) = gated(Duration::from_secs(600)).await;
-    let (client, plane) = (node.client(), lakeport_metadata::Plane::Index(GROUP));
+    let client = node.client();
+    let plane = lakeport_metadata::Plane::Index(GROUP);
     let applied = async || node.export(plane).await.unwrap().unwrap().applied_index();
     create_bucket(&*client, 1).await.unwrap();
     node.pause_writes(Duration::from_secs(200)).await;

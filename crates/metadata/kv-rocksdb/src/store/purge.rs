@@ -43,7 +43,8 @@ impl Store {
             self.switch_log()?;
             self.empty_obsolete_logs()?;
         }
-        let (old, mut options) = (self.db.live_files()?, CompactOptions::default());
+        let old = self.db.live_files()?;
+        let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         for family in &self.families {
@@ -64,7 +65,8 @@ impl Store {
     }
 
     fn switch_log(&self) -> Outcome {
-        let (mut batch, mut columns) = (WriteBatch::new(), Vec::new());
+        let mut batch = WriteBatch::new();
+        let mut columns = Vec::new();
         for family in &self.families {
             batch.delete(*family, UNUSED_KEY);
             columns.push(column(&self.db, *family)?);

@@ -64,7 +64,8 @@ fn a_log_cut_anywhere_behind_the_flush() {
     let dir = tempfile::tempdir().unwrap();
     let kv = open(dir.path()).unwrap();
     let running = run(dir.path(), &kv);
-    let (from, to) = (running.flushed.len(), running.written.len());
+    let from = running.flushed.len();
+    let to = running.written.len();
     assert!(to > from + 2000, "buffered batches reach the file");
     for len in (from..=to).step_by(23) {
         check(&running, &running.written[..len], &format!("cut at {len}"));

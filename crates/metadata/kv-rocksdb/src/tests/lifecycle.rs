@@ -251,7 +251,8 @@ fn a_purge_leaves_no_deleted_value_in_any_file_and_loses_no_write() {
         contents.any(|bytes| memchr::memmem::find(&bytes, SECRET).is_some())
     };
     for n in 0..4 {
-        let (mut put, mut delete) = (WriteBatch::new(), WriteBatch::new());
+        let mut put = WriteBatch::new();
+        let mut delete = WriteBatch::new();
         put.put(F, &b"secret"[..], [&vec![0; 50_000][..], SECRET].concat());
         delete.delete(F, &b"secret"[..]);
         kv.write(put, Durability::Synced).unwrap();

@@ -369,7 +369,8 @@ fn a_store_that_is_no_copy_is_not_touched() {
 #[test]
 fn missing_copies() {
     let drives = Drives::new(3);
-    let (copies, witness) = (&drives.dirs[..2], &drives.dirs[2]);
+    let copies = &drives.dirs[..2];
+    let witness = &drives.dirs[2];
     let with = |missing| RocksMirrorOptions {
         mirror: MirrorOptions { missing, ..options().mirror },
         witness_dirs: vec![witness.clone()],

@@ -66,7 +66,8 @@ fn deletes_free_space_without_further_writes() {
 /// The next table files of one store are named pipes, so its flush hangs when it opens one.
 #[test]
 fn a_flush_that_hangs_does_not_stall_another_store() {
-    let (hung_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let hung_dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let shared = small();
     let hung = RocksKv::open(hung_dir.path(), &[F, G], shared.clone()).unwrap();
     let kv = RocksKv::open(dir.path(), &[F, G], shared).unwrap();

@@ -95,7 +95,8 @@ impl Shared {
         let results = on_all(&commit.live, &work, self.options.stall_limit);
         // If no copy accepted the work, those that refused it without a change are still in sync.
         let is_taken = results.iter().any(Result::is_ok);
-        let (mut lost, mut outcome) = (Vec::new(), Ok(()));
+        let mut lost = Vec::new();
+        let mut outcome = Ok(());
         for (member, result) in std::mem::take(&mut commit.live).into_iter().zip(results) {
             match result {
                 Ok(()) => commit.live.push(member),

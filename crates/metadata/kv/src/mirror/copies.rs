@@ -90,7 +90,8 @@ pub(super) fn on_all(members: &[Member], work: &Work, limit: Duration) -> Vec<Re
     }
     drop(reply);
     let mut results = vec![None; members.len()];
-    let (lag_limit, mut steps) = (limit / 2, 0);
+    let lag_limit = limit / 2;
+    let mut steps = 0;
     while results.contains(&None) && steps < LAG_STEPS {
         match replies.recv_timeout(lag_limit / LAG_STEPS) {
             Ok((index, result)) => results[index] = Some(result),

@@ -99,7 +99,8 @@ impl CopyRef {
     ) -> Result<Option<Bytes>, Error> {
         match cached.get(key) {
             Err(Error::ReadFailed { .. }) => {
-                let (rows, key) = (rows.clone(), key.to_vec());
+                let rows = rows.clone();
+                let key = key.to_vec();
                 self.on_disk(move || rows.get(&key))
             }
             found => found,
@@ -154,7 +155,9 @@ impl Scan {
         let Some(page_bytes) = self.page_bytes.take() else {
             return Ok(None);
         };
-        let (rows, rest, direction) = (self.snapshot.clone(), self.rest.clone(), self.direction);
+        let rows = self.snapshot.clone();
+        let rest = self.rest.clone();
+        let direction = self.direction;
         let read = move || read_page(&*rows, &rest, direction, page_bytes);
         let (page, is_last) = self.copy.on_disk(read)?;
         self.page = page.into_iter();
@@ -186,8 +189,10 @@ fn read_page(
     direction: Direction,
     page_bytes: usize,
 ) -> Result<(Vec<Row>, bool), Error> {
-    let (from, to) = (from.as_ref().map(|k| &k[..]), to.as_ref().map(|k| &k[..]));
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let from = from.as_ref().map(|k| &k[..]);
+    let to = to.as_ref().map(|k| &k[..]);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for row in rows.scan(from, to, direction) {
         let (key, value) = match row {
             Ok(row) => row,

@@ -195,11 +195,15 @@ mod tests {
         const THREADS: u8 = 8;
         const EACH: u16 = 200;
         let queue = GroupQueue::default();
-        let (running, groups) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let running = AtomicUsize::new(0);
+        let groups = AtomicUsize::new(0);
         let committed = Mutex::new(Vec::new());
         std::thread::scope(|scope| {
             for thread in 0..THREADS {
-                let (queue, running, groups, committed) = (&queue, &running, &groups, &committed);
+                let queue = &queue;
+                let running = &running;
+                let groups = &groups;
+                let committed = &committed;
                 scope.spawn(move || {
                     for n in 0..EACH {
                         let mut batch = WriteBatch::new();

@@ -7,7 +7,7 @@ use super::group::GroupQueue;
 use super::location::{CopyLocation, Look, WitnessLocation};
 use super::locations::Locations;
 use super::options::MirrorOptions;
-use super::reconciler::{Notifier, run_reconciler};
+use super::reconciler::run_reconciler;
 use super::records::{
     CopyRecord, CopyRows, Generation, Id, MAX_COPIES, MIRROR, Members, put_copy, put_members,
     put_sequence, read_rows,
@@ -21,8 +21,8 @@ use lakeport_env::{DriveCall, wait_for_drives};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
 
 /// A copy whose missing changes exceed this size can't catch up in one batch, and is filled again.
 const CATCH_UP_BYTES: usize = MAX_BATCH_BYTES / 2;
@@ -81,10 +81,10 @@ pub(super) fn open(parts: Parts) -> Result<Arc<Shared>, Error> {
 }
 
 fn start_reconciler(shared: &Arc<Shared>) -> Result<(), Error> {
-    let (weak, notifier) = (Arc::downgrade(shared), shared.notifier.clone());
+    let weak = Arc::downgrade(shared);
+    let notifier = shared.notifier.clone();
     notifier.enter();
     let task = move || {
-        let (weak, notifier): (Weak<Shared>, Arc<Notifier>) = (weak, notifier);
         run_reconciler(&weak);
         notifier.leave();
     };
@@ -242,8 +242,11 @@ fn rejoin(
     let take = |index: &usize| rest[*index].0.take().expect("a copy has a store");
     let followers: Vec<Arc<dyn Kv>> = join.followers.iter().map(take).collect();
     let work = join.followers.iter().zip(&followers).map(|(index, kv)| {
-        let (families, source, kv) = (parts.families.clone(), source.clone(), kv.clone());
-        let (current, behind) = (current.clone(), rows(*index).clone());
+        let families = parts.families.clone();
+        let source = source.clone();
+        let kv = kv.clone();
+        let current = current.clone();
+        let behind = rows(*index).clone();
         let work = move || {
             catch_up(&families, &*source, &*kv, &current, &behind).map_err(io::Error::other)
         };
@@ -273,7 +276,8 @@ fn rejoin(
         Location::new(location.clone(), state, ours)
     });
     let locations = locations.collect();
-    let (set, members) = (current.record.set, current.members.clone());
+    let set = current.record.set;
+    let members = current.members.clone();
     let shared = share(parts, locations, set, members, current.sequence, live, false)?;
     if changed {
         shared.continue_with_remaining()?;

@@ -92,7 +92,8 @@ pub(super) fn run_reconciler(shared: &Weak<Shared>) {
             return;
         }
         reconcile_all(&held);
-        let (notifier, time) = (held.notifier.clone(), held.options.look_every);
+        let notifier = held.notifier.clone();
+        let time = held.options.look_every;
         drop(held);
         if !notifier.wait(time) {
             return;
@@ -112,7 +113,8 @@ fn reconcile_all(shared: &Arc<Shared>) {
         if location.state.lock().is_live() || location.busy.load(Ordering::Acquire) {
             continue;
         }
-        let (shared, notifier) = (shared.clone(), shared.notifier.clone());
+        let notifier = shared.notifier.clone();
+        let shared = shared.clone();
         notifier.enter();
         let leaver = notifier.clone();
         let task = move || {
@@ -136,8 +138,9 @@ fn probe_all(shared: &Arc<Shared>) {
         if !location.state.lock().is_live() || location.probing.swap(true, Ordering::AcqRel) {
             continue;
         }
-        let (weak, target, done) =
-            (Arc::downgrade(shared), location.location.clone(), done.clone());
+        let weak = Arc::downgrade(shared);
+        let target = location.location.clone();
+        let done = done.clone();
         let probe = move || {
             let is_moved = !target.is_in_place();
             drop(target);

@@ -128,7 +128,8 @@ impl Members {
             })
         };
         let history: Option<Vec<Generation>> = (0..n_history).map(|_| entry(&mut body)).collect();
-        let (live, history) = (live?, history?);
+        let live = live?;
+        let history = history?;
         let ascending = live.is_sorted_by(|a, b| a < b);
         let ordered = history.is_sorted_by(|a, b| a.number < b.number);
         let fits = history.last().is_some_and(|g| g.number == number);

@@ -63,7 +63,8 @@ impl Shared {
     ) -> Option<u64> {
         let readers = self.readers.read().clone();
         let reader = readers.first()?;
-        let (kv, range) = (reader.kv.clone(), range.map(|(a, b)| (a.to_vec(), b.to_vec())));
+        let kv = reader.kv.clone();
+        let range = range.map(|(a, b)| (a.to_vec(), b.to_vec()));
         let ask =
             move || Ok(kv.stored_bytes(family, range.as_ref().map(|(a, b)| (&a[..], &b[..]))));
         CopyRef::of(self, reader).on_disk(ask).ok()?

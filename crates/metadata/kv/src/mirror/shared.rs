@@ -161,7 +161,8 @@ fn write_witnesses(targets: Vec<Target>, witness: Witness, inline: bool) {
     let (done, finished) = channel();
     let mut under_way = 0;
     for target in targets {
-        let (content, done) = (content.clone(), done.clone());
+        let content = content.clone();
+        let done = done.clone();
         let write = move || {
             target.write(&content);
             drop(target);

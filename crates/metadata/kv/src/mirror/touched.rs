@@ -50,7 +50,8 @@ pub(super) fn trim_touched(batch: &mut WriteBatch, first: u64, end: u64) {
 
 /// Returns the sequence number of the oldest row kept.
 pub(super) fn first_kept(rows: &dyn Rows) -> Result<Option<u64>, Error> {
-    let (from, to) = (row_key(0), row_key(u64::MAX));
+    let from = row_key(0);
+    let to = row_key(u64::MAX);
     let mut scan = rows.scan(Bound::Included(&from), Bound::Included(&to), Direction::Forward);
     let first = scan.next().transpose()?;
     Ok(first.and_then(|(key, _)| sequence_of(&key)))
@@ -67,7 +68,8 @@ impl Touched {
         limit_bytes: usize,
     ) -> Result<Option<(Self, u64)>, Error> {
         let mut touched = Self::default();
-        let (from, to) = (row_key(after), row_key(through));
+        let from = row_key(after);
+        let to = row_key(through);
         let bounds = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
         let mut last = after;
         for row in source.rows(MIRROR).scan(bounds.0, bounds.1, Direction::Forward) {
@@ -104,7 +106,8 @@ impl Touched {
             let family = *family;
             let rows = source.rows(family);
             for (from, to) in &touched.ranges {
-                let (from, to) = (from.clone(), to.clone());
+                let from = from.clone();
+                let to = to.clone();
                 change(Op::DeleteRange { family, from, to })?;
             }
             for (from, to) in &touched.ranges {
@@ -231,7 +234,8 @@ mod tests {
             stopped in 0usize..40,
             limit in 1usize..400,
         ) {
-            let (source, copy) = (MemKv::new(), MemKv::new());
+            let source = MemKv::new();
+            let copy = MemKv::new();
             for (n, (kind, a, b, in_f)) in ops.iter().enumerate() {
                 let family = if *in_f { F } else { G };
                 let mut batch = WriteBatch::new();
@@ -245,7 +249,8 @@ mod tests {
                 }
                 write(&source, batch, n as u64 + 1);
             }
-            let (mut at, end) = (stopped.min(ops.len()) as u64, ops.len() as u64);
+            let mut at = stopped.min(ops.len()) as u64;
+            let end = ops.len() as u64;
             while at < end {
                 let span = (at, end);
                 let found = Touched::collect(&source, &[F, G], span, limit).unwrap();

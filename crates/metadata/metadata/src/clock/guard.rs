@@ -74,7 +74,8 @@ impl ClockGuard {
     /// The guard of a process that starts. `last_stamp` is the newest stamp in its logs, or 0 in a new store; it stands
     /// for the record until there is one.
     pub fn new(clock: Arc<dyn Clock>, last_stamp: TimestampMs) -> Arc<Self> {
-        let (wall_ms, at) = (clock.wall().0, clock.monotonic());
+        let wall_ms = clock.wall().0;
+        let at = clock.monotonic();
         let trusted_ms = Some(last_stamp.0).filter(|ms| *ms > 0).unwrap_or(wall_ms);
         let state = State {
             trusted: Duration::from_millis(trusted_ms),
@@ -181,7 +182,8 @@ impl ClockGuard {
     /// `max_downtime`, or the clock has taken back what recently passed for a downtime.
     pub fn settlement(&self, max_downtime: Duration) -> Option<ClockRow> {
         self.read(|state| {
-            let (left_ms, wall_ms) = (state.left_of(state.row.downtime), state.wall_ms);
+            let left_ms = state.left_of(state.row.downtime);
+            let wall_ms = state.wall_ms;
             let (before_ms, delay_ms) = match state.now().err()? {
                 ClockPaused::Ahead(by) if state.is_resuming && by <= max_downtime => {
                     // A restart does not make a jump plausible that was seen before it.
@@ -235,7 +237,8 @@ impl ClockGuard {
 
 impl State {
     fn advance(&mut self, at: Duration, wall_ms: u64) {
-        let (before, elapsed) = (self.trusted, at.saturating_sub(self.at));
+        let before = self.trusted;
+        let elapsed = at.saturating_sub(self.at);
         (self.at, self.wall_ms) = (at, wall_ms);
         self.trusted = before.saturating_add(elapsed);
         if self.agrees() {

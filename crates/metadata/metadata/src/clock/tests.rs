@@ -154,7 +154,8 @@ fn a_restart_does_not_turn_a_jump_into_downtime() {
 fn compliance_retention_counts_a_confirmed_jump_gradually() {
     let mut node = Node::new();
     node.restart(100 * DAY, 0);
-    let (written, until) = (node.true_ms, START + 60 * DAY);
+    let written = node.true_ms;
+    let until = START + 60 * DAY;
     node.run(HOUR);
     node.restart(HOUR, 0);
     node.confirm();
@@ -185,7 +186,8 @@ fn locks_hold_in_a_store_whose_stamps_lie_in_the_future() {
 
 #[test]
 fn a_clock_that_runs_evenly_tells_short_ages() {
-    let (mut node, grace) = (Node::new(), Duration::from_millis(HOUR));
+    let mut node = Node::new();
+    let grace = Duration::from_millis(HOUR);
     node.restart(90 * DAY, 0);
     node.run(HOUR);
     assert!(node.guard.now_for_age(grace).is_err());

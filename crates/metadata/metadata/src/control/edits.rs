@@ -106,7 +106,9 @@ impl ControlView {
     }
 
     pub fn edits_since(&self, object: &Object, revision: u64) -> Result<Edits, ReadError> {
-        let (row_key, mut at, mut recorded) = (object.key(), self.revision_of(object)?, Vec::new());
+        let row_key = object.key();
+        let mut at = self.revision_of(object)?;
+        let mut recorded = Vec::new();
         while at > revision {
             let row = lookup::<EditRow>(self.rows(), "edit", &slot(at))?;
             let Some(row) = row.filter(|row| {

@@ -68,13 +68,15 @@ fn split_unescaped(text: &str, separator: char) -> impl Iterator<Item = &str> {
 
 fn normalize_pair(pair: &str) -> Option<String> {
     let (attribute, value) = pair.split_once('=')?;
-    let (attribute, value) = (attribute.trim_matches(' '), value.trim_start_matches(' '));
+    let attribute = attribute.trim_matches(' ');
+    let value = value.trim_start_matches(' ');
     let is_name = attribute.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
     // A value after `#` is encoded in BER.
     if attribute.is_empty() || !is_name || value.is_empty() || value.starts_with('#') {
         return None;
     }
-    let (value, mut text) = (unescape(value)?, attribute.to_ascii_lowercase() + "=");
+    let value = unescape(value)?;
+    let mut text = attribute.to_ascii_lowercase() + "=";
     for (at, c) in value.char_indices() {
         let is_edge = (at == 0 && " #".contains(c)) || (at + 1 == value.len() && c == ' ');
         if is_edge || c.is_ascii_control() || "\"+,/;<=>\\".contains(c) {
@@ -89,7 +91,9 @@ fn normalize_pair(pair: &str) -> Option<String> {
 /// Also drops the unescaped spaces at the end.
 fn unescape(value: &str) -> Option<String> {
     let digit = |byte: u8| u8::try_from(char::from(byte).to_digit(16)?).ok();
-    let (mut input, mut output, mut len) = (value.bytes(), Vec::new(), 0);
+    let mut input = value.bytes();
+    let mut output = Vec::new();
+    let mut len = 0;
     while let Some(byte) = input.next() {
         output.push(match byte {
             b'\\' => match input.next()? {

@@ -21,7 +21,8 @@ pub(crate) fn around(
 ) -> Result<Option<Uuid>, ReadError> {
     let first = key::uuid(key::LOCATION, warehouse);
     let path_key = key::location(warehouse, path);
-    let (from, to) = (Bound::Included(&first[..]), Bound::Included(&path_key[..]));
+    let from = Bound::Included(&first[..]);
+    let to = Bound::Included(&path_key[..]);
     match rows.scan(from, to, Direction::Reverse).next().transpose()? {
         Some((found, id)) if path_key.starts_with(&found) => entry_id(&found, &id).map(Some),
         _ => Ok(None),

@@ -33,7 +33,8 @@ pub fn is_needed(row_key: &[u8]) -> bool {
 /// The next needed rows after a key. None: that was the end.
 pub fn page(view: &ControlView, after: &[u8]) -> Result<Vec<ReplicatedRow>, ReadError> {
     for tag in TAGS.into_iter().filter(|tag| Some(tag) >= after.first()) {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (key, value) in scan(view.rows(), &[tag], after.strip_prefix(&[tag]), PAGE_ROWS)? {
             bytes += key.len() + value.len();
             rows.push(ReplicatedRow { key, value: Some(value) });

@@ -72,7 +72,8 @@ pub(super) fn record(all: &mut Vec<Promise>, read: &RecordRead, kept_ms: u64) {
     let now_ms = read.now_ms;
     if let Some(first_version) = read.first_version {
         all.retain(|old| old.renewed_ms + kept_ms > now_ms && !is_withdrawn(old, read));
-        let (reader, kind) = (read.reader.clone(), read.kind);
+        let reader = read.reader.clone();
+        let kind = read.kind;
         add(
             all,
             Promise { first_version, made_ms: now_ms, renewed_ms: now_ms, reader, kind },
@@ -139,7 +140,8 @@ mod tests {
     #[test]
     fn many_readers_keep_the_window_in_bounded_space_and_with_few_commands() {
         for n_readers in [1, 100] {
-            let (mut all, mut n_commands) = (Vec::new(), 0);
+            let mut all = Vec::new();
+            let mut n_commands = 0;
             for now in (0..4 * WINDOW).step_by(3) {
                 for reader in 0..n_readers {
                     n_commands +=

@@ -16,7 +16,8 @@ impl ControlView {
         let Some((tag, name)) = row_key.split_first() else {
             return Ok(None);
         };
-        let (name, (id, rest)) = (path(name), key::split_uuid(row_key));
+        let name = path(name);
+        let (id, rest) = key::split_uuid(row_key);
         let or_id = |name: Option<String>| name.unwrap_or_else(|| id.to_string());
         let share = || self.share_by_id(id).map(|row| or_id(row.map(|row| row.name)));
         let recipient = || self.recipient(id).map(|row| or_id(row.and_then(|row| row.name)));

@@ -31,7 +31,8 @@ impl ControlView {
 
     /// The command that raises the epoch; `None` if nobody gets events.
     pub fn raise_sequencer_epoch(&self, step: u64) -> Result<Option<command::Kind>, ReadError> {
-        let (key, value) = (EPOCH_SETTING.to_owned(), (self.sequencer_epoch()? + step).to_string());
+        let key = EPOCH_SETTING.to_owned();
+        let value = (self.sequencer_epoch()? + step).to_string();
         let set = SetSetting { key, value, source: "store".to_owned(), ..SetSetting::default() };
         Ok(self.has_event_targets()?.then_some(command::Kind::SetSetting(set)))
     }

@@ -299,7 +299,8 @@ mod tests {
     fn check_order(a: (&str, u64), b: (&str, u64)) {
         // Older rows sort by key, then newest first.
         let expected = a.0.as_bytes().cmp(b.0.as_bytes()).then(b.1.cmp(&a.1));
-        let (row_a, row_b) = (older(7, a.0, a.1), older(7, b.0, b.1));
+        let row_a = older(7, a.0, a.1);
+        let row_b = older(7, b.0, b.1);
         assert_eq!(row_a.cmp(&row_b), expected, "{a:?} {b:?}");
         let rest = &row_a[BUCKET_HEAD_LEN..];
         assert_eq!(parse_older(rest), Some((a.0.as_bytes(), a.1)));

@@ -25,7 +25,9 @@ pub(super) fn read(
     from: &QueueRow,
     max: usize,
 ) -> Result<Vec<QueueRow>, ApplyError> {
-    let (start, mut found, mut bytes) = (key_of(from), Vec::new(), 0);
+    let start = key_of(from);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     let head = start.len() - from.key.len();
     for row in scan_from(rows, &start, &start[..head]).take(max) {
         let (key, value) = row?;

@@ -238,7 +238,8 @@ pub(super) fn incarnation_rows(rows: &dyn Rows) -> Result<Vec<Incarnation>, Appl
 
 /// The highest placement group in which an index group has shards; 0 if it has none.
 pub fn last_placement_group(rows: &dyn Rows) -> Result<u32, lakeport_kv::Error> {
-    let (from, to) = ([keys::table::REFERENCED], [keys::table::REFERENCED + 1]);
+    let from = [keys::table::REFERENCED];
+    let to = [keys::table::REFERENCED + 1];
     let last = rows
         .scan(Bound::Included(&from), Bound::Excluded(&to), Direction::Reverse)
         .next()

@@ -152,7 +152,8 @@ pub async fn prepare_quota(
     let Some((settings, usages)) = usages(client, map).await? else {
         return Ok(());
     };
-    let (mut own, mut bytes) = (BucketUsage::default(), 0u64);
+    let mut own = BucketUsage::default();
+    let mut bytes = 0u64;
     for (host, usage) in map.hosts().iter().zip(usages) {
         match *host == group {
             true => own = usage,

@@ -223,7 +223,8 @@ impl Driver<'_> {
             answer::Kind::Missing(_) => return Ok(false),
             _ => return Err(unexpected(source).into()),
         };
-        let (is_frozen, is_last) = (page.is_frozen, transfer.is_scanned && page.next.is_empty());
+        let is_frozen = page.is_frozen;
+        let is_last = transfer.is_scanned && page.next.is_empty();
         if !transfer.is_scanned || !page.marks.is_empty() {
             if !self.import(&transfer, page).await? {
                 return Ok(is_frozen);

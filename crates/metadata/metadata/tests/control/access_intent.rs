@@ -52,7 +52,8 @@ fn a_group_is_not_changed_for_a_member_whom_the_editor_has_not_seen() {
 fn a_pin_does_not_take_back_a_version_that_was_read_meanwhile() {
     let mut world = world_at(ACCESS_INTENT);
     world.share(set("delay:1h"));
-    let (earlier, same) = (freeze(&world, 3), freeze(&world, 4));
+    let earlier = freeze(&world, 3);
+    let same = freeze(&world, 4);
     world.stamp_ms += 7_200_000;
     let epoch = row(&world, "d").timeline.epoch;
     let read = RecordRead {
@@ -70,7 +71,8 @@ fn a_pin_does_not_take_back_a_version_that_was_read_meanwhile() {
 #[test]
 fn the_last_policy_of_a_deleted_bucket_is_kept_but_not_for_a_later_namesake() {
     let mut world = world_at(ACCESS_INTENT);
-    let (created_ms, bucket_id) = (world.stamp_ms, create(&mut world, "gone"));
+    let created_ms = world.stamp_ms;
+    let bucket_id = create(&mut world, "gone");
     let access = Some(BucketAccessRow { policy: "{}".to_owned(), ..BucketAccessRow::default() });
     world.done(Kind::PutBucketAccess(PutBucketAccess {
         name: "gone".to_owned(),

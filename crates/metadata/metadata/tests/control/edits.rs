@@ -24,7 +24,8 @@ fn set(value: &str) -> Kind {
 
 /// Also returns the revision of the setting.
 fn world_at(level: u32) -> (World, u64) {
-    let (mut world, mut first) = (World::empty(), initialize());
+    let mut world = World::empty();
+    let mut first = initialize();
     first.feature_level = level;
     for node in &mut first.nodes {
         node.feature_level = level;
@@ -63,7 +64,8 @@ fn an_edit_needs_its_revision_and_a_plain_command() {
 
 #[test]
 fn only_an_unbroken_record_shows_that_nothing_has_changed() {
-    let (first, long) = (world_at(SHARE_RULE).1, "x".repeat(EDIT_BYTES_MAX));
+    let first = world_at(SHARE_RULE).1;
+    let long = "x".repeat(EDIT_BYTES_MAX);
     for (between, is_complete, n_recorded) in [
         (edit(set("1"), first, first, &[]), true, 0),
         (edit(set("1"), first, first, &["changed"]), true, 1),

@@ -380,7 +380,8 @@ fn zones_and_key_ranges_give_the_recorded_rows() {
     use lakeport_proto::control::change_ranges::Change;
     use lakeport_proto::control::{ChangeRanges, RangeMoveRow, SetNodeZone};
     let with_bucket = || {
-        let (mut world, mut first) = (World::empty(), initialize());
+        let mut world = World::empty();
+        let mut first = initialize();
         (first.feature_level, first.nodes[0].feature_level) = (11, 11);
         world.done(Kind::Initialize(first));
         for command in bucket_commands().into_iter().take(2) {

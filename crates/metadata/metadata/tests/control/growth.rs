@@ -261,7 +261,8 @@ fn a_move_whose_target_is_given_up_goes_elsewhere() {
     world.done(go(2, 6));
     let map = world.view().map().unwrap().unwrap();
     let position = map.placement_groups[&PlacementGroupId(1)].positions[0];
-    let (to, from) = (DriveId(uuid(6)), Some(DriveId(uuid(1))));
+    let to = DriveId(uuid(6));
+    let from = Some(DriveId(uuid(1)));
     assert_eq!((position.drive, position.previous), (to, from));
     world.refused(set_drive(1, DriveState::DriveRemoved), Reason::InUse);
     world.done(set_drive(5, DriveState::DriveRemoved));

@@ -112,7 +112,8 @@ fn their_policies_stay_while_they_give_them() {
 #[test]
 fn they_say_what_they_may_give_and_to_whom() {
     type Spoil = fn(&mut IdentityProviderRow);
-    let (claim, role) = (row("sso"), row_with_role("sso", &["readonly"]));
+    let claim = row("sso");
+    let role = row_with_role("sso", &["readonly"]);
     let cases: [(&IdentityProviderRow, Spoil, Reason); 6] = [
         (&claim, |row| row.allowed_policies.clear(), Reason::InvalidCommand),
         (&claim, |row| row.allowed_policies.push("a b*".to_owned()), Reason::InvalidName),
@@ -128,7 +129,8 @@ fn they_say_what_they_may_give_and_to_whom() {
         world.refused(put(bad), reason);
     }
     let patterns: Vec<String> = (0..=PROVIDER_PATTERNS_MAX).map(|n| n.to_string()).collect();
-    let (mut many_policies, mut many_subjects) = (claim, role);
+    let mut many_policies = claim;
+    let mut many_subjects = role;
     many_policies.allowed_policies.clone_from(&patterns);
     many_subjects.subjects = patterns;
     for bad in [many_policies, many_subjects] {

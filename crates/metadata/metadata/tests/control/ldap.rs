@@ -13,7 +13,8 @@ const ANA: &str = "ldap:uid=ana,dc=x";
 const STAFF: &str = "ldap:cn=staff,dc=x";
 
 fn at_level(level: u32) -> World {
-    let (mut world, mut first) = (World::empty(), initialize());
+    let mut world = World::empty();
+    let mut first = initialize();
     (first.feature_level, first.nodes[0].feature_level) = (level, level);
     world.done(Kind::Initialize(first));
     world

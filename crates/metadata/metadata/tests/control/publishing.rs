@@ -87,7 +87,8 @@ fn only_publishing_moves_a_pinned_share() {
 
 #[test]
 fn a_property_that_returns_to_its_value_does_not_revive_urls() {
-    let (mut world, mut revision) = (world(), 0);
+    let mut world = world();
+    let mut revision = 0;
     for (tenant, epoch) in [("a", 1), ("a", 1), ("b", 2), ("a", 3)] {
         world.apply(put_recipient(tenant, revision));
         let recipient = world.view().recipient(uuid(50)).unwrap().unwrap();

@@ -11,7 +11,8 @@ use lakeport_types::TimestampMs;
 
 /// With the share 1, and the recipient 7.
 fn world_at(level: u32) -> World {
-    let (mut world, mut first) = (World::empty(), initialize());
+    let mut world = World::empty();
+    let mut first = initialize();
     first.feature_level = level;
     for node in &mut first.nodes {
         node.feature_level = level;
@@ -55,7 +56,8 @@ fn a_removed_token_names_its_removed_recipient_from_level_11_on() {
 
 #[test]
 fn only_the_latest_removed_tokens_are_remembered() {
-    let (mut world, max) = (world_at(PROTECTION), u128::from(REMOVED_TOKENS_MAX));
+    let mut world = world_at(PROTECTION);
+    let max = u128::from(REMOVED_TOKENS_MAX);
     for token in 100..102 + max {
         for command in [create(token), remove(token)] {
             world.apply_bytes(&ControlMachine::encode(command));
@@ -73,7 +75,8 @@ fn only_the_latest_removed_tokens_are_remembered() {
 
 #[test]
 fn a_preview_equals_the_applied_command_and_changes_nothing() {
-    let (mut world, now) = (world_at(PROTECTION), TimestampMs(T0));
+    let mut world = world_at(PROTECTION);
+    let now = TimestampMs(T0);
     let before = world.view();
     assert!(before.preview(&remove(20), now).unwrap().is_none());
     let previewed = before.preview(&create(20), now).unwrap().unwrap();

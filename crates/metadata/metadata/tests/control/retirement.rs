@@ -26,7 +26,8 @@ fn retire(ids: &[u32]) -> Kind {
 
 /// Groups 1 and 2 are superseded, 3 is open, and 4 has yet to be opened.
 fn expanded(level: u32) -> World {
-    let (mut world, mut first) = (World::empty(), initialize());
+    let mut world = World::empty();
+    let mut first = initialize();
     (first.feature_level, first.nodes[0].feature_level) = (level, level);
     for command in [Kind::Initialize(first), add(3, 2), open(2), add(4, 3)] {
         world.done(command);

@@ -27,7 +27,8 @@ fn create(world: &mut World, name: &str) {
         ..BeginCreateBucket::default()
     };
     let row = world.bucket(Kind::BeginCreateBucket(begin));
-    let (name, bucket_id) = (row.name, row.bucket_id);
+    let name = row.name;
+    let bucket_id = row.bucket_id;
     world.done(Kind::FinishCreateBucket(FinishCreateBucket { name, bucket_id }));
 }
 

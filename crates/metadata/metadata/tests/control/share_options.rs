@@ -44,7 +44,8 @@ fn a_view_needs_its_level_and_revokes_urls_only_if_it_gives_something_else() {
             AlterTable { schema: "s".into(), table: "t".into(), options, ..AlterTable::default() };
         update(UpdateShare { alter_tables: vec![table], ..UpdateShare::default() })
     };
-    let (mut world, mut view) = (world(), SharedView::default());
+    let mut world = world();
+    let mut view = SharedView::default();
     for command in raise_level_to(SHARED_VIEWS) {
         world.done(command);
     }
@@ -77,7 +78,8 @@ fn the_golden_command_keeps_its_meaning() {
         start_was_current: true,
         ..TableOptions::default()
     };
-    let (view, table) = (world.view(), table(&world));
+    let view = world.view();
+    let table = table(&world);
     assert_eq!((&table.options, table.discovered), (&options, true));
     let source = view.schema(uuid(1), "s").unwrap().unwrap().source.unwrap();
     assert_eq!((&*source.prefix, &*source.exclude[0], source.bucket_id), ("p", "tmp_*", 3));

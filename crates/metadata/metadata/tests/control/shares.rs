@@ -176,7 +176,8 @@ fn an_altered_table_gets_a_new_generation_and_others_keep_theirs() {
     let mut world = World::bootstrapped();
     let tables = vec![delta_table(10, "hr", "a"), delta_table(11, "hr", "b")];
     world.share(create_share(1, "test", tables));
-    let (a, b) = (table(&world, "hr", "a").unwrap(), table(&world, "hr", "b").unwrap());
+    let a = table(&world, "hr", "a").unwrap();
+    let b = table(&world, "hr", "b").unwrap();
     let mut change = update(1);
     change.alter_tables = vec![AlterTable {
         schema: "hr".to_owned(),

@@ -8,7 +8,8 @@ use lakeport_proto::control::*;
 use std::time::Duration;
 
 fn world() -> World {
-    let (mut world, mut first) = (World::empty(), initialize());
+    let mut world = World::empty();
+    let mut first = initialize();
     (first.feature_level, first.nodes[0].feature_level) = (12, 12);
     world.done(Kind::Initialize(first));
     world
@@ -39,7 +40,8 @@ fn share_and_token() -> [Kind; 2] {
 
 #[test]
 fn logged_rows_appear_at_once_and_recipients_need_a_recent_word() {
-    let (mut primary, mut standby) = (world(), world());
+    let mut primary = world();
+    let mut standby = world();
     primary.done(set_role(&primary, SiteRole::Primary));
     standby.done(set_role(&standby, SiteRole::Standby));
     standby.refused(create_share(1, "own", Vec::new()), Reason::ReadOnly);

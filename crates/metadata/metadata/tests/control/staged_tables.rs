@@ -25,7 +25,8 @@ fn replace(folder: &str, table: u8) -> Kind {
 }
 
 fn replaced_at(world: &World, key: &str) -> Option<u8> {
-    let (path, now) = (format!("s3://lake/{key}"), TimestampMs(world.stamp_ms));
+    let path = format!("s3://lake/{key}");
+    let now = TimestampMs(world.stamp_ms);
     let table = world.view().table_replaced_at(lake_id(), &path, now);
     table.unwrap().map(|table| table.as_bytes()[0])
 }

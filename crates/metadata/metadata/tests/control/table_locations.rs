@@ -273,7 +273,8 @@ proptest! {
 
 /// In the form of `control.txt`, on top of the state of [`lake`]: only the rows that these commands change.
 fn render(commands: &[Vec<u8>]) -> String {
-    let (before, mut world) = (lake(), lake());
+    let before = lake();
+    let mut world = lake();
     let mut out = String::new();
     for command in commands {
         let outcome = world.apply_bytes(command);

@@ -159,7 +159,8 @@ fn expiry_keeps_the_last_old_publication_and_the_readers_of_shared_tables() {
     let keys = world.view().expired_history(before_ms, 9).unwrap();
     assert_eq!(keys.len(), 3);
     world.done(history(History::Forget(ForgetHistory { keys, before_ms })));
-    let (view, table) = (world.view(), row(&world, "d"));
+    let view = world.view();
+    let table = row(&world, "d");
     assert_eq!(view.publications(&table, 0..=9).unwrap().0[0].first_version, 5);
     assert_eq!(view.reader(uuid(1), &table, uuid(0)).unwrap().scopes.len(), 1);
 }

@@ -45,7 +45,8 @@ fn hex_lines(rows: &[(Bytes, Bytes)]) -> Vec<(String, String)> {
 
 /// Applies a history to an empty group, each command as an entry of its own.
 fn play(commands: &[(u64, Vec<u8>)]) -> Vec<(Bytes, Bytes)> {
-    let (machine, kv) = (IndexMachine::new(HOME), MemKv::new());
+    let machine = IndexMachine::new(HOME);
+    let kv = MemKv::new();
     for (index, (stamp_ms, command)) in (1..).zip(commands) {
         let rows = kv.rows(ROWS);
         let mut overlay = Overlay::new(&*rows);
@@ -275,7 +276,8 @@ fn commands_of_level_10_leave_the_released_rows() {
         body: Some(Body { kind: Some(body::Kind::Inline(vec![4; 20].into())) }),
         ..ObjectVersion::default()
     };
-    let (bucket_id, range_epoch) = (PLAIN, lakeport_metadata::index::limits::INITIAL_RANGE_EPOCH);
+    let bucket_id = PLAIN;
+    let range_epoch = lakeport_metadata::index::limits::INITIAL_RANGE_EPOCH;
     let hold = ObjectLock { legal_hold: LegalHold::On.into(), ..ObjectLock::default() };
     let commands = [
         Command::CreateBucket(CreateBucket {

@@ -33,7 +33,8 @@ pub(super) fn commands() -> Vec<(u64, Kind)> {
 pub(super) fn level_11() -> Vec<Kind> {
     use range_command::Kind as Range;
     let range = |kind| Kind::Range(RangeCommand { kind: Some(kind) });
-    let (own, mut foreign) = (striped(1), striped(2));
+    let own = striped(1);
+    let mut foreign = striped(2);
     let id = WriteId { group: IndexGroupId(3), ..WriteId::from_bytes(&foreign.write_id).unwrap() };
     foreign.write_id = id.to_bytes().to_vec().into();
     let reserve = range(Range::Reserve(ReserveHolds {
@@ -274,7 +275,9 @@ pub(super) fn striped(counter: u64) -> Striped {
 
 /// An imported version, its retained removal, and a replica's delete marker.
 pub(super) fn level_12() -> Vec<Kind> {
-    let (bucket_id, range_epoch, key) = (VERSIONED, INITIAL_RANGE_EPOCH, || "k".to_owned());
+    let bucket_id = VERSIONED;
+    let range_epoch = INITIAL_RANGE_EPOCH;
+    let key = || "k".to_owned();
     let rule = NotificationRule {
         id: "rule".into(),
         target: "hook".into(),

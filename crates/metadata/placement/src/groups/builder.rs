@@ -62,7 +62,8 @@ impl Builder {
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
         let mut drives = Vec::with_capacity(locations.len());
         for (index, location) in locations.iter().enumerate() {
-            let (next, next_zone) = (nodes.len(), zones.len());
+            let next = nodes.len();
+            let next_zone = zones.len();
             drives.push(Drive {
                 id: location.drive,
                 node: *nodes.entry(location.node).or_insert(next),
@@ -172,7 +173,8 @@ impl Builder {
             improved = false;
             for i in 0..members.len() {
                 for j in i + 1..members.len() {
-                    let (a, b) = (members[i], members[j]);
+                    let a = members[i];
+                    let b = members[j];
                     // Each exchange makes the sum over all members smaller, so this ends.
                     if had(a, j) + had(b, i) < had(a, i) + had(b, j) {
                         members.swap(i, j);

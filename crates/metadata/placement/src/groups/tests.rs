@@ -112,7 +112,8 @@ proptest! {
             check_geometry(&nodes, Geometry::new(k, m).unwrap(), true)
         };
         let Ok(chosen) = chosen else { return Ok(()) };
-        let (geometry, most) = (chosen.geometry, chosen.most_per_node);
+        let geometry = chosen.geometry;
+        let most = chosen.most_per_node;
         let groups = build_groups(&drives, geometry, most, n_groups).unwrap();
         prop_assert_eq!(groups.len(), usize::try_from(n_groups).unwrap());
         check_rules(&drives, &groups, geometry.width(), most);
@@ -128,7 +129,8 @@ proptest! {
         let mut rng = StdRng::seed_from_u64(seed);
         let drives = equal_nodes(&mut rng, n_nodes, per_node);
         let chosen = default_geometry(&vec![per_node; n_nodes]).unwrap();
-        let (geometry, most) = (chosen.geometry, chosen.most_per_node);
+        let geometry = chosen.geometry;
+        let most = chosen.most_per_node;
         let n_groups = group_count(drives.len(), geometry.width());
         let groups = build_groups(&drives, geometry, most, n_groups).unwrap();
         let counts = count(&drives, &groups, usize::from(geometry.width()));
@@ -172,7 +174,8 @@ fn a_dead_drive_is_rebuilt_from_all_others() {
         let mut rng = StdRng::seed_from_u64(1);
         let drives = equal_nodes(&mut rng, n_nodes, per_node);
         let chosen = default_geometry(&vec![per_node; n_nodes]).unwrap();
-        let (geometry, most) = (chosen.geometry, chosen.most_per_node);
+        let geometry = chosen.geometry;
+        let most = chosen.most_per_node;
         let n_groups = group_count(drives.len(), geometry.width());
         let groups = build_groups(&drives, geometry, most, n_groups).unwrap();
         let pairs = count(&drives, &groups, usize::from(geometry.width())).pairs(most > 1);

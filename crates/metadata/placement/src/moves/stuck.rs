@@ -50,7 +50,8 @@ impl fmt::Display for Stuck {
             1 => ("position", "has"),
             _ => ("positions", "have"),
         };
-        let (n, why) = (self.positions, self.why);
+        let n = self.positions;
+        let why = self.why;
         write!(f, "{n} {noun} {verb} nowhere to go: {why}")
     }
 }

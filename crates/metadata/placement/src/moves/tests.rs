@@ -88,7 +88,8 @@ impl World {
 
     /// Begins a move, if it is by the rules.
     fn start(&mut self, begun: &Move) {
-        let (from, to) = (*self.drive(begun.from), *self.drive(begun.to));
+        let from = *self.drive(begun.from);
+        let to = *self.drive(begun.to);
         let number = usize::try_from(begun.group.0).unwrap();
         let group = &mut self.groups[number];
         let mut positions = group.positions.iter();

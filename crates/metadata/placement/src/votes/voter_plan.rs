@@ -171,7 +171,8 @@ impl VoterPlan {
             if from.n_votes < to.n_votes + 2 {
                 return;
             }
-            let (most, fewest) = (*most, *fewest);
+            let most = *most;
+            let fewest = *fewest;
             let groups = self.groups.iter().enumerate().filter(|(_, group)| {
                 let has = |node| group.voters.contains(&node);
                 group.is_open

@@ -176,7 +176,8 @@ impl Audit {
     pub(crate) async fn finish_archive(&self) {
         let finish = async {
             let view = self.view(STOP_WAIT).await.filter(exists)?;
-            let (engine, map) = (self.0.archive.engine.get()?, view.map().ok()??);
+            let engine = self.0.archive.engine.get()?;
+            let map = view.map().ok()??;
             drop(view);
             let own = self.0.archive.own.lock().clone()?;
             if !self.unarchived(&own).is_empty() {
@@ -265,14 +266,18 @@ impl Audit {
 
     /// Uploads for one step, and returns whether nothing is left that can be read.
     async fn upload(&self, store: &Store, map: &ClusterMap, own: &Own) -> Result<bool, Error> {
-        let (me, archive, journal) = (self.0.node.0, &self.0.archive, &self.0.journal);
-        let (began, began_ms) = (Instant::now(), self.now_ms());
+        let me = self.0.node.0;
+        let archive = &self.0.archive;
+        let journal = &self.0.journal;
+        let began = Instant::now();
+        let began_ms = self.now_ms();
         let recorder = &self.0.recorder;
         if recorder.n_pending() > 0 {
             self.flush().await;
         }
         let is_written = recorder.n_unwritten.load(Relaxed) == 0 && !recorder.is_stalled();
-        let (mut unreadable, mut has_uploaded) = (None::<Gap>, false);
+        let mut unreadable = None::<Gap>;
+        let mut has_uploaded = false;
         for (segment, _) in self.unarchived(own) {
             if has_uploaded && began.elapsed() >= STEP {
                 return Ok(false);
@@ -328,11 +333,13 @@ impl Audit {
         let Some(store) = self.archive_store().await? else {
             return Ok(());
         };
-        let (me, is_first) = (self.0.node, first_up(map) == Some(self.0.node));
+        let me = self.0.node;
+        let is_first = first_up(map) == Some(self.0.node);
         let is_mine = |node: &&Node| node.id == me || (is_first && node.state != NodeState::NodeUp);
         let nodes: Vec<NodeId> = map.nodes.values().filter(is_mine).map(|node| node.id).collect();
         for node in nodes {
-            let (mut lost, mut gap) = (Vec::new(), None::<Gap>);
+            let mut lost = Vec::new();
+            let mut gap = None::<Gap>;
             for entry in store.entries(node.0).await? {
                 if !store.is_lost(&entry).await {
                     continue;
@@ -362,7 +369,8 @@ impl Audit {
     }
 
     async fn trim_own(&self) -> Result<(), Error> {
-        let (archive, journal) = (&self.0.archive, &self.0.journal);
+        let archive = &self.0.archive;
+        let journal = &self.0.journal;
         let Some(mut own) = archive.own.lock().clone() else {
             return Ok(());
         };
@@ -402,7 +410,8 @@ impl Audit {
         manifest: &mut Manifest,
     ) -> (Vec<Entry>, Vec<Entry>) {
         let (entries, shorter) = longest(entries);
-        let (limits, now_ms) = (self.limits(), self.cluster_time_ms().unwrap_or(0));
+        let limits = self.limits();
+        let now_ms = self.cluster_time_ms().unwrap_or(0);
         let expired = retention::expired(&entries, in_journal, manifest.expired_ms, limits, now_ms);
         for entry in &expired {
             let newest_ms = &mut manifest.expired_ms[entry.stream as usize];
@@ -422,7 +431,8 @@ impl Audit {
         let Some(engine) = engine.filter(|_| is_due && !left.is_empty()) else {
             return Ok(());
         };
-        let (store, n_left) = (Store::create(engine).await?, left.len());
+        let store = Store::create(engine).await?;
+        let n_left = left.len();
         for (node, left_ms) in left {
             let stored = store.manifest(node).await?;
             let mut manifest = stored.clone();

@@ -134,7 +134,8 @@ impl Store {
     }
 
     async fn put(&self, key: String, content: Vec<u8>) -> Result<u64, Error> {
-        let (key, size) = (ObjectKey::new(key).map_err(internal)?, content.len() as u64);
+        let key = ObjectKey::new(key).map_err(internal)?;
+        let size = content.len() as u64;
         let request = PutRequest::new(&self.bucket, key, OWNER, Some(size));
         self.engine.put(request, body_of(content)).await?;
         Ok(size)

@@ -25,7 +25,8 @@ impl Journal {
 
     pub(crate) async fn mirror(&self) -> io::Result<()> {
         let mut mirrored = self.mirrored.lock().await;
-        let (state, is_first) = (self.state(), mirrored.state.is_none());
+        let state = self.state();
+        let is_first = mirrored.state.is_none();
         let on_flash =
             self.segments(|s| s.stream != Stream::Anonymous && self.flash.contains(&s.dir));
         for segment in &on_flash {
@@ -53,7 +54,8 @@ impl Journal {
             self.write_mirror(state::FILE.to_owned(), serde_json::to_vec(&state)?.into()).await?;
             mirrored.segments.retain(|key, _| self.inner.lock().segments.contains_key(key));
             for dir in self.on_data_drives(FOLDER) {
-                let (at, expired_ms) = (dir.clone(), state.expired_ms);
+                let at = dir.clone();
+                let expired_ms = state.expired_ms;
                 // Most drives have no such folder, and the next expiry tries again.
                 let _ = self.drives.run(&dir, move || remove_expired(&at, expired_ms)).await;
             }

@@ -110,7 +110,8 @@ impl Journal {
     ) -> io::Result<PathBuf> {
         let mut failure = no_drive();
         for dir in dirs {
-            let (operation, at) = (operation.clone(), dir.clone());
+            let operation = operation.clone();
+            let at = dir.clone();
             let done =
                 self.drives.run(&dir, move || drives::make_dir(&at).and_then(|()| operation(&at)));
             match done.await {
@@ -142,13 +143,15 @@ impl Journal {
         for candidate in candidates {
             let mut segment =
                 candidate.unwrap_or_else(|dir| self.inner.lock().new_segment(stream, dir, now_ms));
-            let (target, bytes) = (segment.clone(), lines.clone());
+            let target = segment.clone();
+            let bytes = lines.clone();
             if let Err(error) = self.drives.run(&segment.dir, move || target.append(&bytes)).await {
                 failure = in_dir(&segment.dir, &error);
                 self.inner.lock().active[stream as usize] = None;
                 continue;
             }
-            let (key, is_new) = ((stream, segment.id), segment.bytes == 0);
+            let key = (stream, segment.id);
+            let is_new = segment.bytes == 0;
             segment.bytes += lines.len() as u64;
             segment.extent.add(extent);
             let mut inner = self.inner.lock();
@@ -203,7 +206,8 @@ impl Journal {
             complete.cloned().collect()
         };
         for segment in plain {
-            let (key, dir) = ((segment.stream, segment.id), segment.dir.clone());
+            let key = (segment.stream, segment.id);
+            let dir = segment.dir.clone();
             // If it fails, the segment stays plain until the next try.
             let Ok(bytes) = self.drives.run(&dir, move || segment.seal()).await else {
                 continue;
@@ -286,7 +290,8 @@ impl Journal {
     pub(crate) async fn read_after(&self, cursor: Cursor, bytes_max: usize) -> io::Result<Batch> {
         let mut batch = Batch { next: cursor, ..Batch::default() };
         for segment in self.segments(|segment| cursor.remaining(segment) > 0) {
-            let (n_records, n_remaining) = (segment.extent.n_records, cursor.remaining(&segment));
+            let n_records = segment.extent.n_records;
+            let n_remaining = cursor.remaining(&segment);
             let content = match self.read(&segment).await {
                 Ok(Some(content)) => content,
                 Ok(None) => continue,
@@ -337,7 +342,8 @@ impl Journal {
     }
 
     pub(crate) fn totals(&self) -> (Extent, u64) {
-        let (mut extent, mut bytes) = (Extent::default(), 0);
+        let mut extent = Extent::default();
+        let mut bytes = 0;
         for segment in self.inner.lock().segments.values() {
             extent.add(segment.extent);
             bytes += segment.bytes;

@@ -114,7 +114,8 @@ impl Reader {
                     Cause::NoJournal => 0,
                     _ => gap.from_ms,
                 };
-                let (from, to) = (times::print(from_ms), times::print(gap.to_ms));
+                let from = times::print(from_ms);
+                let to = times::print(gap.to_ms);
                 let problem = format!("node {node} may lack {what} between {from} and {to}");
                 self.problems.push((problem, gap.to_ms));
             }

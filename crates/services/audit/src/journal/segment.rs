@@ -201,7 +201,8 @@ impl Segment {
 
     /// Appends whole lines, or nothing. Admin changes are small and rare, and may use the last free space.
     pub(super) fn append(&self, lines: &[u8]) -> io::Result<()> {
-        let (path, is_new) = (self.plain_path(), self.bytes == 0);
+        let path = self.plain_path();
+        let is_new = self.bytes == 0;
         if is_new {
             make_dir(&self.dir)?;
         }

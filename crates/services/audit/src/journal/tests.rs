@@ -103,7 +103,8 @@ async fn every_record_is_delivered_or_counted() {
 
 #[tokio::test]
 async fn records_dated_by_a_clock_that_was_behind_stay_as_long_as_earlier_ones() {
-    let (node, hour) = (Node::new(), 3_600_000);
+    let node = Node::new();
+    let hour = 3_600_000;
     let (journal, _) = node.start().await;
     append(&journal, 0..1).await;
     journal.close().await;

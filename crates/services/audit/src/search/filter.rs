@@ -128,7 +128,8 @@ impl Filter {
 
     /// Whether a record of the period matches.
     pub(super) fn matches(&self, record: &AuditRecord) -> bool {
-        let (query, r) = (&self.query, record);
+        let query = &self.query;
+        let r = record;
         let any = |wanted: &Option<String>, fields: &[&Option<String>]| {
             let Some(wanted) = wanted else { return true };
             fields.iter().any(|field| field.as_deref().is_some_and(|field| same(wanted, field)))

@@ -117,7 +117,8 @@ impl Audit {
             .filter(|entry| filter.may_match(entry.stream, entry.extent))
             .map(|entry| ((entry.stream, entry.id), entry))
             .collect();
-        let (mut parts, mut longer) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut longer = Vec::new();
         let is_wanted = |segment: &Segment| filter.may_match(segment.stream, segment.extent);
         for segment in self.0.journal.segments(is_wanted) {
             let copy = copies.remove(&(segment.stream, segment.id));
@@ -135,7 +136,8 @@ impl Audit {
         let _guard = timeout_at(deadline, self.0.searches.acquire()).await;
         parts.retain(|part| !request.is_past(part.extent()));
         parts.sort_by_key(|part| std::cmp::Reverse(part.extent().max_ms));
-        let (mut found, mut failure) = (Found::default(), "a line is damaged".to_owned());
+        let mut found = Found::default();
+        let mut failure = "a line is damaged".to_owned();
         let mut response = Response::default();
         for part in parts {
             let max_ms = part.extent().max_ms;
@@ -207,7 +209,8 @@ impl Audit {
         let n_copied = copy.map_or(0, |copy| copy.extent.n_records);
         match self.0.journal.read(segment).await {
             Ok(content) => {
-                let (content, me) = (content.unwrap_or_default(), self.0.node.0);
+                let content = content.unwrap_or_default();
+                let me = self.0.node.0;
                 let node = node_of(&content).unwrap_or(me);
                 if node != me || n_copied > segment.extent.n_records {
                     notes.searched.push(Entry::of(node, segment));
@@ -247,7 +250,8 @@ impl Audit {
 
     fn node_status(&self) -> AuditNode {
         let (extent, bytes) = self.0.journal.totals();
-        let (state, configured) = (self.0.journal.state(), self.sinks());
+        let state = self.0.journal.state();
+        let configured = self.sinks();
         let status = |sink: Sink| {
             let dropped = state.dropped.get(&sink).copied().unwrap_or(0);
             let error = self.0.errors.lock().get(&sink).cloned();
@@ -287,7 +291,8 @@ pub(super) fn gap_warnings(
 }
 
 fn describe(node: u64, gap: &Gap) -> AuditWarning {
-    let (from, to) = (times::print(gap.from_ms), times::print(gap.to_ms));
+    let from = times::print(gap.from_ms);
+    let to = times::print(gap.to_ms);
     let (kind, text) = match gap.cause {
         Cause::Dropped => (
             Kind::Dropped,

@@ -51,7 +51,8 @@ impl Audit {
         let limit = page.limit;
         let responses = self.ask_all(view, Request::Records(filter, page));
         Box::pin(async move {
-            let (mut responses, mut found) = (responses?, AuditPage::default());
+            let mut responses = responses?;
+            let mut found = AuditPage::default();
             let mut has_more = false;
             while let Some(response) = responses.next().await {
                 found.warnings.extend(response.warnings);
@@ -77,8 +78,9 @@ impl Audit {
         let interval_ms = interval.map(times::millis);
         let responses = self.ask_all(view, Request::Summary { filter, interval_ms });
         Box::pin(async move {
-            let (mut responses, mut summary, mut warnings) =
-                (responses?, Summary::default(), Vec::new());
+            let mut responses = responses?;
+            let mut summary = Summary::default();
+            let mut warnings = Vec::new();
             while let Some(response) = responses.next().await {
                 warnings.extend(response.warnings);
                 summary.is_truncated |= response.is_truncated;
@@ -109,7 +111,8 @@ impl Audit {
         let secret = view.sealed_secret(crate::WEBHOOK_SECRET);
         let responses = self.ask_all(view, Request::Status);
         Box::pin(async move {
-            let (config, mut responses) = (config?, responses?);
+            let config = config?;
+            let mut responses = responses?;
             let origin = config.webhook.map(|webhook| validate_webhook(&webhook?));
             let mut status = AuditStatus {
                 revision: secret?.map_or(0, |row| row.revision),
@@ -140,8 +143,10 @@ impl Audit {
         };
         self.0.archive.note_departures(&map, self.now_ms());
         let nodes: Vec<Node> = map.nodes.values().cloned().collect();
-        let (rest, has_archive) = (Arc::new(Mutex::new(Rest::default())), archive::exists(view));
-        let (last_request, last_rest) = (request.clone(), Arc::clone(&rest));
+        let rest = Arc::new(Mutex::new(Rest::default()));
+        let has_archive = archive::exists(view);
+        let last_request = request.clone();
+        let last_rest = Arc::clone(&rest);
         let ask = move |node: Node| {
             let request = request.clone();
             async move {
@@ -177,7 +182,8 @@ impl Audit {
         if has_left(node) {
             return Err("it has left the cluster".to_owned());
         }
-        let (node, state) = (node.id, node.state);
+        let state = node.state;
+        let node = node.id;
         let peers = self.0.peers.as_ref().ok_or("this node is not in a cluster")?;
         let limit = match state == NodeState::NodeDown || matches!(request, Request::Status) {
             true => SHORT_CALL_TIME_MAX,

@@ -201,8 +201,10 @@ impl Summary {
 impl Sums {
     fn advice(&self, key: &Key) -> Option<String> {
         let n = self.short_reads;
-        let (recipient, share, schema, table) =
-            (key.recipient.as_ref()?, &key.share, key.schema.as_ref()?, key.table.as_ref()?);
+        let recipient = key.recipient.as_ref()?;
+        let share = &key.share;
+        let schema = key.schema.as_ref()?;
+        let table = key.table.as_ref()?;
         (n > SHORT_READS_MAX).then(|| {
             format!(
                 "recipient '{recipient}' has abandoned {n} downloads of {share}.{schema}.{table} after 8 KiB, as Spark 4.1 does \
@@ -292,7 +294,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_close_after_merging() {
-        let (mut odd, mut even) = (Histogram::default(), Histogram::default());
+        let mut odd = Histogram::default();
+        let mut even = Histogram::default();
         for ms in 1..=1_000 {
             (if ms % 2 == 0 { &mut even } else { &mut odd }).add(f64::from(ms));
         }

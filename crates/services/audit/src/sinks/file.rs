@@ -29,7 +29,8 @@ impl Deliver for FileSink {
         let batch = batch.map_err(|error| error.to_string())?;
         if !batch.lines.is_empty() {
             let path = PathBuf::from(target.replace("{node}", &audit.0.node.to_string()));
-            let (at, lines) = (path.clone(), batch.lines);
+            let at = path.clone();
+            let lines = batch.lines;
             let written = self.drives.run(&path, move || write(&at, &lines)).await;
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }

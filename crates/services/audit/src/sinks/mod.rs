@@ -49,7 +49,8 @@ pub(crate) fn start(jobs: &mut JobSet, audit: &Audit, tables: TableAccess) {
 }
 
 async fn follow<D: Deliver>(audit: Audit, mut sink: D, job: Job) {
-    let (mut configs, mut appended) = (audit.0.config.subscribe(), audit.0.appended.subscribe());
+    let mut configs = audit.0.config.subscribe();
+    let mut appended = audit.0.appended.subscribe();
     let mut n_failures = 0u32;
     loop {
         let config = configs.borrow_and_update().clone();

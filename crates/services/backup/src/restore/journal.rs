@@ -99,10 +99,8 @@ impl Entry {
         let segments = path.strip_prefix(BASE).unwrap_or_default().split('/');
         let segments: Vec<String> = segments.skip(1).map(decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let (action, detail) = (
-            record.action.as_deref().unwrap_or_default(),
-            record.detail.as_deref().unwrap_or_default(),
-        );
+        let action = record.action.as_deref().unwrap_or_default();
+        let detail = record.detail.as_deref().unwrap_or_default();
         let change = |object, name: &str, after| AccessChange {
             object,
             name: name.to_owned(),

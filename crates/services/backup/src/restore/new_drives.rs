@@ -53,7 +53,8 @@ pub fn drives_of_node(
     }
     own.sort_by_key(|(_, row)| row.label.clone());
     paths.sort();
-    let (mut drives, mut moved) = (Vec::new(), Vec::new());
+    let mut drives = Vec::new();
+    let mut moved = Vec::new();
     for (id, row) in own {
         match paths.iter().position(|path| path == Path::new(&row.label)) {
             Some(at) => drives.push((paths.remove(at), DriveId(*id))),

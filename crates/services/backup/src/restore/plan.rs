@@ -315,7 +315,8 @@ impl Plan {
     }
 
     fn mark_pending(&mut self) -> Result<(), Error> {
-        let (backup, restored_ms) = (self.backup.clone(), self.restored_ms());
+        let backup = self.backup.clone();
+        let restored_ms = self.restored_ms();
         let pending = PendingRestore { backup, plan: self.id(), restored_ms };
         self.put_setting(RESTORE_SETTING, serde_json::to_string(&pending).map_err(Error::failed)?);
         Ok(())
@@ -352,7 +353,8 @@ fn check(backup: &Summary, surveys: &[Survey]) -> Result<u64, Error> {
     let mut drives = BTreeSet::new();
     for survey in surveys {
         if survey.cluster != backup.cluster {
-            let (theirs, ours) = (backup.cluster, survey.cluster);
+            let theirs = backup.cluster;
+            let ours = survey.cluster;
             let message =
                 format!("backup {id} is of store {theirs}, but the drives belong to store {ours}");
             return Err(Error::refused(message, "choose a backup of the drives' store"));

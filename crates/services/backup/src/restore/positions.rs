@@ -39,7 +39,8 @@ impl<'a> Drives<'a> {
         surveyed: impl Iterator<Item = &'a SurveyedDrive>,
         added: &'a BTreeSet<Uuid>,
     ) -> Self {
-        let (mut usable, mut by_group) = (BTreeSet::new(), BTreeMap::<u32, Vec<_>>::new());
+        let mut usable = BTreeSet::new();
+        let mut by_group = BTreeMap::<u32, Vec<_>>::new();
         for drive in surveyed {
             if rows.get(&drive.id.0).is_some_and(|row| !is_given_up(row)) {
                 usable.insert(drive.id.0);

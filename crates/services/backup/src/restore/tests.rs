@@ -166,7 +166,8 @@ fn a_new_drive_at_the_path_of_a_missing_one_replaces_it() {
 
 #[test]
 fn a_position_without_shards_makes_room() {
-    let (two, three) = (&[(2, "/a", 8, &[][..])], &[(3, "/a", 8, &[1][..])]);
+    let two = &[(2, "/a", 8, &[][..])];
+    let three = &[(3, "/a", 8, &[1][..])];
     check(&[ONE, two, three], [(1, 0), (3, 0), (2, 0)]);
 }
 

@@ -39,7 +39,8 @@ impl Losses {
 
     pub(super) fn add_version(&mut self, item: &Item, error: &str) {
         self.add(item.path(), format!("{error} (version {:016x})", item.commit_order));
-        let (bucket, key) = (item.bucket.name.clone(), item.key.clone());
+        let bucket = item.bucket.name.clone();
+        let key = item.key.clone();
         if self.folders.len() < FOLDERS_MAX && !key.is_empty() {
             self.folders.insert((bucket, key[..key.rfind('/').unwrap_or(0)].to_owned()), key);
         } else {

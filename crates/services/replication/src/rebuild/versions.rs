@@ -39,7 +39,8 @@ fn check_encryption(bucket: &Bucket, loaded: &mut Loaded) -> Result<(), &'static
 impl Rebuild<'_> {
     /// In the order of their ids. One whose record is lost gets its name from its versions, and default settings.
     pub(super) async fn find_buckets(&self) -> Result<(Vec<Bucket>, Vec<String>)> {
-        let (mut buckets, mut lost) = (self.archive.buckets().await?, Vec::new());
+        let mut buckets = self.archive.buckets().await?;
+        let mut lost = Vec::new();
         let mut ids = self.archive.bucket_ids().await?;
         for bucket in &buckets {
             ids.remove(&bucket.row.bucket_id);
@@ -59,7 +60,8 @@ impl Rebuild<'_> {
     }
 
     async fn substitute(&self, id: u64) -> Result<Option<Bucket>> {
-        let (mut name, mut created_ms) = (None, u64::MAX);
+        let mut name = None;
+        let mut created_ms = u64::MAX;
         let mut settings = BucketSettings { is_counted: true, ..BucketSettings::default() };
         for class in CLASSES {
             let mut next = Some(Bytes::new());
@@ -112,7 +114,8 @@ impl Rebuild<'_> {
         let page = retry(|| self.archive.scan(scan).boxed()).await?;
         let probe = Probe { items: page.items.clone(), with_data: false };
         let digests = retry(|| self.standby.call(0, Call::Probe(probe.clone()))).await?.digests;
-        let (this, mut work) = (&*self, Vec::new());
+        let this = &*self;
+        let mut work = Vec::new();
         for (item, digest) in page.items.iter().zip(&digests) {
             work.push(retry(move || this.copy_version(bucket, item, digest).boxed()).boxed());
         }

@@ -60,7 +60,8 @@ impl Replication {
         if copied.buckets_revision == Some(view.buckets_revision()) {
             return Ok(());
         }
-        let (mut revisions, mut result) = (BTreeMap::new(), Ok(()));
+        let mut revisions = BTreeMap::new();
+        let mut result = Ok(());
         for (_, bucket) in buckets_of(&view)? {
             let access = view.bucket_access(&bucket.name)?;
             let revision = access.as_ref().map_or(0, |access| access.revision);
@@ -127,8 +128,8 @@ impl Run {
         name: &str,
         past: &BucketRow,
     ) -> Result<Option<BucketHandle>> {
-        let (engine, name) =
-            (&self.node.deps.engine, BucketName::new(name).map_err(Error::invalid)?);
+        let engine = &self.node.deps.engine;
+        let name = BucketName::new(name).map_err(Error::invalid)?;
         let found = match engine.bucket(&name).await {
             Err(EngineError::NoSuchBucket { .. }) => None,
             found => Some(found.map_err(of_engine)?),
@@ -162,7 +163,8 @@ impl Run {
         if access != BucketAccessRow::default()
             && self.node.view().await?.bucket_access(name.as_str())?.is_none()
         {
-            let (name, bucket_id) = (name.to_string(), bucket.id.0);
+            let name = name.to_string();
+            let bucket_id = bucket.id.0;
             let put =
                 PutBucketAccess { name, bucket_id, access: Some(access), based_on: basis_absent() };
             self.node.propose(command::Kind::PutBucketAccess(put)).await?;

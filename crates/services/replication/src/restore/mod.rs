@@ -133,7 +133,8 @@ impl Replication {
     }
 
     async fn new_record(&self, spec: api::RestoreSpec, user: String) -> Result<Record> {
-        let (view, started_ms) = (self.view().await?, self.now_ms());
+        let view = self.view().await?;
+        let started_ms = self.now_ms();
         let at_ms = source::parse_time(&spec.at, started_ms)?;
         check_spec(&spec, at_ms)?;
         if let Some(copy) = &spec.copy {
@@ -161,7 +162,8 @@ impl Replication {
     }
 
     async fn run_of(self: &Arc<Self>, record: &Record) -> Result<Run> {
-        let (view, spec) = (self.view().await?, record.spec.clone());
+        let view = self.view().await?;
+        let spec = record.spec.clone();
         if view.is_read_only() {
             return Err(read_only());
         }
@@ -169,7 +171,9 @@ impl Replication {
             Some(name) => Some(self.replica(&view, name)?.value),
             None => spec.copy.as_ref().map(ReplicaConfig::of).transpose()?,
         };
-        let (node, current_ms, epoch) = (Arc::clone(self), record.current_ms, view.site()?.epoch);
+        let node = Arc::clone(self);
+        let current_ms = record.current_ms;
+        let epoch = view.site()?.epoch;
         let source: Box<dyn Source> = match config {
             Some(copy) if copy.location.is_some() => Box::new(Archive::new(self, &copy, u64::MAX)?),
             config => {
@@ -263,7 +267,8 @@ impl Replication {
 
     pub fn cancel_restore<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let (stored, status) = (self.stored_restore(id).await?, self.restore_status(id).await?);
+            let stored = self.stored_restore(id).await?;
+            let status = self.restore_status(id).await?;
             if status.state != RestoreState::Running {
                 return Err(Error::conflict(
                     format!("the restore has ended: {}", status.state),

@@ -137,7 +137,8 @@ impl Run {
     }
 
     pub(super) fn fail(&self, name: impl Display, error: &Error) {
-        let (name, error) = (name.to_string(), error.to_string());
+        let name = name.to_string();
+        let error = error.to_string();
         tracing::warn!(restore = self.id, dry_run = self.spec.dry_run, name, error, "not restored");
         self.report(|report| {
             report.failed += 1;
@@ -228,9 +229,11 @@ impl Run {
         let target = Box::pin(self.target(&to.bucket, &bucket.row)).await?;
         let is_new =
             is_missing || target.as_ref().is_none_or(|own| own.created.0 > self.started_ms);
-        let (source, created_ms) = (BucketRef::from(&bucket), bucket.listed_ms);
+        let source = BucketRef::from(&bucket);
+        let created_ms = bucket.listed_ms;
         let ids = bucket.row.settings.unwrap_or_default().keys.into_iter().map(|key| key.id);
-        let (keys, failed) = (ids.zip(bucket.keys).collect(), Mutex::new(Some(BTreeSet::new())));
+        let keys = ids.zip(bucket.keys).collect();
+        let failed = Mutex::new(Some(BTreeSet::new()));
         let shared = tables::SharedFolders::default();
         Ok(Area { from, to, source, target, is_new, created_ms, keys, erasures, failed, shared })
     }
@@ -244,7 +247,9 @@ impl Run {
                 && (row.at_ms >= self.at_ms || self.at_ms == LATEST)
         });
         for row in rows.iter().filter(|_| self.at_ms != LATEST) {
-            let (bucket, prefix, at) = (&row.bucket, &row.prefix, time(row.at_ms));
+            let bucket = &row.bucket;
+            let prefix = &row.prefix;
+            let at = time(row.at_ms);
             self.note(format!("What was erased of {bucket}/{prefix} at {at} is not restored."));
         }
         let Some(replica) = self.spec.from.as_ref().filter(|_| !rows.is_empty()) else {
@@ -263,7 +268,8 @@ impl Run {
 
     /// Restores everything but Delta logs, and returns the source's folders that have one.
     pub(super) async fn copy_all(&self, area: &Area) -> Result<BTreeSet<String>> {
-        let (mut roots, mut has_pointers) = (BTreeSet::new(), false);
+        let mut roots = BTreeSet::new();
+        let mut has_pointers = false;
         for is_second in [false, true] {
             let mut next = (!is_second || has_pointers).then(Bytes::new);
             while let Some(cursor) = next {

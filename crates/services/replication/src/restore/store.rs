@@ -290,7 +290,8 @@ impl Replication {
 
     /// The bucket that had the name then, if this store knows all that it held.
     async fn exact_bucket(&self, name: &str, at_ms: u64, current_ms: u64) -> Result<BucketHandle> {
-        let (engine, view) = (&self.deps.engine, self.view().await?);
+        let engine = &self.deps.engine;
+        let view = self.view().await?;
         let live = BucketName::new(name).map_err(Error::invalid)?;
         let no_bucket = || {
             Error::new(
@@ -369,7 +370,8 @@ impl Replication {
             None => view.bucket_access(&name)?,
         };
         (row.name, row.bucket_id) = (name, row.bucket_id.wrapping_sub(view.site()?.bucket_offset));
-        let (settings, mut keys) = (row.settings.get_or_insert_default(), Vec::new());
+        let settings = row.settings.get_or_insert_default();
+        let mut keys = Vec::new();
         // A standby's own row may be narrower than the primary's ever was.
         bucket::attach_access(settings, access.filter(|_| !view.is_read_only()));
         for key in &settings.keys {

@@ -57,7 +57,8 @@ fn folder(path: &str) -> String {
 /// Where the table that a restore names was, and where it goes.
 pub(super) async fn locate(run: &Run) -> Result<(Place, Place)> {
     let path = Place::parse(&run.spec.path)?;
-    let (bucket, name) = (path.bucket.as_str(), run.spec.table.as_deref().unwrap_or_default());
+    let bucket = path.bucket.as_str();
+    let name = run.spec.table.as_deref().unwrap_or_default();
     if !path.prefix.is_empty() {
         let remedy = "pass WAREHOUSE --table NAMESPACE/TABLE, or BUCKET --table FOLDER";
         return Err(Error::new("InvalidArgument", "a table needs its bucket alone", remedy));
@@ -118,7 +119,8 @@ impl<'a> Tables<'a> {
     }
 
     fn is_in_place(&self) -> bool {
-        let (from, to) = (&self.area.from, &self.area.to);
+        let from = &self.area.from;
+        let to = &self.area.to;
         (&from.bucket, &from.prefix) == (&to.bucket, &to.prefix)
     }
 

@@ -36,7 +36,8 @@ fn is_same(live: &ObjectVersion, past: &ObjectVersion, sse: Option<&Option<Sse>>
         }
         false => live.etag == past.etag,
     };
-    let (has, had) = (protection(live), protection(past));
+    let has = protection(live);
+    let had = protection(past);
     has_same_bytes
         && (live.size, &live.headers, &live.user_metadata, &live.tags)
             == (past.size, &past.headers, &past.user_metadata, &past.tags)
@@ -131,7 +132,8 @@ impl Run {
         let Some(target) = &area.target else {
             return area.check_erasures(item).map(|()| Copied::Created);
         };
-        let (engine, bucket) = (&self.node.deps.engine, &self.refreshed(target).await?);
+        let engine = &self.node.deps.engine;
+        let bucket = &self.refreshed(target).await?;
         let live = match engine.recovery_record(bucket, key.as_str()).await {
             Err(EngineError::NoSuchKey { .. }) => None,
             live => Some(live.map_err(of_engine)?),
@@ -254,7 +256,8 @@ mod tests {
     #[test]
     fn the_last_copy_of_a_newer_write_goes_only_when_asked() {
         let last = Removal::default();
-        let (kept, asked) = (Removal { is_kept: true, ..last }, Removal { is_asked: true, ..last });
+        let kept = Removal { is_kept: true, ..last };
+        let asked = Removal { is_asked: true, ..last };
         for (removal, is_allowed) in [
             (last, false),
             (kept, true),
@@ -278,8 +281,10 @@ mod tests {
             }),
             ..ObjectVersion::default()
         };
-        let (plain, managed) = (ObjectVersion::default(), with(EncryptionMode::SseS3, ""));
-        let (own, other) = (with(EncryptionMode::SseC, "a"), with(EncryptionMode::SseC, "b"));
+        let plain = ObjectVersion::default();
+        let managed = with(EncryptionMode::SseS3, "");
+        let own = with(EncryptionMode::SseC, "a");
+        let other = with(EncryptionMode::SseC, "b");
         assert!(is_same(&own, &own, Some(&None)));
         assert!(is_same(&managed, &plain, Some(&Some(Sse::S3))));
         assert!(!is_same(&plain, &managed, Some(&Some(Sse::S3))));

@@ -160,7 +160,8 @@ impl Session<'_> {
             item,
         };
         if !is_known {
-            let (replica, item) = (self.link.config.name(), new.describe());
+            let replica = self.link.config.name();
+            let item = new.describe();
             tracing::warn!(replica, item, "setting aside what can't be replicated");
         }
         if !self.checkpoint.ledger.add(new) {
@@ -200,7 +201,8 @@ impl Session<'_> {
     }
 
     fn is_retry_due(&self) -> bool {
-        let (mut memory, now) = (self.link.memory.lock(), Instant::now());
+        let mut memory = self.link.memory.lock();
+        let now = Instant::now();
         let pause = match memory.retry {
             _ if self.checkpoint.ledger.set_aside.is_empty() => {
                 memory.retry = None;

@@ -73,8 +73,9 @@ impl Session<'_> {
         if horizon == 0 {
             return Ok(items);
         }
-        let (found, mut kept, mut gaps) =
-            (self.node.find(&items).await?, Vec::new(), BTreeMap::new());
+        let found = self.node.find(&items).await?;
+        let mut kept = Vec::new();
+        let mut gaps = BTreeMap::new();
         for (item, own) in items.into_iter().zip(found) {
             if !item.is_put() || !is_dead(&own, horizon) {
                 kept.push(item);

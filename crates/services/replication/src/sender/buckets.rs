@@ -35,7 +35,9 @@ impl Session<'_> {
         self.checkpoint.ledger.set_aside.retain(|one| {
             !one.item.is_removal() || theirs.get(&one.item.bucket.name) == Some(&one.item.bucket)
         });
-        let (sent, mut wanted, mut replaced) = (self.buckets_sent(), Vec::new(), Vec::new());
+        let sent = self.buckets_sent();
+        let mut wanted = Vec::new();
+        let mut replaced = Vec::new();
         for (bucket, row) in buckets_of(view)? {
             if !self.config().includes(&bucket.name) {
                 continue;
@@ -86,7 +88,8 @@ impl Session<'_> {
             free.push((if is_there { Extent::Settings } else { Extent::Bucket }, bucket));
         }
         for some in free.chunks(BUCKETS_AT_ONCE) {
-            let (mut work, mut first) = (Vec::new(), Ok(()));
+            let mut work = Vec::new();
+            let mut first = Ok(());
             for (_, bucket) in some {
                 work.push(self.send_bucket(bucket).map(Ok).boxed());
             }

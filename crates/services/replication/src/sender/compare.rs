@@ -166,7 +166,8 @@ impl Session<'_> {
         names.extend(unfinished.unwrap_or_default().only.names);
         tracing::info!(replica = self.link.config.name(), buckets = ?names, "comparing buckets with a replica");
         let heads = self.node.logs.heads(&self.node.view().await?).await?;
-        let (last_order, since_ms) = (self.align_orders(&heads).await?, since_ms.unwrap_or(0));
+        let last_order = self.align_orders(&heads).await?;
+        let since_ms = since_ms.unwrap_or(0);
         let only = Selection { names };
         self.checkpoint.comparison =
             Some(Comparison { last_order, only, is_new, since_ms, ..Comparison::default() });
@@ -246,7 +247,8 @@ impl Session<'_> {
             at.buckets_revision = view.buckets_revision();
             if is_full {
                 Box::pin(self.drop_early(gone)).await?;
-                let (pass, last_order) = (Pass::PruneData.into(), u64::MAX);
+                let pass = Pass::PruneData.into();
+                let last_order = u64::MAX;
                 let early =
                     Comparison { pass, last_order, only: at.only.clone(), ..Comparison::default() };
                 self.checkpoint.ledger.pruning.get_or_insert(early);
@@ -271,7 +273,8 @@ impl Session<'_> {
 
     /// Returns whether the pass has ended.
     async fn compare_slice(&mut self, buckets: &[BucketRef], at: &mut Comparison) -> Result<bool> {
-        let (until, mut listed) = (Instant::now() + SLICE, Vec::new());
+        let until = Instant::now() + SLICE;
+        let mut listed = Vec::new();
         while let Some(place) = buckets.iter().position(|bucket| bucket.name >= at.bucket) {
             let bucket = &buckets[place];
             if Instant::now() >= until && listed.is_empty() {
@@ -303,8 +306,8 @@ impl Session<'_> {
 
     /// A page of the replica's listing of the first bucket; if that is its first, also those of the next buckets.
     async fn list_from(&self, scan: &Scan, buckets: &[BucketRef]) -> Result<Vec<Response>> {
-        let (n_scans, mut work) =
-            (if scan.cursor.is_empty() { SCANS_AT_ONCE } else { 1 }, Vec::new());
+        let n_scans = if scan.cursor.is_empty() { SCANS_AT_ONCE } else { 1 };
+        let mut work = Vec::new();
         for bucket in buckets.iter().take(n_scans) {
             work.push(
                 self.call(Call::Scan(Scan { bucket: bucket.clone(), ..scan.clone() })).boxed(),

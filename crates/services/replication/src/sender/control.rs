@@ -20,7 +20,8 @@ pub(crate) fn changed_keys(
     lane: Lane,
     mut after: u64,
 ) -> Result<Option<BTreeSet<Bytes>>> {
-    let (log, mut keys) = (view.counters().log.unwrap_or_default(), BTreeSet::new());
+    let log = view.counters().log.unwrap_or_default();
+    let mut keys = BTreeSet::new();
     if !(log.trimmed..=log.last).contains(&after) {
         return Ok(None);
     }
@@ -45,7 +46,8 @@ pub(crate) async fn differing_keys(
     target: &dyn Target,
     lane: Lane,
 ) -> Result<BTreeSet<Bytes>> {
-    let (mut theirs, mut after) = (BTreeMap::new(), Bytes::new());
+    let mut theirs = BTreeMap::new();
+    let mut after = Bytes::new();
     loop {
         let page = target.call(0, Call::RowDigests(RowPage { lane: lane.into(), after })).await?;
         theirs.extend(page.rows.into_iter().map(|row| (row.key, row.value)));

@@ -74,11 +74,14 @@ impl Session<'_> {
         if buckets.is_empty() {
             return Ok(());
         }
-        let (logs, view) = (&self.node.logs, self.node.view().await?);
-        let (offset, end) = (view.site()?.bucket_offset, logs.heads(&view).await?.positions());
+        let logs = &self.node.logs;
+        let view = self.node.view().await?;
+        let offset = view.site()?.bucket_offset;
+        let end = logs.heads(&view).await?.positions();
         // Commit orders follow the time only within a group.
         for (group, last) in end {
-            let (from, mut open) = (self.checkpoint.deletes.clone(), buckets.clone());
+            let from = self.checkpoint.deletes.clone();
+            let mut open = buckets.clone();
             let sent = self.checkpoint.data.get(&group).copied().unwrap_or(0);
             let mut reader = Reader::new(logs, from, Positions::from([(group, last)]));
             while !open.is_empty()

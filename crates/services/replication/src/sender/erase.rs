@@ -9,7 +9,8 @@ use lakeport_proto::control::{ErasureRow, Purge};
 impl Session<'_> {
     /// An erasure waits until the replica has every removal before it. Otherwise that would retain them afterwards.
     pub(super) async fn send_erasures(&mut self) -> Result<()> {
-        let (id, rows) = (self.id().to_owned(), self.node.recent_view().await?.erasures(0)?);
+        let id = self.id().to_owned();
+        let rows = self.node.recent_view().await?.erasures(0)?;
         // A standby purges in order, so a round asks only until it finds an erasure that is not purged.
         let mut asks = true;
         for row in rows {
@@ -34,7 +35,8 @@ impl Session<'_> {
                 left: Vec::new(),
                 ..row
             };
-            let (mut next, mut is_purged) = (Some(Bytes::new()), false);
+            let mut next = Some(Bytes::new());
+            let mut is_purged = false;
             while let Some(cursor) = next {
                 let response = self.call(Call::Erase(Erase { row: row.clone(), cursor })).await?;
                 next = Some(response.next).filter(|next| !next.is_empty());

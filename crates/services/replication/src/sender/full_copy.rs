@@ -26,7 +26,8 @@ impl Session<'_> {
         if self.lane == Lane::Access || self.config().location.is_none() {
             return self.cover().await;
         }
-        let (began, mut at) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut at = None;
         loop {
             let mut written = self.cover().await;
             if written.is_ok() && self.checkpoint.source == self.source {
@@ -57,8 +58,8 @@ impl Session<'_> {
                 item.action() == Action::Remove
                     && (item.is_retained() || item.class() == VersionClass::Data)
             });
-            let (target, probe) =
-                (&self.link.target, Probe { items: items.clone(), with_data: false });
+            let target = &self.link.target;
+            let probe = Probe { items: items.clone(), with_data: false };
             let mut theirs = target.call(0, Call::Probe(probe)).await?.digests.into_iter();
             items.retain(|_| theirs.next().is_some_and(|digest| !digest.is_empty()));
             if !items.is_empty() {

@@ -280,7 +280,8 @@ impl Session<'_> {
         let Some(order) = held.filter(|_| self.lane == Lane::Catalog) else {
             return Ok(());
         };
-        let (logs, view) = (&self.node.logs, self.node.view().await?);
+        let logs = &self.node.logs;
+        let view = self.node.view().await?;
         for group in logs.heads(&view).await?.0.into_keys() {
             logs.0.propose_index(IndexGroupId(group), raise_order(order)).await?;
         }

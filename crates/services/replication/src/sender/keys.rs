@@ -48,7 +48,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn resend_keys(&self) -> Result<()> {
-        let (checks, now) = (&self.link.keys.0, Instant::now());
+        let checks = &self.link.keys.0;
+        let now = Instant::now();
         if !checks.lock().has_started {
             let mut all = buckets_of(&self.node.view().await?)?;
             all.retain(|(bucket, _)| self.config().includes(&bucket.name));
@@ -60,7 +61,8 @@ impl Session<'_> {
             checks.lock().due.values().filter(|(at, _)| *at <= now).cloned().collect();
         due.sort_by_key(|(at, _)| *at);
         for (_, bucket) in due.into_iter().take(BUCKETS_MAX) {
-            let (id, result) = (bucket.id, Box::pin(self.confirm_keys(&bucket)).await?);
+            let id = bucket.id;
+            let result = Box::pin(self.confirm_keys(&bucket)).await?;
             let mut checks = checks.lock();
             checks.errors.remove(&id);
             match result {

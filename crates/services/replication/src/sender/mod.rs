@@ -73,7 +73,8 @@ pub(crate) fn source_of(view: &ControlView, config: &ReplicaConfig) -> Result<By
 
 impl Replication {
     pub(crate) fn link(&self, view: &ControlView, name: &str) -> Result<Arc<Link>> {
-        let (config, epoch) = (self.replica(view, name)?, view.site()?.epoch);
+        let config = self.replica(view, name)?;
+        let epoch = view.site()?.epoch;
         let mut links = self.links.lock();
         links.retain(|_, link| matches!(view.sealed_secret(&link.config.id), Ok(Some(_))));
         if let Some(link) = links

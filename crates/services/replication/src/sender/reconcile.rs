@@ -28,7 +28,8 @@ impl Session<'_> {
         if self.flow.has_caught_up || asked.is_empty() {
             return Ok(items);
         }
-        let (found, mut arrived) = (self.node.find(&asked).await?, Vec::new());
+        let found = self.node.find(&asked).await?;
+        let mut arrived = Vec::new();
         let theirs =
             self.call(Call::Probe(Probe { items: asked, with_data: false })).await?.digests;
         for (own, theirs) in found.into_iter().zip(theirs) {
@@ -47,7 +48,8 @@ impl Session<'_> {
         items: Vec<Item>,
         with_data: bool,
     ) -> Result<(Vec<Item>, Vec<Own>)> {
-        let (mut missing, mut different) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut different = Vec::new();
         if items.is_empty() {
             return Ok((missing, different));
         }

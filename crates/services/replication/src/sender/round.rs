@@ -226,9 +226,11 @@ impl Session<'_> {
     }
 
     async fn cut(&mut self) -> Result<Cut> {
-        let (logs, horizon) = (&self.node.logs, self.horizon().await?);
+        let logs = &self.node.logs;
+        let horizon = self.horizon().await?;
         for _ in 0..CUT_ATTEMPTS {
-            let (began_ms, before) = (self.node.now_ms(), self.node.view().await?);
+            let began_ms = self.node.now_ms();
+            let before = self.node.view().await?;
             let deletes = logs.heads(&before).await?.positions();
             let view = self.node.view().await?;
             let pointers = logs.heads(&before).await?.positions();
@@ -244,7 +246,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn round(&mut self) -> Result<()> {
-        let (is_full, obsolete) = (self.is_full(), self.obsolete().await?);
+        let is_full = self.is_full();
+        let obsolete = self.obsolete().await?;
         let cut = self.cut().await?;
         self.narrow_access().await?;
         let view = &cut.view;
@@ -289,7 +292,8 @@ impl Session<'_> {
         if !self.checkpoint.lacks_removals() {
             self.release_access().await?;
         }
-        let (name, position) = (self.id().to_owned(), self.state.position);
+        let name = self.id().to_owned();
+        let position = self.state.position;
         self.node.logs.advance(&name, &heads.positions_of(&name), &self.checkpoint.deletes).await?;
         if !view.cursors()?.iter().any(|cursor| cursor.name == name && cursor.position >= position)
         {
@@ -372,8 +376,10 @@ impl Session<'_> {
         phase: Phase,
         changes: Vec<Change>,
     ) -> Result<(BTreeMap<u64, BucketRef>, Vec<Item>)> {
-        let (offset, mut included) = (view.site()?.bucket_offset, BTreeMap::new());
-        let (mut buckets, mut items) = (BTreeMap::new(), Vec::new());
+        let offset = view.site()?.bucket_offset;
+        let mut included = BTreeMap::new();
+        let mut buckets = BTreeMap::new();
+        let mut items = Vec::new();
         for change in changes {
             let is_included = match included.get(&change.bucket_id) {
                 Some(known) => *known,

@@ -68,7 +68,8 @@ impl Saturation {
     /// Returns how long it has paused, which is at most `allowed`.
     pub(super) async fn pause(&self, allowed: Duration, n_uploads: impl Fn() -> usize) -> Duration {
         let many = UPLOADS_PER_CPU * tokio::runtime::Handle::current().metrics().num_workers();
-        let (began, mut paused) = (Instant::now(), Duration::ZERO);
+        let began = Instant::now();
+        let mut paused = Duration::ZERO;
         while paused + WINDOW <= allowed
             && n_uploads() >= many
             && self.may_be_saturated(Instant::now(), Ticks::read)
@@ -85,7 +86,8 @@ impl Saturation {
         if let Some((_, _, known)) = last.filter(|(at, ..)| now < *at + WINDOW) {
             return known;
         }
-        let (ticks, recent) = (read(), last.filter(|(at, ..)| now < *at + WINDOW_MAX));
+        let ticks = read();
+        let recent = last.filter(|(at, ..)| now < *at + WINDOW_MAX);
         let result = recent.is_none_or(|(_, before, _)| ticks.is_saturated_since(before));
         *last = Some((now, ticks, result));
         result
@@ -108,7 +110,8 @@ mod tests {
 
     #[test]
     fn the_last_window_decides() {
-        let (saturation, start) = (Saturation::default(), Instant::now());
+        let saturation = Saturation::default();
+        let start = Instant::now();
         let readings = [
             (0, 0, 0, true),
             (200, 10, 20, false),

@@ -36,7 +36,8 @@ const BURST: Duration = Duration::from_millis(100);
 const BODY_BYTES_MAX: u64 = 5 << 30;
 
 fn batches(items: Vec<Item>) -> Vec<Vec<Item>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<Item>>::new(), 0);
+    let mut batches = Vec::<Vec<Item>>::new();
+    let mut bytes = 0;
     for item in items {
         let size = if item.is_put() { item.size } else { 0 };
         bytes += size;
@@ -71,9 +72,11 @@ impl Session<'_> {
             return Ok(());
         }
         self.cover().await?;
-        let (items, nodes) = (self.skip_arrived(items).await?, self.nodes().await?);
+        let items = self.skip_arrived(items).await?;
+        let nodes = self.nodes().await?;
         // The items of a batch that has failed go alone, which tells the bad ones.
-        let (mut together, mut alone) = (Vec::new(), Vec::new());
+        let mut together = Vec::new();
+        let mut alone = Vec::new();
         let group = |items| match is_ordered {
             true => lanes(BATCHES_PER_NODE * nodes.len(), items, |item: &Item| {
                 pointer_folder(&item.key).unwrap_or_default()
@@ -106,7 +109,8 @@ impl Session<'_> {
         nodes: &[NodeId],
         is_ordered: bool,
     ) -> Result<()> {
-        let (mut errors, mut is_set_aside) = (Vec::new(), false);
+        let mut errors = Vec::new();
+        let mut is_set_aside = false;
         for (items, error) in Box::pin(self.run_batches(batches, nodes, is_ordered)).await {
             match <[Item; 1]>::try_from(items) {
                 _ if !is_about_item(&error) => errors.push(error),
@@ -138,8 +142,10 @@ impl Session<'_> {
     ) -> Vec<(Vec<Item>, Error)> {
         let bandwidth =
             self.config().bandwidth.div_ceil(nodes.len().min(batches.len()).max(1) as u64);
-        let (mut waiting, mut running) = (batches.into_iter().enumerate(), FuturesUnordered::new());
-        let (mut failed, mut n_in_a_row) = (Vec::new(), 0);
+        let mut waiting = batches.into_iter().enumerate();
+        let mut running = FuturesUnordered::new();
+        let mut failed = Vec::new();
+        let mut n_in_a_row = 0;
         loop {
             while running.len() + n_in_a_row < BATCHES_PER_NODE * nodes.len()
                 && let Some((at, items)) = waiting.next()
@@ -208,7 +214,8 @@ impl Replication {
             metrics::counter!("lakeport_replication_paused_batches_total", "replica" => transfer.replica.clone()).increment(1);
         }
         let link = self.link(&self.view().await?, &transfer.replica)?;
-        let (found, mut items) = (self.find(&transfer.items).await?, Vec::new());
+        let found = self.find(&transfer.items).await?;
+        let mut items = Vec::new();
         for (mut item, version) in transfer.items.into_iter().zip(found) {
             item.object = version.object;
             match (item.action(), &mut item.object) {
@@ -244,10 +251,8 @@ impl Replication {
             }
             items.push(item);
         }
-        let (n_items, bytes) = (
-            items.len() as u64,
-            items.iter().filter(|item| item.is_put()).map(|item| item.size).sum(),
-        );
+        let n_items = items.len() as u64;
+        let bytes = items.iter().filter(|item| item.is_put()).map(|item| item.size).sum();
         let reread = items.iter().map(|item| match item.resume_at > Some(0) {
             _ if item.rewrites => item.size,
             true => item.size.min(BODY_BYTES_MAX),
@@ -297,7 +302,8 @@ impl Pacer {
             self.fault.get_or_init(|| error.clone());
         })?;
         for body in std::mem::take(&mut loaded.bodies) {
-            let (fault, path) = (Arc::clone(&self.fault), loaded.item.path());
+            let fault = Arc::clone(&self.fault);
+            let path = loaded.item.path();
             loaded.bodies.push(Box::pin(body.inspect_err(move |error| {
                 fault.get_or_init(|| read_fault(error).about(&path));
             })));
@@ -311,7 +317,8 @@ impl Pacer {
     }
 
     fn wait(&self, bytes: usize) -> tokio::time::Sleep {
-        let (mut next, now) = (self.link.next_send.lock(), Instant::now());
+        let mut next = self.link.next_send.lock();
+        let now = Instant::now();
         *next = (*next).max(now.checked_sub(BURST).unwrap_or(now))
             + Duration::from_secs_f64(bytes as f64 / self.bandwidth as f64);
         tokio::time::sleep_until(*next)

@@ -26,7 +26,9 @@ impl Standby<'_> {
     }
 
     pub(super) async fn put_bucket(&self, session: u64, bucket: Bucket) -> Result<()> {
-        let (node, wanted, mut row) = (self.node, BucketRef::from(&bucket), bucket.row);
+        let node = self.node;
+        let wanted = BucketRef::from(&bucket);
+        let mut row = bucket.row;
         let name = BucketName::new(&row.name).map_err(Error::invalid)?;
         // A sealed bucket is empty and accepts nothing, so its interrupted deletion has to end first.
         if let Some(own) = find_bucket(&node.view().await?, &wanted)?

@@ -57,7 +57,8 @@ impl Replication {
         batch: Batch,
         frames: Frames,
     ) -> Result<()> {
-        let (node, (respond, response)) = (Arc::clone(self), oneshot::channel());
+        let node = Arc::clone(self);
+        let (respond, response) = oneshot::channel();
         tokio::spawn(async move {
             let frames = Arc::new(Mutex::new(frames));
             let items = items(Arc::clone(&frames), batch.n_items);
@@ -187,7 +188,8 @@ fn items(frames: Arc<Mutex<Frames>>, n_items: u64) -> Items {
 async fn next_item(frames: Arc<Mutex<Frames>>) -> Result<Loaded> {
     let mut frames = frames.lock_owned().await;
     let mut item: Item = frames.message("item").await?;
-    let (mut sizes, mut bodies) = (item.body_sizes(), Vec::new());
+    let mut sizes = item.body_sizes();
+    let mut bodies = Vec::new();
     let mut skipped = item.resume_at.unwrap_or(0);
     for size in &mut sizes {
         (*size, skipped) = (size.saturating_sub(skipped), skipped.saturating_sub(*size));

@@ -30,7 +30,8 @@ pub(crate) fn checkpoint_of(site: &SiteRow) -> Checkpoint {
 impl Standby<'_> {
     async fn state(&self, lane: i32) -> Result<Response> {
         let view = self.node.view().await?;
-        let (site, lane) = (view.site()?, Lane::try_from(lane).unwrap_or_default());
+        let site = view.site()?;
+        let lane = Lane::try_from(lane).unwrap_or_default();
         let mut response = Response { checkpoint: checkpoint_of(&site), ..Response::default() };
         response.timeline = Some(Box::new(Box::pin(self.timeline(&view, lane)).await?));
         if lane == Lane::Catalog && self.has_lost(&response.checkpoint).await? {
@@ -132,7 +133,8 @@ impl Standby<'_> {
 impl Target for Standby<'_> {
     async fn call(&self, session: u64, call: Call) -> Result<Response> {
         self.check_not_restarted(session)?;
-        let (node, mut response) = (self.node, Response::default());
+        let node = self.node;
+        let mut response = Response::default();
         match call {
             Call::Ping(()) => {}
             Call::State(lane) => response = self.state(lane).await?,

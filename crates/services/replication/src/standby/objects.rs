@@ -62,7 +62,8 @@ pub(super) fn refusal(error: lakeport_object::Error) -> Error {
 
 impl Standby<'_> {
     pub(super) async fn write(&self, item: &Item, origin: Option<Origin>) -> Result<Write<'_>> {
-        let (bucket, key) = (self.handle(&item.bucket).await?, item.key.clone());
+        let bucket = self.handle(&item.bucket).await?;
+        let key = item.key.clone();
         Ok(Write { node: self.node, bucket, key, origin, resume_at: item.resume_at })
     }
 
@@ -204,7 +205,8 @@ impl Write<'_> {
                 ..CommitVersion::default()
             })
         };
-        let (crc64nvme, from) = (object.has_crc64nvme.then_some(object.crc64nvme), self.resume_at);
+        let crc64nvme = object.has_crc64nvme.then_some(object.crc64nvme);
+        let from = self.resume_at;
         self.store(object, Incoming { number: 0, body, bytes, crc64nvme, from }, &make).await
     }
 
@@ -215,8 +217,10 @@ impl Write<'_> {
         parts: Vec<Part>,
         mut bodies: Vec<BodyStream>,
     ) -> Result<()> {
-        let (bucket_id, range_epoch) = (self.bucket.id.0, INITIAL_RANGE_EPOCH);
-        let (mut named, mut skipped) = (Vec::with_capacity(parts.len()), self.resume_at);
+        let bucket_id = self.bucket.id.0;
+        let range_epoch = INITIAL_RANGE_EPOCH;
+        let mut named = Vec::with_capacity(parts.len());
+        let mut skipped = self.resume_at;
         let mut n_stored = 0;
         if skipped > Some(0) {
             let engine = &self.node.deps.engine;
@@ -236,8 +240,8 @@ impl Write<'_> {
                 let make = |stored| {
                     self.part_command(upload_id, Part { body: Some(stored), ..part.clone() })
                 };
-                let (number, crc64nvme) =
-                    (part.number, part.has_crc64nvme.then_some(part.crc64nvme));
+                let number = part.number;
+                let crc64nvme = part.has_crc64nvme.then_some(part.crc64nvme);
                 self.store(&object, Incoming { number, body, bytes, crc64nvme, from }, &make)
                     .await?;
             }

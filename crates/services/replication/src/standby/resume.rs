@@ -30,7 +30,8 @@ pub(super) type Tag = [u8; 8];
 
 /// `object` has no body. `part` is `None` for a multipart object's own upload, and 0 for the pieces of a single body.
 pub(super) fn tag_of(object: &ObjectVersion, part: Option<u32>) -> Tag {
-    let (mut hasher, mut tag) = (blake3::Hasher::new(), Tag::default());
+    let mut hasher = blake3::Hasher::new();
+    let mut tag = Tag::default();
     hasher.update(&part.unwrap_or(u32::MAX).to_be_bytes()).update(&object.encode_to_vec());
     hasher.finalize_xof().fill(&mut tag);
     tag
@@ -39,7 +40,8 @@ pub(super) fn tag_of(object: &ObjectVersion, part: Option<u32>) -> Tag {
 /// The pieces that follow each other from the first byte on and begin before `end`, and their size. A piece's ETag is its
 /// offset, because a delayed request may have replaced the one before it.
 fn chain(mut pieces: Vec<Part>, end: u64) -> (Vec<Part>, u64) {
-    let (mut n_pieces, mut size) = (0, 0);
+    let mut n_pieces = 0;
+    let mut size = 0;
     for piece in &pieces {
         if size >= end || piece.etag != size.to_string() {
             break;
@@ -85,7 +87,8 @@ impl Standby<'_> {
     pub(super) async fn resume_at(&self, item: Item) -> Result<u64> {
         let write = self.write(&item, None).await?;
         let object = ObjectVersion { body: None, ..item.object.unwrap_or_default() };
-        let (mut at, mut number) = (0, 0);
+        let mut at = 0;
+        let mut number = 0;
         if !item.parts.is_empty() {
             let mut there = write.parts(tag_of(&object, None)).await?.into_iter();
             for part in &item.parts {
@@ -103,7 +106,9 @@ impl Standby<'_> {
 
     /// The recovery window outlasts the checkpoint, which ends with a promotion.
     pub(super) async fn note_gap(&self, gap: Gap) -> Result<()> {
-        let (from, to, mut work) = (TimestampMs(gap.from_ms), TimestampMs(gap.to_ms), Vec::new());
+        let from = TimestampMs(gap.from_ms);
+        let to = TimestampMs(gap.to_ms);
+        let mut work = Vec::new();
         for (bucket, _) in buckets_of(&self.node.view().await?)? {
             if gap.bucket.as_ref().is_none_or(|only| *only == bucket) {
                 let note = async move {
@@ -182,8 +187,8 @@ impl Write<'_> {
         body: StoredBody<'_>,
         make: &(dyn Fn(part::Body) -> Command + Sync),
     ) -> Result<()> {
-        let (engine, StoredBody { key, storage_class, size, crc64nvme, bytes }) =
-            (&self.node.deps.engine, body);
+        let engine = &self.node.deps.engine;
+        let StoredBody { key, storage_class, size, crc64nvme, bytes } = body;
         let with = |bytes| StoredBody { key, storage_class, size, crc64nvme, bytes };
         let rest = with(until_interrupted(bytes));
         let arrived = engine.receive_stored(&self.bucket, rest).await.map_err(refusal)?;

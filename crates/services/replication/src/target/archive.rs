@@ -244,7 +244,8 @@ impl Archive {
             }
         };
         let work = names.iter().map(|name| read(name.as_str()).boxed()).collect();
-        let (mut messages, mut damaged) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut damaged = Vec::new();
         for (read, name) in run_all(ITEMS_AT_ONCE, work).await?.into_iter().zip(&names) {
             match read {
                 Ok(message) => messages.extend(message),
@@ -261,8 +262,8 @@ impl Archive {
 
     /// Of all buckets that have a record, or versions.
     pub(crate) async fn bucket_ids(&self) -> Result<BTreeSet<u64>> {
-        let (mut names, mut after) =
-            (self.list_messages("buckets", "", usize::MAX).await?, String::new());
+        let mut names = self.list_messages("buckets", "", usize::MAX).await?;
+        let mut after = String::new();
         while let Some(name) = self.list("records", &after, 1).await?.pop() {
             after = format!("records/{}/z", name.split('/').nth(1).unwrap_or_default())
                 .max(name.clone());

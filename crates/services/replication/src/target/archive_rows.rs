@@ -37,7 +37,8 @@ impl Archive {
 
     /// The rows of the intact segments, and whether those are all.
     async fn readable_rows(&self, lane: &CopyLane) -> Result<(BTreeMap<Bytes, Bytes>, bool)> {
-        let (mut all, mut is_complete) = (BTreeMap::new(), true);
+        let mut all = BTreeMap::new();
+        let mut is_complete = true;
         for names in lane.segments.chunks(ITEMS_AT_ONCE) {
             let work =
                 names.iter().map(|name| self.read::<Rows>(name).map(if_intact).boxed()).collect();

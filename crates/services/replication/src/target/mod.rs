@@ -55,15 +55,18 @@ pub(crate) fn apply_each<'a>(
 ) -> BoxFuture<'a, Result<()>> {
     let at_once = if batch.is_ordered { 1 } else { ITEMS_AT_ONCE };
     Box::pin(async move {
-        let (mut running, mut is_open) = (FuturesUnordered::new(), true);
-        let (mut applied, mut read): (Result<()>, Result<()>) = (Ok(()), Ok(()));
+        let mut running = FuturesUnordered::new();
+        let mut is_open = true;
+        let mut applied: Result<()> = Ok(());
+        let mut read: Result<()> = Ok(());
         loop {
             tokio::select! {
                 biased;
                 Some(result) = running.next() => applied = applied.and(result),
                 next = items.next(), if is_open && applied.is_ok() && running.len() < at_once => match next {
                     Some(Ok(loaded)) => {
-                        let (path, one) = (loaded.item.path(), apply(loaded));
+                        let path = loaded.item.path();
+                        let one = apply(loaded);
                         running.push(async move { one.await.map_err(|error| error.about(path)) });
                     }
                     Some(Err(error)) => (is_open, read) = (false, Err(error)),

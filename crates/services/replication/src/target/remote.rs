@@ -67,7 +67,8 @@ async fn encode(
 ) -> Result<BoxFuture<'static, Result<BodyStream>>> {
     let Loaded { mut item, bodies } = loaded?;
     let bytes = frame(&sealer, "item", &item).chain(stream::iter(bodies).flatten());
-    let (bytes, size): (BodyStream, u64) = (Box::pin(bytes), item.body_sizes().iter().sum());
+    let bytes: BodyStream = Box::pin(bytes);
+    let size: u64 = item.body_sizes().iter().sum();
     if size == 0 || size > SMALL_BYTES {
         return Ok(future::ok(bytes).boxed());
     }
@@ -195,16 +196,12 @@ impl Remote {
         spec: &api::StandbySpec,
         now: TimestampMs,
     ) -> Result<()> {
-        let (path, body) = (
-            format!("{}{}", api::BASE, api::ATTACH_STANDBY.path),
-            serde_json::to_vec(spec).map_err(Error::invalid)?,
-        );
+        let path = format!("{}{}", api::BASE, api::ATTACH_STANDBY.path);
+        let body = serde_json::to_vec(spec).map_err(Error::invalid)?;
         let date = sigv4::verify::amz_date(now).chars().take("YYYYMMDD".len()).collect();
         let scope = sigv4::Scope { date, region: "us-east-1".to_owned(), service: "s3".to_owned() };
-        let (key, host) = (
-            sigv4::keys::derive(&address.secret_key, &scope),
-            self.endpoint.split_once("://").unwrap_or_default().1,
-        );
+        let key = sigv4::keys::derive(&address.secret_key, &scope);
+        let host = self.endpoint.split_once("://").unwrap_or_default().1;
         let signed = sigv4::sign_headers(
             &key,
             &address.access_key,

@@ -273,8 +273,8 @@ impl Replication {
             return Err(Error::failed("this store is no primary any more"));
         }
         let position = view.counters().log.unwrap_or_default().last;
-        let (mut extent, mut heads) =
-            (MarkExtent { position, ..MarkExtent::default() }, Heads::default());
+        let mut extent = MarkExtent { position, ..MarkExtent::default() };
+        let mut heads = Heads::default();
         if lane == Lane::Catalog {
             heads = self.logs.heads(&view).await?;
             extent.buckets_revision = view.buckets_revision();

@@ -32,7 +32,8 @@ pub(crate) async fn swap(
 pub(crate) async fn inherited_from(replica: &dyn Target) -> Timelines {
     let access = replica.call(0, Call::State(Lane::Access.into())).await.unwrap_or_default();
     let catalog = replica.call(0, Call::State(Lane::Catalog.into())).await.unwrap_or_default();
-    let (held, state) = (access.timeline.unwrap_or_default(), access.state);
+    let held = access.timeline.unwrap_or_default();
+    let state = access.state;
     let has_rows = !state.source.is_empty()
         && held.extent.as_ref().is_some_and(|extent| extent.position <= state.position);
     [
@@ -72,7 +73,8 @@ impl Archive {
 
 impl Standby<'_> {
     pub(crate) async fn swap_timeline(&self, swap: Swap) -> Result<()> {
-        let (node, lane) = (self.node, swap.lane());
+        let node = self.node;
+        let lane = swap.lane();
         let held = timeline_of(&self.site, lane)?;
         swap.check(&held)?;
         let mut next = Timeline { own_mark: held.own_mark, ..swap.next.as_sent() };

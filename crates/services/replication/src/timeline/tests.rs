@@ -86,7 +86,8 @@ fn the_stored_form_is_stable() {
         ..timeline()
     };
     assert_eq!(Timeline::decode(&golden[..]).unwrap(), expected);
-    let (entry, runs) = ([11, 8, 1, 17, 2, 0, 0, 0, 0, 0, 0, 0], Positions::from([(1, 2)]));
+    let entry = [11, 8, 1, 17, 2, 0, 0, 0, 0, 0, 0, 0];
+    let runs = Positions::from([(1, 2)]);
     let field = |tag: &[u8]| bytes::Bytes::from([tag, &entry[..]].concat());
     assert_eq!(Timeline::decode(field(&[0x5a])).unwrap().group_runs, runs);
     assert_eq!(Checkpoint::decode(field(&[0xb2, 1])).unwrap().group_runs, runs);

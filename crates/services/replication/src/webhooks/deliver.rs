@@ -125,7 +125,8 @@ impl Delivery<'_> {
 
     /// Returns whether there is more to do at once.
     async fn round(&self, reading: &mut Reading) -> Result<bool> {
-        let (logs, id) = (&self.node.logs, &self.webhook.id);
+        let logs = &self.node.logs;
+        let id = &self.webhook.id;
         let view = self.node.view().await?;
         let heads = logs.heads(&view).await?;
         let cursors =
@@ -197,7 +198,8 @@ impl Delivery<'_> {
             return Ok(true);
         }
         let has_control = self.read_control(view, &mut reading.at)?;
-        let (logs, end) = (&self.node.logs, heads.positions());
+        let logs = &self.node.logs;
+        let end = heads.positions();
         let mut reader = match reading.reader.take() {
             Some(reader) => reader,
             None if end == reading.at.index => return Ok(has_control),
@@ -220,7 +222,8 @@ impl Delivery<'_> {
     }
 
     fn events_of(&self, view: &ControlView, changes: Vec<Change>) -> Result<Vec<Event>> {
-        let (id, mut events) = (&self.webhook.id, Vec::new());
+        let id = &self.webhook.id;
+        let mut events = Vec::new();
         let base = view.sequencer_base()?;
         for mut change in changes {
             change.order += base;
@@ -243,7 +246,8 @@ impl Delivery<'_> {
         let changes = view.changes(after, PAGE_ROWS as usize)?;
         // Each site counts for itself, and the sequencer must go on rising after a switchover.
         let base = view.sequencer_base()? + (view.site()?.epoch << 48);
-        let (spec, mut events) = (&self.webhook.value, Vec::new());
+        let spec = &self.webhook.value;
+        let mut events = Vec::new();
         for change in &changes {
             at.control = Some(change.number);
             for (event, index) in change.events.iter().zip(0..) {

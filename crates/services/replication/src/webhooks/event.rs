@@ -118,8 +118,8 @@ mod tests {
     fn stored_rows_keep_their_meaning() {
         let golden = include_str!("../../tests/data/v1/webhook-queues.txt");
         let rows: Vec<_> = golden.lines().map(|line| hex::decode(line).unwrap()).collect();
-        let (failure, skip) =
-            (Failure::decode(&rows[0][..]).unwrap(), Skip::decode(&rows[1][..]).unwrap());
+        let failure = Failure::decode(&rows[0][..]).unwrap();
+        let skip = Skip::decode(&rows[1][..]).unwrap();
         assert_eq!(rows, [failure.encode_to_vec(), skip.encode_to_vec()]);
         assert_eq!(skip, Skip { event_id: failure.event.id().into(), at_ms: 9, is_all: true });
         let record = &failure.event.body(EventFormat::S3, "")["Records"][0];

@@ -160,11 +160,12 @@ impl Replication {
 
     pub fn webhooks(&self) -> BoxFuture<'_, Result<WebhookList>> {
         Box::pin(async move {
-            let (view, mut list) = (self.view().await?, WebhookList::default());
+            let view = self.view().await?;
+            let mut list = WebhookList::default();
             let stored = self.stored_webhooks(&view)?;
             if !stored.is_empty() {
-                let (heads, progress) =
-                    (self.logs.heads(&view).await?, self.leader_progress().await?);
+                let heads = self.logs.heads(&view).await?;
+                let progress = self.leader_progress().await?;
                 for webhook in &stored {
                     let error = progress.get(&webhook.id).and_then(crate::peers::Progress::error);
                     let mut status = Webhook { error, ..describe(&view, &heads, webhook)? };
@@ -212,7 +213,8 @@ impl Replication {
             }
             let id = format!("{EVENT_TARGET_PREFIX}{name}");
             let heads = self.logs.heads(&view).await?;
-            let (is_new, is_first) = (view.sealed_secret(&id)?.is_none(), stored.is_empty());
+            let is_new = view.sealed_secret(&id)?.is_none();
+            let is_first = stored.is_empty();
             self.store(self.sealed(&id, &to_stored(&spec)), based_on).await?;
             if is_new {
                 // The removal of a namesake may have been interrupted.
@@ -242,7 +244,8 @@ impl Replication {
         based_on: Option<Basis>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));
+            let view = self.view().await?;
+            let id = format!("{EVENT_TARGET_PREFIX}{name}");
             if view.sealed_secret(&id)?.is_none() {
                 return Err(no_such_webhook(name));
             }

@@ -132,7 +132,8 @@ impl Schedule {
             return;
         }
         let number = self.pages.keys().next_back().map_or(0, |last| last + 1);
-        let (n_events, read_at) = (events.len(), Instant::now());
+        let n_events = events.len();
+        let read_at = Instant::now();
         self.pages.insert(number, Page { end, read_at, n_events, n_open: n_events });
         for event in events {
             let name = event.subject.clone();

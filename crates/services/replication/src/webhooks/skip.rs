@@ -24,7 +24,8 @@ pub(super) fn describe(Failure { event, error }: Failure) -> FailedEvent {
 
 impl Replication {
     async fn queues_of(&self, name: &str) -> Result<(Queues, WebhookSpec)> {
-        let (view, id) = (self.view().await?, format!("{EVENT_TARGET_PREFIX}{name}"));
+        let view = self.view().await?;
+        let id = format!("{EVENT_TARGET_PREFIX}{name}");
         let found = self.stored_webhooks(&view)?.into_iter().find(|webhook| webhook.id == id);
         let webhook = found.ok_or_else(|| no_such_webhook(name))?;
         Ok((Queues::of(&self.logs, &self.logs.heads(&view).await?, &id), webhook.value))
@@ -49,7 +50,8 @@ impl Replication {
                     "`lakeport admin webhook list` shows the keys that fail",
                 ));
             }
-            let (mut skips, mut events) = (Vec::new(), Vec::new());
+            let mut skips = Vec::new();
+            let mut events = Vec::new();
             for row in failing {
                 let failure: Failure = decode(&row)?;
                 let skip = Skip {
@@ -68,7 +70,8 @@ impl Replication {
     /// The events that were set aside, with their bodies.
     pub fn skipped_events<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<FailedEvents>> {
         Box::pin(async move {
-            let ((queues, spec), mut events) = (self.queues_of(name).await?, Vec::new());
+            let (queues, spec) = self.queues_of(name).await?;
+            let mut events = Vec::new();
             for row in read_all(&queues, SKIPPED).await? {
                 let failure: Failure = decode(&row)?;
                 let body = failure.event.body(spec.format.unwrap_or_default(), &self.deps.region);

@@ -12,7 +12,8 @@ impl SetAside {
     }
 
     pub(crate) fn describe(&self) -> String {
-        let (item, reason) = (&self.item, &self.reason);
+        let item = &self.item;
+        let reason = &self.reason;
         match self.extent() {
             Extent::Version => format!("{}: {reason}", item.label()),
             Extent::Bucket => format!("bucket {}: {reason}", item.bucket.name),
@@ -47,7 +48,8 @@ impl Ledger {
         self.gaps.sort_by_key(|gap| gap.from_ms);
         let distance = |at: &usize| self.gaps[*at].from_ms.saturating_sub(self.gaps[at - 1].to_ms);
         let at = (1..self.gaps.len()).min_by_key(distance).unwrap_or(1);
-        let (later, earlier) = (self.gaps.remove(at), &mut self.gaps[at - 1]);
+        let later = self.gaps.remove(at);
+        let earlier = &mut self.gaps[at - 1];
         earlier.to_ms = earlier.to_ms.max(later.to_ms);
         if earlier.bucket != later.bucket {
             earlier.bucket = None;

@@ -134,7 +134,9 @@ mod tests {
 
     #[test]
     fn deletes_by_the_files_that_they_name() {
-        let (a, b, c) = ("s3://lake/t/a", "s3://lake/t/b", "s3://lake/t/c");
+        let a = "s3://lake/t/a";
+        let b = "s3://lake/t/b";
+        let c = "s3://lake/t/c";
         check(None, b, true);
         check(Some((a, c)), b, true);
         check(Some((b, b)), b, true);

@@ -33,9 +33,11 @@ impl Compaction<'_> {
         let Some(survey) = survey.await.map_err(|error| left.explain(&error))? else {
             return Ok(false);
         };
-        let (files, mut converted) = (self.file_io(), Converted::default());
+        let files = self.file_io();
+        let mut converted = Converted::default();
         let is_cut_off = self.convert(&survey, &setup, &files, &mut converted, left).await;
-        let (n_converted, data) = (converted.new.len() as u64, Arc::clone(&survey.data));
+        let n_converted = converted.new.len() as u64;
+        let data = Arc::clone(&survey.data);
         let has_more = data.has_more;
         let change = Change::Deletes(survey, Arc::new(converted));
         let done = self.commit(&row, &base, data, change, &files).await?;
@@ -54,14 +56,17 @@ impl Compaction<'_> {
         converted: &mut Converted,
         left: &mut LeftFiles,
     ) -> Result<bool, Error> {
-        let (began, files, lists) = (Instant::now(), &survey.data.files, survey.batches());
+        let began = Instant::now();
+        let files = &survey.data.files;
+        let lists = survey.batches();
         self.progress.plan(amount(files, &lists.concat().concat()), survey.data.has_more);
         for batches in lists {
             if began.elapsed() > PASS_TIME_MAX && !converted.new.is_empty() {
                 return Ok(true);
             }
             for batch in batches {
-                let (reader, options) = (self.api.reader(), self.options(setup, 0));
+                let reader = self.api.reader();
+                let options = self.options(setup, 0);
                 let done = convert_deletes(
                     reader,
                     &setup.locations,

@@ -36,7 +36,8 @@ pub(super) fn to_merge<'a>(
         kinds.entry(kind).or_default().push(listed);
     }
     let small: Vec<_> = kinds.into_values().filter(|all| all.len() > 1).flatten().collect();
-    let (mut merge, mut bytes) = (Merge::default(), 0);
+    let mut merge = Merge::default();
+    let mut bytes = 0;
     if small.len() < min_count {
         return merge;
     }

@@ -118,7 +118,8 @@ impl Compaction<'_> {
     /// unchanged. Fails if the table can't be compacted, if some files are damaged, or if all files
     /// were to be rewritten and some were not. Work that was committed is kept.
     pub(super) async fn run(&self) -> Result<String, Error> {
-        let (run, mut left) = (self.api.new_uuid().to_string(), LeftFiles::default());
+        let run = self.api.new_uuid().to_string();
+        let mut left = LeftFiles::default();
         self.progress.count(compacted(&Attempt::default()));
         if self.mode == RewriteMode::Compact {
             // A data file that can't be rewritten must not let delete files and manifests pile up.
@@ -138,7 +139,8 @@ impl Compaction<'_> {
     }
 
     async fn compact(&self, run: &str, left: &mut LeftFiles) -> Result<(), Error> {
-        let (began, mut bytes) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut bytes = 0;
         while began.elapsed() < RUN_TIME_MAX && bytes < RUN_BYTES_MAX {
             let pass = self.pass(run, RUN_BYTES_MAX - bytes, left).await?;
             bytes += pass.bytes;
@@ -254,8 +256,10 @@ impl Compaction<'_> {
         store: &Arc<FileIo>,
         left: &mut LeftFiles,
     ) -> Written {
-        let (began, files) = (Instant::now(), &survey.files);
-        let (target_bytes, bytes_max) = (setup.target_bytes, setup.bytes_max);
+        let began = Instant::now();
+        let files = &survey.files;
+        let target_bytes = setup.target_bytes;
+        let bytes_max = setup.bytes_max;
         let known = files.iter().enumerate().filter(|(_, file)| left.has(file));
         let mut done: HashSet<usize> = known.map(|(at, _)| at).collect();
         let mut written = Written::default();
@@ -273,7 +277,8 @@ impl Compaction<'_> {
                 let of_group = amount(files, &group);
                 let options = self.options(setup, of_group.bytes);
                 self.progress.begin_step(of_group.bytes);
-                let (reader, store) = (self.api.reader(), Arc::clone(store));
+                let reader = self.api.reader();
+                let store = Arc::clone(store);
                 let rewrite =
                     rewrite_files(reader, &setup.locations, survey, group.clone(), options, store);
                 let rewritten = rewrite.await;
@@ -373,7 +378,8 @@ impl Compaction<'_> {
         // Do the slow preparation before taking the commit lock, which blocks other writers.
         let mut n_rounds = 0;
         loop {
-            let (began, (row, now)) = (Instant::now(), self.state().await?);
+            let began = Instant::now();
+            let (row, now) = self.state().await?;
             if replace.of(&now.metadata).await?.is_empty() {
                 return Ok(());
             }

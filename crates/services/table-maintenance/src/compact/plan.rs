@@ -37,7 +37,8 @@ pub(super) fn plan(
     let mut groups = Vec::new();
     for mut partition in partitions.into_values() {
         partition.sort_by_key(|at| files[*at].sequence_number);
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         for at in partition {
             let size = files[at].size;
             if size >= small_bytes(target_bytes) {

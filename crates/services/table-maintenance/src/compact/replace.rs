@@ -238,15 +238,19 @@ impl Replace<'_> {
             if !manifest.has_deletes || self.is_surveyed(manifest) || state.seen.contains(path) {
                 continue;
             }
-            let (bytes, listed) = (self.site.read_manifest(path).await?, manifest.clone());
-            let (survey, inputs) = (Arc::clone(&self.survey), Arc::clone(&self.inputs));
+            let bytes = self.site.read_manifest(path).await?;
+            let listed = manifest.clone();
+            let survey = Arc::clone(&self.survey);
+            let inputs = Arc::clone(&self.inputs);
             let scan = move || touched_since(&survey, &inputs, &listed, &bytes);
             let touched = on_own_thread(path, scan).await?;
             state.conflicting.extend(touched.certainly);
             let unsure: Vec<_> = touched.possibly.difference(&state.conflicting).copied().collect();
             if !unsure.is_empty() {
                 // A streaming writer may add such a file with every commit, for its own new rows.
-                let (reader, listed, all) = (self.api.reader(), manifest.clone(), unsure.clone());
+                let reader = self.api.reader();
+                let listed = manifest.clone();
+                let all = unsure.clone();
                 let named =
                     files_with_new_deletes(reader, &self.readable, &self.survey, listed, all);
                 let named = named.await.unwrap_or(unsure);
@@ -265,13 +269,16 @@ impl Replace<'_> {
         later: Arc<HashSet<i64>>,
         state: &mut State,
     ) -> Result<bool, Error> {
-        let (mut moved, mut is_alone) = (HashSet::<usize>::new(), true);
+        let mut moved = HashSet::<usize>::new();
+        let mut is_alone = true;
         for listed in list {
             let path = listed.manifest.path.as_str();
             if self.may_have_old_rows(listed) && !state.old_rows.contains_key(path) {
                 let bytes = self.site.read_manifest(path).await?;
-                let (survey, inputs) = (Arc::clone(&self.survey), Arc::clone(&self.inputs));
-                let (later, manifest) = (Arc::clone(&later), listed.manifest.clone());
+                let survey = Arc::clone(&self.survey);
+                let inputs = Arc::clone(&self.inputs);
+                let later = Arc::clone(&later);
+                let manifest = listed.manifest.clone();
                 let scan = move || old_rows_in((&survey, &later), &inputs, &manifest, &bytes);
                 let found = on_own_thread(path, scan).await?;
                 state.old_rows.insert(path.to_owned(), found);
@@ -345,7 +352,8 @@ impl Replace<'_> {
         if groups.is_empty() {
             return Ok(None);
         }
-        let (mut gone, mut concerned) = (HashSet::<&str>::new(), HashSet::<&str>::new());
+        let mut gone = HashSet::<&str>::new();
+        let mut concerned = HashSet::<&str>::new();
         for at in groups.iter().flat_map(|group| &group.old) {
             let file = &self.survey.files[*at];
             gone.insert(&file.uri);
@@ -388,12 +396,14 @@ impl Replace<'_> {
     ) -> Result<Option<SnapshotBuilder>, Error> {
         let mut replaced: HashSet<usize> = self.inputs.values().copied().collect();
         replaced.retain(|at| !conflicting.contains(at));
-        let (survey, results) = (Arc::clone(survey), Arc::clone(converted));
+        let survey = Arc::clone(survey);
+        let results = Arc::clone(converted);
         let changes = move || Ok(survey.changes(&results, &replaced));
         let changes = on_own_thread("the list of delete files", changes).await?;
         let changes = changes.map_err(|error| Error::invalid(error.to_string()))?;
         effect.n_equality_files_left = changes.n_equality_files_left;
-        let (merge, mut concerned) = (self.merge(table, list), HashSet::<&str>::new());
+        let merge = self.merge(table, list);
+        let mut concerned = HashSet::<&str>::new();
         if !changes.removed.is_empty() || !changes.sources.is_empty() {
             let manifests = list.iter().map(|listed| &listed.manifest);
             concerned.extend(manifests.filter(|one| one.has_deletes).map(|one| &*one.path));
@@ -431,7 +441,8 @@ impl Replace<'_> {
             let merges = merge.paths.contains(path);
             if merges || listed.counts.is_none() || concerned.contains(path) {
                 self.files.inherit(&[path]).await.map_err(explain)?;
-                let (bytes, listed) = (self.site.read_manifest(path).await?, listed.clone());
+                let bytes = self.site.read_manifest(path).await?;
+                let listed = listed.clone();
                 let rewrite = move || {
                     builder.rewrite(&listed, &bytes, merges, &mut |entry| removals.has(entry))?;
                     Ok((builder, removals))

@@ -163,7 +163,8 @@ pub(crate) fn string(text: &str) -> Vec<u8> {
 
 /// An Avro file with these records in one block.
 pub(crate) fn avro(schema: &Value, records: &[Vec<u8>]) -> Vec<u8> {
-    let (sync, block) = ([7_u8; 16].to_vec(), records.concat());
+    let sync = [7_u8; 16].to_vec();
+    let block = records.concat();
     let n_records = i64::try_from(records.len()).unwrap();
     let n_bytes = i64::try_from(block.len()).unwrap();
     let schema = [string("avro.schema"), string(&schema.to_string())].concat();
@@ -592,7 +593,8 @@ async fn who_may_say_it() {
     let job = format!("{TABLE}/icebergSnapshotManagement");
     let body = json!({"value": {"status": "enabled"}}).to_string();
     kept.world.ask("GET", TABLE, &headers, "").await.ok();
-    let (status, run) = (format!("{job}/status"), format!("{job}/run"));
+    let status = format!("{job}/status");
+    let run = format!("{job}/run");
     for (method, path) in [
         ("PUT", job.as_str()),
         ("PATCH", job.as_str()),

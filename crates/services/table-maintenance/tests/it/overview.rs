@@ -23,7 +23,9 @@ async fn broken_table(world: &World, namespace: &str, name: &str) {
 
 /// All pages: the tables that are named, and how many were looked at.
 async fn read(world: &World, path: &str) -> (Vec<String>, Vec<u64>) {
-    let (mut names, mut looked_at, mut token) = (Vec::new(), Vec::new(), String::new());
+    let mut names = Vec::new();
+    let mut looked_at = Vec::new();
+    let mut token = String::new();
     loop {
         let page = world.get(&format!("{path}?pageToken={token}")).await.ok();
         for table in page["tables"].as_array().unwrap() {

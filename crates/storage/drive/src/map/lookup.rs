@@ -118,7 +118,8 @@ impl View {
     fn extent_at(&self, shard: ShardId, start: u64) -> Result<Option<ExtentRecord>, Answer> {
         let from = keys::extent(shard, Kind::Data, 0);
         let to = keys::extent(shard, Kind::Data, start);
-        let (from, to) = (Bound::Included(&from[..]), Bound::Included(&to[..]));
+        let from = Bound::Included(&from[..]);
+        let to = Bound::Included(&to[..]);
         let mut rows = self.extents.scan(from, to, Direction::Reverse);
         match rows.next() {
             None => Ok(None),
@@ -132,7 +133,8 @@ impl View {
         let live = self.live(shard)?;
         let from = keys::extent(shard, Kind::Data, 0);
         let to = keys::extent(shard, Kind::Tombstones, 0);
-        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let from = Bound::Included(&from[..]);
+        let to = Bound::Excluded(&to[..]);
         let rows = self.extents.scan(from, to, Direction::Forward);
         let extents: Result<Vec<ExtentRecord>, Answer> =
             rows.map(|item| decode(&item.map_err(Answer::unknown)?.1)).collect();
@@ -144,7 +146,8 @@ impl View {
         let live = self.live(shard)?;
         let from = keys::extent(shard, Kind::Trailer, 0);
         let to = keys::extent(shard, Kind::Tombstones, 0);
-        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let from = Bound::Included(&from[..]);
+        let to = Bound::Excluded(&to[..]);
         let rows = self.extents.scan(from, to, Direction::Forward);
         let extents: Result<Vec<ExtentRecord>, Answer> =
             rows.map(|item| decode(&item.map_err(Answer::unknown)?.1)).collect();

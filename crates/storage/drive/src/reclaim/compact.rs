@@ -120,7 +120,8 @@ impl Drive {
         let read = self.device.read(pin.file(), record.location.offset, buf);
         let whole = read.await.inspect_err(|_| note())?;
         drop(pin);
-        let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
+        let key = &self.keyring.mac_key;
+        let drive = self.keyring.drive;
         let header = decode_header(&whole[..ALIGN], key, drive, record.location);
         let payload = &payload_of(record, &whole)[..];
         let Some((found, inline)) = header.filter(|_| payload_is_whole(record, payload)) else {

@@ -44,7 +44,8 @@ pub(crate) async fn identify_one(
     number: u32,
     known: Option<&SegmentRow>,
 ) -> Result<Identified, Error> {
-    let (device, name) = (&drive.device, file_name(number));
+    let device = &drive.device;
+    let name = file_name(number);
     let Some((file, len)) = device.open(&name).await? else {
         return Ok(Identified::Gone);
     };

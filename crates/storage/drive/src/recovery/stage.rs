@@ -23,7 +23,8 @@ pub(super) async fn stage_segment(
     if row.status == SegmentStatus::Sealed {
         return Ok(Staged::Kept(row));
     }
-    let (header, name) = (candidate.header, file_name(candidate.header.number));
+    let header = candidate.header;
+    let name = file_name(candidate.header.number);
     let Some((handle, _)) = drive.device.open(&name).await? else {
         return Err(Error::Io {
             operation: "open",
@@ -112,7 +113,8 @@ async fn scan_tail(
         match (found.record.kind, found.whole) {
             (_, false) => n_torn += 1,
             (Kind::Tombstones, true) => {
-                let (shards, number) = (found.tombstones, found.record.instance);
+                let shards = found.tombstones;
+                let number = found.record.instance;
                 let staging = drive.map.change(move |map| map.stage_tombstones(&shards, number));
                 staging.await?;
             }
@@ -145,7 +147,8 @@ pub(crate) async fn read_tombstones(
     let buf = AlignedBuf::zeroed(ALIGN + round_up(len));
     let whole = drive.device.read(file, record.location.offset, buf).await?;
     let keyring = &drive.keyring;
-    let (key, id) = (&keyring.mac_key, keyring.drive);
+    let key = &keyring.mac_key;
+    let id = keyring.drive;
     let Some((found, inline)) = decode_header(&whole[..ALIGN], key, id, record.location) else {
         return Ok(None);
     };

@@ -55,7 +55,8 @@ mod tests {
         let group = Arc::new(GroupFlush::default());
         let mut waiting = tokio::task::JoinSet::new();
         for _ in 0..50 {
-            let (group, device) = (group.clone(), device.clone());
+            let group = group.clone();
+            let device = device.clone();
             waiting.spawn(async move { group.flush(&device, file).await });
         }
         for result in waiting.join_all().await {

@@ -75,7 +75,8 @@ impl Scanner<'_> {
                 incarnation: self.header.incarnation,
                 offset,
             };
-            let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
+            let key = &self.keyring.mac_key;
+            let drive = self.keyring.drive;
             let header = decode_header(page, key, drive, location)
                 .filter(|(record, _)| record.end() <= self.header.len)
                 .map(|(record, inline)| (record, inline.to_vec()));
@@ -134,7 +135,8 @@ impl Scanner<'_> {
                 let stated = ExtentRecord::stated_incarnation(page);
                 let location =
                     Location { segment: self.header.number, incarnation: stated, offset };
-                let (key, drive) = (&self.keyring.mac_key, self.keyring.drive);
+                let key = &self.keyring.mac_key;
+                let drive = self.keyring.drive;
                 if decode_header(page, key, drive, location).is_some() {
                     latest = latest.max(Some(stated));
                 }

@@ -82,7 +82,8 @@ async fn appends_wait_for_the_device() {
     let accepted = Arc::new(AtomicUsize::new(0));
     let mut writers = tokio::task::JoinSet::new();
     for n in 1..=8 {
-        let (drive, accepted) = (rig.drive.clone(), accepted.clone());
+        let drive = rig.drive.clone();
+        let accepted = accepted.clone();
         writers.spawn(async move {
             let mut writer = drive.begin(id(n), place(), Purpose::Client).unwrap();
             for _ in 0..32 {

@@ -544,7 +544,8 @@ fn crash_during_recovery() {
                 }
                 known
             });
-            let (disk, kv) = (disk.crash(3), map_outcome.apply(&kv));
+            let disk = disk.crash(3);
+            let kv = map_outcome.apply(&kv);
             disk.cut_power_at(cut);
             let reached = boot(async {
                 if let Ok(drive) = open(&disk, &kv).await {
@@ -552,7 +553,8 @@ fn crash_during_recovery() {
                 }
                 disk.is_off()
             });
-            let (disk, kv) = (disk.crash(cut % 5), kv.crash());
+            let disk = disk.crash(cut % 5);
+            let kv = kv.crash();
             after_crash(known, disk, kv, &settings(), &|_| {});
             if !reached {
                 break;
@@ -575,7 +577,8 @@ fn an_interrupted_finish_can_be_repeated() {
             let trailer = trailer(id(1), &bytes);
             let _ = put_with(&drive, id(1), &bytes, Purpose::Client, trailer).await;
         });
-        let (disk, kv) = (disk.crash(cut), kv.crash());
+        let disk = disk.crash(cut);
+        let kv = kv.crash();
         boot(async {
             let drive = open(&disk, &kv).await.unwrap();
             put(&drive, id(1), 3 * BLOCK).await.unwrap();

@@ -37,7 +37,8 @@ async fn a_foreign_drive_is_refused() {
     ];
     let before = rig.disk.ops();
     for other in others {
-        let (io, kv) = (Arc::new(rig.disk.clone()), Arc::new(MemKv::new()));
+        let io = Arc::new(rig.disk.clone());
+        let kv = Arc::new(MemKv::new());
         let result = Drive::open(io, kv, other, settings()).await;
         assert_eq!(result.err(), Some(foreign.clone()));
     }
@@ -124,7 +125,8 @@ async fn any_drive_of_the_cluster_will_do_when_none_is_named() {
     put(&rig.drive, id(1), 100).await.unwrap();
     let disk = rig.disk.crash(0);
     let any = Expect { drive: None, ..expect() };
-    let (io, kv) = (Arc::new(disk), Arc::new(MemKv::new()));
+    let io = Arc::new(disk);
+    let kv = Arc::new(MemKv::new());
     let drive = Drive::open(io, kv, any, settings()).await.unwrap();
     drive.ready().await.unwrap();
     assert_eq!(drive.identity(), identity());

@@ -117,7 +117,8 @@ async fn a_delete_counts_for_a_shard_that_the_map_did_not_take() {
             let mem = MemKv::with_crashes();
             format(&disk, &mem, &settings()).await.unwrap();
             let kv = RefusingKv::new(mem.clone());
-            let (io, map) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+            let io = Arc::new(disk.clone());
+            let map = Arc::new(kv.clone());
             let drive = Drive::open(io, map, expect(), settings()).await.unwrap();
             drive.ready().await.unwrap();
             put(&drive, id(1), 100).await.unwrap();
@@ -150,7 +151,8 @@ async fn a_close_ends_with_a_map_that_refuses() {
         let mem = MemKv::with_crashes();
         format(&disk, &mem, &settings()).await.unwrap();
         let kv = RefusingKv::new(mem.clone());
-        let (io, map) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+        let io = Arc::new(disk.clone());
+        let map = Arc::new(kv.clone());
         let drive = Drive::open(io, map, expect(), settings()).await.unwrap();
         drive.ready().await.unwrap();
         for n in 0..3 {
@@ -183,7 +185,8 @@ async fn without_space_for_the_map_nothing_is_begun() {
     put(&rig.drive, id(1), 100).await.unwrap();
     let disk = rig.disk.crash(0);
     let kv = FullKv(rig.kv.crash());
-    let (io, kv) = (Arc::new(disk.clone()), Arc::new(kv));
+    let io = Arc::new(disk.clone());
+    let kv = Arc::new(kv);
     let drive = Drive::open(io, kv, expect(), settings()).await.unwrap();
     drive.ready().await.unwrap();
     let before = disk.ops();

@@ -129,14 +129,16 @@ impl Rows for DiskRows {
 }
 
 async fn open(disk: &SimDrive, kv: &DiskKv) -> Arc<Drive> {
-    let (io, kv) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+    let io = Arc::new(disk.clone());
+    let kv = Arc::new(kv.clone());
     let drive = Drive::open(io, kv, expect(), settings()).await.unwrap();
     drive.ready().await.unwrap();
     drive
 }
 
 async fn formatted(disk: &SimDrive, kv: &DiskKv) -> Arc<Drive> {
-    let (io, map) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+    let io = Arc::new(disk.clone());
+    let map = Arc::new(kv.clone());
     let random = SeededRandom::new(5);
     Drive::format(io, map, identity(), &settings(), &random).await.unwrap();
     open(disk, kv).await
@@ -170,7 +172,8 @@ async fn requests_never_wait_for_the_disk_where_they_are_served() {
     assert_here(&drive, id(20), 3 * BLOCK).await;
     kv.assert_requested_elsewhere();
 
-    let (disk, kv) = (disk.crash(0), DiskKv::new(kv.inner.crash()));
+    let disk = disk.crash(0);
+    let kv = DiskKv::new(kv.inner.crash());
     let drive = open(&disk, &kv).await;
     // Seals what the crash left open.
     maintenance(&drive).await.unwrap();

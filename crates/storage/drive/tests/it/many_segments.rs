@@ -257,7 +257,8 @@ async fn a_stale_segment_is_found_and_not_reclaimed() {
         put(&boot.drive, *shard, BLOCK).await.unwrap();
     }
     boot.drive.close().await.unwrap();
-    let (disk, kv) = (boot.disk.crash(0), boot.kv.crash());
+    let disk = boot.disk.crash(0);
+    let kv = boot.kv.crash();
     assert!(disk.peek(&name(STALE), 0, 4096) != old[..4096], "used again");
     disk.poke(&name(STALE), 0, &old);
     let boot = Boot::on(disk, kv).await;
@@ -274,7 +275,8 @@ async fn a_copy_of_the_map_from_the_same_life_is_noticed_at_the_start() {
     boot.drive.checkpoint().await.unwrap();
     let mut copy = WriteBatch::new();
     for family in lakeport_drive::FAMILIES {
-        let (all, rows) = (std::ops::Bound::Unbounded, boot.kv.rows(family));
+        let all = std::ops::Bound::Unbounded;
+        let rows = boot.kv.rows(family);
         for row in rows.scan(all, all, lakeport_kv::Direction::Forward) {
             let (key, value) = row.unwrap();
             copy.put(family, &key[..], &value[..]);

@@ -226,7 +226,8 @@ fn footprint(len: usize) -> u64 {
 
 async fn open_over(disk: &SimDrive, kv: &MemKv) -> (RefusingKv, Arc<Drive>) {
     let map = RefusingKv::new(kv.clone());
-    let (io, kv) = (Arc::new(disk.clone()), Arc::new(map.clone()));
+    let io = Arc::new(disk.clone());
+    let kv = Arc::new(map.clone());
     let drive = Drive::open(io, kv, expect(), settings()).await.unwrap();
     drive.ready().await.unwrap();
     (map, drive)

@@ -25,7 +25,8 @@ async fn dead_extents_are_punched() {
     for n in 0..9 {
         put(&rig.drive, id(n), BLOCK).await.unwrap();
     }
-    let (before, segments) = (free(&rig.disk).await, n_segments(&rig.disk));
+    let before = free(&rig.disk).await;
+    let segments = n_segments(&rig.disk);
     rig.drive.delete(&[id(1)]).await.unwrap();
     rig.maintenance().await;
     assert_eq!(n_segments(&rig.disk), segments);

@@ -199,14 +199,16 @@ impl Rig {
 }
 
 pub(crate) async fn format(disk: &SimDrive, kv: &MemKv, settings: &Settings) -> Result<(), Error> {
-    let (io, kv) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+    let io = Arc::new(disk.clone());
+    let kv = Arc::new(kv.clone());
     let random = SeededRandom::new(5);
     Drive::format(io, kv, identity(), settings, &random).await
 }
 
 /// Opens and waits for the start to end.
 pub(crate) async fn open(disk: &SimDrive, kv: &MemKv) -> Result<Arc<Drive>, Error> {
-    let (io, kv) = (Arc::new(disk.clone()), Arc::new(kv.clone()));
+    let io = Arc::new(disk.clone());
+    let kv = Arc::new(kv.clone());
     let drive = Drive::open(io, kv, expect(), settings()).await?;
     drive.ready().await?;
     Ok(drive)

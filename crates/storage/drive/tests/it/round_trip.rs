@@ -57,7 +57,8 @@ async fn ranges_of_blocks() {
 async fn a_small_shard_is_one_device_write_and_one_sync() {
     let rig = Rig::new().await;
     put(&rig.drive, id(1), 20_000).await.unwrap();
-    let (ops, syncs) = (rig.disk.ops(), rig.disk.syncs());
+    let ops = rig.disk.ops();
+    let syncs = rig.disk.syncs();
     put(&rig.drive, id(2), 20_000).await.unwrap();
     assert_eq!(rig.disk.ops() - ops, 2);
     assert_eq!(rig.disk.syncs() - syncs, 1);

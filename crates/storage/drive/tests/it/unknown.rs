@@ -16,7 +16,8 @@ async fn unknown_while_starting() {
     let rig = Rig::new().await;
     put(&rig.drive, id(1), 100).await.unwrap();
     let disk = rig.disk.crash(0);
-    let (io, kv) = (Arc::new(disk), Arc::new(MemKv::new()));
+    let io = Arc::new(disk);
+    let kv = Arc::new(MemKv::new());
     let drive = Drive::open(io, kv, expect(), settings()).await.unwrap();
     assert_eq!(drive.state(), DriveState::Starting);
     let is_unknown = |answer: Option<Answer>| matches!(answer, Some(Answer::Unknown { .. }));

@@ -47,7 +47,8 @@ impl Square {
             for x in left[column].iter_mut().chain(&mut right[column]) {
                 *x = mul(*x, scale);
             }
-            let (pivot_left, pivot_right) = (left[column], right[column]);
+            let pivot_left = left[column];
+            let pivot_right = right[column];
             for row in (0..n).filter(|row| *row != column) {
                 let factor = left[row][column];
                 add_multiple(&mut left[row], factor, &pivot_left);

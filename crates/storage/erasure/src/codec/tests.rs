@@ -48,13 +48,15 @@ fn check_rebuild(codec: &Codec, truth: &[Vec<u8>], kept: u32) {
     let mut want: Vec<(usize, &mut [u8])> =
         rebuilt.iter_mut().map(|cell| &mut cell[..]).enumerate().collect();
     let result = codec.reconstruct(&present, &mut want);
-    let (n_kept, k) = (kept.count_ones() as usize, codec.geometry().k());
+    let n_kept = kept.count_ones() as usize;
+    let k = codec.geometry().k();
     if n_kept >= k {
         assert_eq!(result, Ok(()));
         let name = codec.inner.kernel.name();
         assert_eq!(rebuilt, truth, "{name} {} {kept:b}", codec.geometry());
     } else {
-        let (present, needed) = (n_kept, k);
+        let present = n_kept;
+        let needed = k;
         assert_eq!(result, Err(Error::TooFewCells { present, needed }));
     }
 }
@@ -187,7 +189,8 @@ fn wide_geometries_survive_every_loss_of_four() {
 #[test]
 fn streamed_parity_equals_the_oracle() {
     let mut rng = StdRng::seed_from_u64(3);
-    let (k, m) = (4, 3);
+    let k = 4;
+    let m = 3;
     for len in [512 * 1024, 512 * 1024 + 77] {
         assert!(len * (k + m) > STREAM_ABOVE_BYTES);
         let data = random_cells(&mut rng, &[len, len, len, len / 3]);

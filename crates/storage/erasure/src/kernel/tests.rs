@@ -72,7 +72,8 @@ proptest! {
         let mut cells = |n: usize| -> Vec<Vec<u8>> {
             (0..n).map(|_| (0..len).map(|_| rng.random()).collect()).collect()
         };
-        let (srcs, before) = (cells(n_srcs), cells(n_outs));
+        let srcs = cells(n_srcs);
+        let before = cells(n_outs);
         let offsets: Vec<usize> = (0..n_srcs + n_outs)
             .map(|_| if aligned { 0 } else { rng.random_range(0..64) })
             .collect();

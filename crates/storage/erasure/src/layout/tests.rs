@@ -9,10 +9,12 @@ struct Model {
 
 impl Model {
     fn new(layout: &Layout) -> Self {
-        let (k, m) = (layout.geometry.k(), layout.geometry.m());
+        let k = layout.geometry.k();
+        let m = layout.geometry.m();
         let mut shard_lens = vec![0u64; k + m];
         let mut bytes = Vec::new();
-        let (mut shard, mut left_in_cell) = (0, layout.cell_bytes);
+        let mut shard = 0;
+        let mut left_in_cell = layout.cell_bytes;
         for _ in 0..layout.size {
             if left_in_cell == 0 {
                 shard = (shard + 1) % k;
@@ -109,7 +111,8 @@ proptest! {
         size in 0..3_000_000u64, shard in 0..8u8, offset in 0..1_000_000u64, len in 0..400_000u32,
     ) {
         let layout = Layout::new(Geometry::new(4, 2).unwrap(), 2 * BLOCK, size).unwrap();
-        let (block, shard_len) = (u64::from(BLOCK), layout.shard_len(shard));
+        let block = u64::from(BLOCK);
+        let shard_len = layout.shard_len(shard);
         let span = layout.blocks(shard, offset, len);
         let end = (offset + u64::from(len)).min(shard_len);
         if offset >= end {
@@ -152,7 +155,8 @@ fn cell_sizes() {
         let geometry = Geometry::new(k, 0).unwrap();
         assert!(Layout::new(geometry, cell_bytes, size.unwrap_or(0).min(MAX_SIZE)).is_ok());
     };
-    let (block, mib) = (BLOCK, MAX_CELL_BYTES);
+    let block = BLOCK;
+    let mib = MAX_CELL_BYTES;
     check(None, 8, mib);
     check(Some(0), 8, block);
     check(Some(1), 1, block);

@@ -84,7 +84,8 @@ impl Shared {
                 continue;
             };
             if let Some(job) = attempts.begin(group.id, self) {
-                let (shared, id) = (Arc::clone(self), group.id);
+                let shared = Arc::clone(self);
+                let id = group.id;
                 attempts.running.spawn(async move {
                     let filling = Filling { shared: &shared, placed, shards, job: &job };
                     (id, attempt(Box::pin(filling.run())).await)

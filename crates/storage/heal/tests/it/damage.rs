@@ -44,7 +44,8 @@ async fn what_a_verify_finds_is_repaired() {
     let world = World::new(Settings::default()).await;
     fill(&world).await;
     let shards = world.shards.all_shards();
-    let (first, last) = (shards[0], shards[shards.len() - 1]);
+    let first = shards[0];
+    let last = shards[shards.len() - 1];
     assert!(world.shards.lose(first.0, first.1));
     assert!(world.shards.rot(last.0, last.1, 10));
     assert_eq!(n_backlogged(&world).await, 0);

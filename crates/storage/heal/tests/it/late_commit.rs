@@ -44,7 +44,8 @@ async fn a_commit_that_arrives_after_the_release_does_not_count_on_the_lost_driv
         assert_nothing_is_missed(&world).await;
         assert!(matches!(delayed, Err(Error::Unavailable { .. })), "{delayed:?}");
 
-        let (changed, rest) = (world.clone(), bytes.slice(500_000..));
+        let changed = world.clone();
+        let rest = bytes.slice(500_000..);
         let rest = futures::stream::once(async move {
             replace(changed, drive(11), drive(12)).await;
             Ok(rest)

@@ -107,13 +107,15 @@ async fn what_a_drive_has_missed_is_healed_for_all_to_see() {
 #[tokio::test(start_paused = true)]
 async fn groups_that_lack_shards_are_found_at_once() {
     let world = World::new(Settings::default()).await;
-    let (engine, home) = (&world.engine, world.bucket.group);
+    let engine = &world.engine;
+    let home = world.bucket.group;
     assert!(engine.owing_groups(home).await.unwrap().is_empty());
     world.lose(world.drives[0]).await;
     for n in 0..1_000 {
         world.put(&format!("o{n}"), &Bytes::from(vec![7; 40_000])).await;
     }
-    let (mut n_backlogged, mut expected) = (0, BTreeSet::new());
+    let mut n_backlogged = 0;
+    let mut expected = BTreeSet::new();
     for group in world.map().await.placement_groups.keys() {
         let page = engine.references(home, *group, None, 1_000, true).await;
         let backlogged = page.unwrap().writes.len();

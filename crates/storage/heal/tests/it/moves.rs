@@ -33,7 +33,8 @@ async fn one_group() -> (World, DriveId) {
 
 /// A body that waits in its middle.
 fn halting(bytes: &Bytes, go_on: oneshot::Receiver<()>) -> BodyStream {
-    let (a, b) = (bytes.slice(..bytes.len() / 2), bytes.slice(bytes.len() / 2..));
+    let a = bytes.slice(..bytes.len() / 2);
+    let b = bytes.slice(bytes.len() / 2..);
     let rest = futures::stream::once(async move {
         go_on.await.unwrap();
         Ok(b)
@@ -48,7 +49,8 @@ async fn a_release_waits_for_every_write_that_may_count_on_the_previous_drive() 
     let (world, new) = one_group().await;
     let bytes = body(99, 5_000_000);
     let (go_on, waits) = oneshot::channel();
-    let (engine, bucket) = (world.engine.clone(), world.bucket.clone());
+    let engine = world.engine.clone();
+    let bucket = world.bucket.clone();
     let slow = halting(&bytes, waits);
     let put = tokio::spawn(async move { engine.put(put_request(&bucket, "slow"), slow).await });
     while world.shards.open_writers() == 0 {
@@ -85,7 +87,8 @@ async fn late_write(give_up: bool) {
         random: Arc::new(lakeport_env::SeededRandom::new(3)),
     };
     let engine = Engine::new(lakeport_object::Settings::default(), deps);
-    let (bucket, bytes) = (world.bucket.clone(), body(99, 500_000));
+    let bucket = world.bucket.clone();
+    let bytes = body(99, 500_000);
     let late = body_of(bytes.clone());
     let put = tokio::spawn(async move { engine.put(put_request(&bucket, "late"), late).await });
     tokio::time::sleep(SECOND).await;

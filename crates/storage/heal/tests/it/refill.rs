@@ -19,7 +19,8 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn replaced() -> (World, DriveId) {
     let world = World::new(Settings::default()).await;
     fill(&world).await;
-    let (lost, new) = (world.drives[2], drive(11));
+    let lost = world.drives[2];
+    let new = drive(11);
     world.lose(lost).await;
     world.replace(lost, new).await;
     world.shards.reset_counters();

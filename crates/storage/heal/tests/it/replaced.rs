@@ -72,7 +72,8 @@ async fn a_heal_asked_for_during_a_heal_goes_round_again() {
     let world = filled(Settings::default()).await;
     // Slow, so that the pass takes some of the runtime's time.
     world.set(lakeport_settings::HEAL_SPEED.name(), "1MB").await;
-    let (first, second) = (world.drives[0], world.drives[1]);
+    let first = world.drives[0];
+    let second = world.drives[1];
     world.lose(first).await;
     world.replace(first, drive(11)).await;
     let id = world.healer.start_heal();

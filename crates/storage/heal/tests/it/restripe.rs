@@ -40,7 +40,8 @@ async fn fill(world: &World) -> BTreeMap<String, Bytes> {
         world.put(name, bytes).await;
     }
     for n in 5..25 {
-        let (name, bytes) = (format!("o{n}"), pattern(n, 40_000));
+        let name = format!("o{n}");
+        let bytes = pattern(n, 40_000);
         world.put_in(&world.other, &name, &bytes).await;
     }
     copy(world, "o3", "copy").await;
@@ -86,7 +87,8 @@ async fn upload_parts<'a>(world: &'a World, name: &str) -> (CompleteUpload<'a>, 
         checksum: None,
     };
     let upload = world.engine.create_upload(create).await.unwrap();
-    let (mut parts, mut whole) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut whole = Vec::new();
     for (number, len) in [(1, 5 * MIB), (2, 6 * MIB), (5, 200_000)] {
         let bytes = pattern(number, len);
         let part = PutPart {
@@ -156,7 +158,8 @@ async fn objects_leave_a_former_layout() {
     assert_eq!(stored(&world, FORMER).await, BTreeMap::new());
     assert_eq!(n_former(&world).await, 0, "garbage does not delay the retirement");
     // The copy shares its bytes as before.
-    let (new, bytes) = (Geometry::new(3, 1).unwrap(), before.into_values().sum());
+    let new = Geometry::new(3, 1).unwrap();
+    let bytes = before.into_values().sum();
     assert_eq!(stored(&world, NEW).await, BTreeMap::from([(new, bytes)]));
     for (name, before) in all.keys().zip(&infos) {
         assert_eq!(info(&world, name).await, *before);

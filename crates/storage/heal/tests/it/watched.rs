@@ -93,7 +93,9 @@ impl ShardStore for Watched {
         if self.hold.load(Ordering::Relaxed) {
             self.held.fetch_add(1, Ordering::Relaxed);
         }
-        let (hold, store, shards) = (self.hold.clone(), self.shards.clone(), shards.to_vec());
+        let hold = self.hold.clone();
+        let store = self.shards.clone();
+        let shards = shards.to_vec();
         // As on a drive, where it runs to its end.
         let deleting = tokio::spawn(async move {
             while hold.load(Ordering::Relaxed) {

@@ -224,7 +224,8 @@ impl World {
                 tokio::time::sleep(RENEW_EVERY).await;
             }
         };
-        let (workers, renewals) = (pin!(run_workers(healer)), pin!(renewals));
+        let workers = pin!(run_workers(healer));
+        let renewals = pin!(renewals);
         let both = futures::future::select(workers, renewals);
         let ended = tokio::time::timeout(time, both).await;
         assert!(ended.is_err(), "the workers never end");

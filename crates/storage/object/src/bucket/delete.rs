@@ -41,7 +41,8 @@ impl Engine {
             let view = self.metadata().control(Freshness::Linearizable).await?;
             let found = view.bucket(name.as_str()).map_err(MetadataError::from)?;
             let bucket = found.filter(|b| b.is_visible()).ok_or_else(|| no_such_bucket(name))?;
-            let (id, group) = (bucket.id, bucket.index_group);
+            let id = bucket.id;
+            let group = bucket.index_group;
             let attempt = self.claim_delete(name, id).await?;
             if let Some(map) = self.ranges_of_claimed(name, id).await? {
                 return Box::pin(self.delete_ranged(name, &map, attempt)).await;

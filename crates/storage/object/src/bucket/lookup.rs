@@ -71,7 +71,8 @@ impl Engine {
         id: BucketId,
         group: IndexGroupId,
     ) -> Result<Option<BucketHandle>, Error> {
-        let (now, generation) = (self.clock().monotonic(), self.bucket_cache().generation());
+        let now = self.clock().monotonic();
+        let generation = self.bucket_cache().generation();
         let ask = query::Kind::GetBucket(GetBucket { bucket_id: id.0 });
         match self.metadata().query_index(group, ask).await? {
             answer::Kind::Bucket(row) if row.is_deleted() && row.name == name.as_str() => Ok(None),

@@ -78,7 +78,8 @@ impl Engine {
         size: Option<u64>,
     ) -> Result<(), Error> {
         let fits = |bucket: &BucketHandle, replaced: u64| {
-            let (settings, growth) = (&bucket.settings, size.unwrap_or(0).saturating_sub(replaced));
+            let settings = &bucket.settings;
+            let growth = size.unwrap_or(0).saturating_sub(replaced);
             let usage = settings.usage.as_ref();
             growth == 0
                 || usage

@@ -160,7 +160,8 @@ impl Decryptor {
             keep(&mut self.partial, stored);
             return Ok(Bytes::new());
         }
-        let (mut plain, mut filled) = (AlignedBuf::unfilled(available), 0);
+        let mut plain = AlignedBuf::unfilled(available);
+        let mut filled = 0;
         while !stored.is_empty() {
             let at = first + filled as u64;
             let left = span.size.checked_sub(at).filter(|left| *left > 0).ok_or_else(damaged)?;
@@ -177,8 +178,8 @@ impl Decryptor {
                 self.partial.extend_from_slice(block);
                 block = &self.partial;
             }
-            let ((ciphertext, tag), nonce) =
-                (block.split_at(len), nonce(at / PLAIN, left <= PLAIN));
+            let (ciphertext, tag) = block.split_at(len);
+            let nonce = nonce(at / PLAIN, left <= PLAIN);
             let out = &mut plain[filled..filled + len];
             cipher
                 .open_separate_gather(nonce, Aad::empty(), ciphertext, tag, out)
@@ -236,7 +237,8 @@ mod tests {
         #[test]
         fn any_range_reads_back(blocks in 1..4usize, off in 0..3usize, a: usize, b: usize, step in 3_000..200_000usize) {
             let plain = text(blocks * PLAIN_BLOCK_BYTES + off - 1);
-            let (mut encryptor, mut sealed) = (Encryptor::new(&key(), &SALT), Vec::new());
+            let mut encryptor = Encryptor::new(&key(), &SALT);
+            let mut sealed = Vec::new();
             for mut piece in plain.chunks(step) {
                 while let Some(block) = encryptor.next_block(&mut piece) {
                     sealed.extend_from_slice(block);
@@ -244,7 +246,8 @@ mod tests {
             }
             sealed.extend(encryptor.finish());
             prop_assert_eq!(sealed.len() as u64, stored_size(plain.len() as u64, true));
-            let (a, b) = (a % plain.len(), b % plain.len());
+            let a = a % plain.len();
+            let b = b % plain.len();
             for (start, end) in [(a.min(b), a.max(b) + 1), (0, plain.len())] {
                 let range = ByteRange { start: start as u64, end: end as u64 };
                 prop_assert!(read(&sealed, plain.len() as u64, range, step).unwrap() == plain[start..end]);

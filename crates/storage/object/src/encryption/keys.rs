@@ -113,7 +113,8 @@ impl Engine {
     /// Checks that objects can be written with this encryption now.
     pub fn probe_encryption<'a>(&'a self, sse: &'a Sse) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (kms, name) = (self.kms()?, master_key(sse)?);
+            let kms = self.kms()?;
+            let name = master_key(sse)?;
             let wrapped = kms.wrap(self, name, &self.new_key()).await?;
             kms.unwrap(name, &wrapped).await?;
             Ok(())

@@ -54,7 +54,9 @@ impl Engine {
     ) -> BoxFuture<'a, Result<Option<u64>, Error>> {
         Box::pin(async move {
             let view = self.metadata().control(Freshness::Linearizable).await?;
-            let (mut has_changed, mut n_buckets, mut after) = (false, 0, None);
+            let mut has_changed = false;
+            let mut n_buckets = 0;
+            let mut after = None;
             loop {
                 let page = self.page_of_keys(&view, &mut after).await?;
                 if page.is_empty() {

@@ -56,7 +56,8 @@ impl Engine {
         };
         let bucket = self.bucket(&name).await?;
         let keys = self.bucket_settings(&bucket).await?.keys;
-        let (kms, mut had_key) = (self.kms()?, false);
+        let kms = self.kms()?;
+        let mut had_key = false;
         for old in keys.into_iter().filter(|key| key.master_key == master_key) {
             // A forgotten version may have been found again, and may now be retired like any other.
             let unwrapped = match kms.unwrap(master_key, &old.wrapped).await {

@@ -67,7 +67,8 @@ impl Engine {
     }
 
     fn try_out(&self, target: &Target, range: CellRange, permit: OwnedSemaphorePermit) -> Trial {
-        let (engine, target) = (self.clone(), target.clone());
+        let engine = self.clone();
+        let target = target.clone();
         let read = async move {
             // Any answer will do: here it only matters when it comes.
             let _ = engine.read_direct(&target, range).await;

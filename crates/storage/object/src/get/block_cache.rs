@@ -66,7 +66,8 @@ impl BlockCache {
             .weight_capacity(bytes as u64)
             .build()
             .ok()?;
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let hasher = DefaultHashBuilder::default();
+        let lifecycle = DefaultLifecycle::default();
         let first_reads = 0..(bytes / BYTES_PER_FIRST_READ).max(1_024);
         Some(Self {
             entries: Cache::with_options(options, ByBuffer, hasher, lifecycle),
@@ -108,7 +109,8 @@ impl BlockCache {
             return;
         }
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        let (slot, fingerprint) = ((hash & 0xffff_ffff) as usize, (hash >> 32) as u32);
+        let slot = (hash & 0xffff_ffff) as usize;
+        let fingerprint = (hash >> 32) as u32;
         let seen = &self.first_reads[slot % self.first_reads.len()];
         // The lowest bit lets a fingerprint survive one other key, or two that alternate would never be admitted.
         let before = seen.load(Relaxed);

@@ -50,12 +50,14 @@ impl Engine {
         range: CellRange,
         held: Held,
     ) -> Result<Bytes, Error> {
-        let (cache, shard) = (self.block_cache(), target.stripes.shard(range.shard));
+        let cache = self.block_cache();
+        let shard = target.stripes.shard(range.shard);
         let cell_len = target.stripes.layout.shard_cell_len(range.stripe, range.shard);
         if let Some(blocks) = cache.and_then(|cache| cache.get(shard, range, cell_len, held)) {
             return Ok(blocks);
         }
-        let (engine, target) = (self.clone(), target.clone());
+        let engine = self.clone();
+        let target = target.clone();
         let fetch = Box::pin(async move {
             let buffer = engine.read_cell(&target, range).await?;
             let capacity = buffer.allocated();

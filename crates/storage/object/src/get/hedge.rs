@@ -151,7 +151,8 @@ fn bucket_of(us: u64) -> usize {
 
 /// The least time that is above all times of a bucket, in microseconds.
 fn upper_edge(bucket: usize) -> u64 {
-    let (exponent, quarter) = (bucket / 4, bucket as u64 % 4);
+    let exponent = bucket / 4;
+    let quarter = bucket as u64 % 4;
     ((4 + quarter + 1) << exponent).div_ceil(4)
 }
 

@@ -58,7 +58,8 @@ impl Engine {
         // Only `local_copies.prepare` reads through copies in the background, and only it waits for their drives.
         let is_prepared = Priority::current() == Priority::Background;
         if let Some(fill) = self.local_copies().begin_fill(chunk, blocks, is_prepared) {
-            let (engine, target) = (self.clone(), target.clone());
+            let engine = self.clone();
+            let target = target.clone();
             let memory = if is_prepared { fill.memory().await } else { fill.try_memory() };
             if let Some(memory) = memory {
                 let work = Box::pin(engine.fill_copy(target, covering, fill, memory));
@@ -73,7 +74,8 @@ impl Engine {
                 }));
             }
         }
-        let (engine, target) = (self.clone(), target.clone());
+        let engine = self.clone();
+        let target = target.clone();
         let read = Box::pin(async move { engine.read_shards(&target, range).await });
         Ok((apart("reading cells", read).await?, None))
     }
@@ -88,7 +90,8 @@ impl Engine {
         if !self.local_copies().has(&chunk, blocks) {
             return None;
         }
-        let (cache, shard) = (self.block_cache(), target.stripes.shard(COPY_SHARD));
+        let cache = self.block_cache();
+        let shard = target.stripes.shard(COPY_SHARD);
         let cell = blocks.start / READ_BLOCKS * READ_BLOCKS;
         let cell_len = u32::try_from(chunk.len_of(&(cell..cell + READ_BLOCKS))).ok()?;
         let start = chunk.range_of(blocks).start;
@@ -102,7 +105,8 @@ impl Engine {
         if let Some(bytes) = cache.and_then(|cache| cache.get(shard, in_cell, cell_len, held)) {
             return Some((bytes, None));
         }
-        let (copies, wanted) = (self.local_copies().clone(), blocks.clone());
+        let copies = self.local_copies().clone();
+        let wanted = blocks.clone();
         let read = Box::pin(async move { copies.read(chunk, &wanted).await });
         let (bytes, crc) =
             self.fetches().copies.join((shard, start, in_cell.len.into()), read).await?;
@@ -128,7 +132,8 @@ impl Engine {
     }
 
     async fn read_shards(&self, target: &Target, mut range: ByteRange) -> Pieces {
-        let (stripe, mut pieces) = (target.degraded_stripe(range), Vec::new());
+        let stripe = target.degraded_stripe(range);
+        let mut pieces = Vec::new();
         if !stripe.is_empty() {
             range.start += stripe.iter().map(|slice| u64::from(slice.len)).sum::<u64>();
             pieces = self.read_slices(target, stripe).await?;

@@ -19,7 +19,8 @@ impl Engine {
         key: &ObjectKey,
         version: Option<&str>,
     ) -> Result<index::ObjectVersion, Error> {
-        let (bucket_id, name) = (bucket.id.0, key.as_str().to_owned());
+        let bucket_id = bucket.id.0;
+        let name = key.as_str().to_owned();
         let ask = match Self::view_of(bucket).filter(|_| version.is_none()) {
             None => query::Kind::Lookup(index::Lookup {
                 bucket_id,

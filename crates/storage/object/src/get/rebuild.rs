@@ -89,7 +89,8 @@ impl Engine {
         target: &Target,
         range: CellRange,
     ) -> Result<AlignedBuf, Error> {
-        let (engine, target) = (self.clone(), target.clone());
+        let engine = self.clone();
+        let target = target.clone();
         // As a task of its own it comes to its end, and gives back its memory, also while a slow
         // client has its read stand still.
         let rebuilding = async move { engine.rebuild_here(&target, range).await };

@@ -51,7 +51,9 @@ impl Engine {
         target: &Target,
         slices: Vec<CellSlice>,
     ) -> Result<Vec<Bytes>, Error> {
-        let (engine, whole, wanted) = (self.clone(), target.clone(), slices.clone());
+        let engine = self.clone();
+        let whole = target.clone();
+        let wanted = slices.clone();
         // As a task of its own it gives back its memory also while a slow client has its read stand still.
         let reading = async move { engine.read_stripe(&whole, &wanted).await };
         let first = slices.first().ok_or_else(nonsense)?;
@@ -101,7 +103,8 @@ impl Engine {
             self.collect_rows(target, range, without, how),
             self.checked_trailer(target)
         );
-        let (mut rows, trailer) = (rows?, trailer.map_err(|_| nonsense())?);
+        let mut rows = rows?;
+        let trailer = trailer.map_err(|_| nonsense())?;
         let missing = slices.iter().map(|slice| slice.shard);
         let missing = missing.filter(|shard| !rows.has(*shard));
         let missing: Vec<(u8, usize)> =

@@ -51,7 +51,8 @@ impl From<io::Error> for Fault {
 impl Chunk {
     /// The chunk that has the byte at `offset` of a write.
     pub(crate) fn at(stripes: &Stripes, offset: u64) -> Self {
-        let (write, number) = (stripes.write, offset / CHUNK_BYTES);
+        let write = stripes.write;
+        let number = offset / CHUNK_BYTES;
         let identity = [&write.to_bytes()[..], &stripes.roots_hash[..], &number.to_be_bytes()[..]];
         let len = in_chunk(stripes.layout.size.saturating_sub(number * CHUNK_BYTES));
         Self { tag: crc::of(&identity.concat()), write, number, len }
@@ -244,7 +245,8 @@ mod tests {
             ..Striped::default()
         };
         let chunk = Chunk::at(&Stripes::parse(&record).unwrap(), CHUNK_BYTES);
-        let (folder, mut buffer) = (tempfile::tempdir().unwrap(), AlignedBuf::from_slice(&[7; 99]));
+        let folder = tempfile::tempdir().unwrap();
+        let mut buffer = AlignedBuf::from_slice(&[7; 99]);
         chunk.write(&chunk.create(folder.path(), 0).unwrap(), &(1..2), buffer.whole_mut()).unwrap();
 
         let golden = include_str!("../../tests/data/local-copy.txt");

@@ -61,7 +61,8 @@ impl Fill {
 
     /// Waits for as long as the drive works.
     pub(crate) async fn memory(&self) -> Option<Share> {
-        let (len, directory) = (self.chunk.len_of(&self.blocks), &self.directory);
+        let len = self.chunk.len_of(&self.blocks);
+        let directory = &self.directory;
         directory.fill_memory.take_in_turn(len, WAIT_MAX, || directory.is_writable()).await.ok()
     }
 
@@ -69,7 +70,8 @@ impl Fill {
     pub(crate) fn finish(mut self, pieces: Vec<Bytes>, memory: Share) {
         let directory = Arc::clone(&self.directory);
         directory.writers.submit(move || {
-            let (result, directory) = (self.write(&pieces), Arc::clone(&self.directory));
+            let result = self.write(&pieces);
+            let directory = Arc::clone(&self.directory);
             self.is_written = result.is_ok();
             drop((self, pieces, memory));
             if let Err(error) = result {
@@ -86,7 +88,8 @@ impl Fill {
         self.copies.empty_trash(&self.directory, REMOVALS_PER_FILL);
         let keep_free = self.directory.state.lock().keep_free_bytes;
         let file = self.chunk.create(&self.directory.path, keep_free + len as u64)?;
-        let (mut buffer, mut at) = (self.copies.buffers.take(len), 0);
+        let mut buffer = self.copies.buffers.take(len);
+        let mut at = 0;
         for piece in pieces {
             buffer.as_mut()[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();

@@ -131,7 +131,8 @@ impl Index {
         directory: &Arc<Directory>,
         read_at: Duration,
     ) -> &mut Entry {
-        let (directory, none) = (Arc::clone(directory), BlockSet::NONE);
+        let directory = Arc::clone(directory);
+        let none = BlockSet::NONE;
         self.entries.entry(chunk).or_insert(Entry {
             directory,
             filled: none,

@@ -62,7 +62,8 @@ impl Engine {
             let mut rounds = Vec::new();
             for (directory, drive) in directories.iter().zip(drives) {
                 if needs_maintenance(directory, drive.capacity_bytes.map_or(0, |_| limit_bytes)) {
-                    let (copies, own) = (Arc::clone(copies), Arc::clone(directory));
+                    let copies = Arc::clone(copies);
+                    let own = Arc::clone(directory);
                     let capacity = drive.capacity_bytes;
                     rounds.push(directory.maintenance.run(move || {
                         if let Err(error) = copies.maintain(&own, capacity) {
@@ -150,7 +151,8 @@ impl LocalCopies {
         drives: &[LocalCopyDrive],
         fill_bytes: usize,
     ) -> io::Result<Vec<Arc<Directory>>> {
-        let (mut index, mut current) = (self.index.lock(), Vec::new());
+        let mut index = self.index.lock();
+        let mut current = Vec::new();
         for LocalCopyDrive { drive, directory: path, .. } in drives {
             let is_it = |known: &&Arc<Directory>| known.drive == *drive && known.path == *path;
             if let Some(known) = index.directories.iter().find(is_it) {
@@ -204,7 +206,8 @@ impl LocalCopies {
     }
 
     fn evict_from(&self, directory: &Arc<Directory>, bytes: u64) {
-        let (mut left, mut position) = (bytes.min(directory.state.lock().used_bytes), None);
+        let mut left = bytes.min(directory.state.lock().used_bytes);
+        let mut position = None;
         while left > 0 {
             let mut index = self.index.lock();
             position = index.after(position).next();

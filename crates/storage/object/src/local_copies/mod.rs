@@ -102,8 +102,9 @@ impl LocalCopies {
     /// Verified blocks and their CRC. What turns out to be damaged is forgotten, so that it is filled again.
     pub(crate) async fn read(&self, chunk: Chunk, blocks: &Range<usize>) -> Option<(Bytes, u64)> {
         let directory = Arc::clone(&self.index.lock().entries.get(&chunk)?.directory);
-        let (path, buffers, wanted) =
-            (directory.path.clone(), self.buffers.clone(), blocks.clone());
+        let path = directory.path.clone();
+        let buffers = self.buffers.clone();
+        let wanted = blocks.clone();
         let read = move || {
             let len = chunk.len_of(&wanted);
             let mut buffer = buffers.take(len);

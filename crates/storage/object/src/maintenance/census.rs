@@ -121,7 +121,8 @@ impl Engine {
         depth: Depth,
         shards: u32,
     ) -> Result<Vec<ShardCheck>, Error> {
-        let (engine, target) = (self.clone(), target.clone());
+        let engine = self.clone();
+        let target = target.clone();
         let checking = async move { Ok(engine.check_each(&target, depth, shards).await) };
         apart("verifying a write", checking).await
     }

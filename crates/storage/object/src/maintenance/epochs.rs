@@ -28,7 +28,8 @@ impl Engine {
             let positions = (0..placed.group.geometry.width()).filter(|s| shards & (1 << s) != 0);
             let drives = positions.filter_map(|shard| placed.previous(shard));
             let telling = drives.map(|drive| {
-                let (store, epochs) = (&store, &epochs);
+                let store = &store;
+                let epochs = &epochs;
                 async move {
                     let told = store.set_epochs(drive, epochs).await;
                     told.err().map(|error| {

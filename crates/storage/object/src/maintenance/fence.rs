@@ -117,7 +117,8 @@ impl Engine {
         from: PlacementGroupId,
     ) -> BoxFuture<'_, Result<usize, Error>> {
         Box::pin(async move {
-            let (mut from, mut n_found) = (from.0, 0);
+            let mut from = from.0;
+            let mut n_found = 0;
             loop {
                 let ask = query::Kind::ListClosedFences(from);
                 let closed = match self.metadata().query_index(home, ask).await? {

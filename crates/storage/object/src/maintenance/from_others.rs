@@ -51,7 +51,8 @@ impl Engine {
         let trailer = self.trailer_to_heal(target).await?;
         self.write_repairs(target, &trailer, &mut repairs, result).await?;
         for repair in repairs {
-            let (shard, drive) = (repair.shard, repair.drive);
+            let shard = repair.shard;
+            let drive = repair.drive;
             let ending = repair.writer.finish(trailer_of(target, &trailer, shard));
             let is_good = match ending.await {
                 Ok(()) if reads_back => {
@@ -74,7 +75,8 @@ impl Engine {
         let unavailable = |what| Error::Unavailable { what };
         let drive = target.group.drives_of(shard).next();
         let drive = drive.ok_or_else(|| unavailable("no such position".to_owned()))?;
-        let (id, place) = (target.stripes.shard(shard), place_of(target));
+        let id = target.stripes.shard(shard);
+        let place = place_of(target);
         let begun = self.shards().begin(drive, id, place, Purpose::Heal).await;
         let writer = begun.map_err(|e| unavailable(e.to_string()))?;
         Ok(ShardRepair { shard, drive, writer })

@@ -40,8 +40,10 @@ impl Engine {
         let (Some(home), Some(previous)) = (drives.next(), drives.next()) else {
             return Err(NotCopied::NoPrevious);
         };
-        let (stripes, store) = (&target.stripes, self.shards());
-        let (id, len) = (stripes.shard(shard), stripes.layout.shard_len(shard));
+        let stripes = &target.stripes;
+        let store = self.shards();
+        let id = stripes.shard(shard);
+        let len = stripes.layout.shard_len(shard);
         let hashes = all_block_bytes(stripes.layout.geometry, stripes.layout.size);
         let bytes = (BLOCKS_AT_ONCE as usize * BLOCK).saturating_add(hashes);
         let _memory = self.heal_memory().take(bytes, HEAL_MEMORY_WAIT).await?;

@@ -186,7 +186,8 @@ impl Engine {
         let missing = missing.iter().copied();
         let lost = missing.filter(|shard| target.group.only_drive_of(*shard).is_some());
         let lost = lost.fold(0u32, |bits, shard| bits | (1 << shard));
-        let (write, news) = (target.stripes.write, lost & !healed & target.stripes.flushed);
+        let write = target.stripes.write;
+        let news = lost & !healed & target.stripes.flushed;
         if news != 0
             && let Err(error) = self.record_damage(&[(write, news)]).await
         {

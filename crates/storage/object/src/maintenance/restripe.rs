@@ -174,7 +174,8 @@ impl Engine {
         // Only the write's home knows which shards it has today.
         let stripes = Stripes::parse(committed)?;
         let today = self.reference(stripes.write, stripes.group).await?.ok_or(Error::SourceGone)?;
-        let (record, size) = (today.stripes.to_record(), committed.size);
+        let record = today.stripes.to_record();
+        let size = committed.size;
         let stored = self.read_stored(&record).await?;
         let spec = BodySpec {
             home,

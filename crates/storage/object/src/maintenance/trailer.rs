@@ -31,8 +31,10 @@ impl Engine {
     /// Reads all data shards, makes the parity again, and checks that the hashes of both are those
     /// that the record vouches for.
     async fn trailer_from_data(&self, target: &Target) -> Result<CheckedTrailer, Error> {
-        let (stripes, layout) = (&target.stripes, &target.stripes.layout);
-        let (k, width) = (layout.geometry.data, layout.geometry.width());
+        let stripes = &target.stripes;
+        let layout = &target.stripes.layout;
+        let k = layout.geometry.data;
+        let width = layout.geometry.width();
         let roots = self.roots_from_data(target).await?;
         let parity_bits = all_bits(layout.geometry) & !((1 << k) - 1);
         let mut all_blocks: Vec<Vec<Hash>> = vec![Vec::new(); usize::from(width)];

@@ -118,7 +118,8 @@ pub(super) fn choose<'a>(
     let Some(n) = (!best.is_empty()).then_some(best.len()) else {
         return Err(none_usable(&found, class));
     };
-    let (a, b) = (&best[draw(n)], &best[draw(n)]);
+    let a = &best[draw(n)];
+    let b = &best[draw(n)];
     let chosen = if a.free >= b.free { a } else { b };
     Ok(take(known, chosen, &slow))
 }

@@ -51,7 +51,9 @@ pub(super) async fn collect(
     straggler_wait: Duration,
     room: impl FnOnce(usize) -> Option<Share>,
 ) -> Result<Flushed, Error> {
-    let (mut bits, mut timely, mut late) = (0u32, 0u32, 0u32);
+    let mut bits = 0u32;
+    let mut timely = 0u32;
+    let mut late = 0u32;
     let mut last_failure = None;
     let mut waiting = FuturesUnordered::new();
     let mut watches = Vec::with_capacity(feeds.len());
@@ -66,7 +68,8 @@ pub(super) async fn collect(
             None => {}
         }
     }
-    let (mut straggler_deadline, mut wait) = (None, straggler_wait);
+    let mut straggler_deadline = None;
+    let mut wait = straggler_wait;
     loop {
         let flushed = count(bits);
         if flushed + waiting.len() < usize::from(floor) {

@@ -113,7 +113,8 @@ impl Engine {
     /// A placement group for a write. What is known of the drives of other nodes is a moment old: when too
     /// few of them seem well they are asked, for as long as an election may take.
     async fn choose_group(&self, class: &str) -> Result<Chosen, Error> {
-        let (shards, mut retries) = (self.shards(), DRIVES_WAIT.start());
+        let shards = self.shards();
+        let mut retries = DRIVES_WAIT.start();
         loop {
             let map = self.map(Freshness::Confirmed).await?;
             let known = Known { map: &map, drives: &*shards, slow: self.slow_writes() };

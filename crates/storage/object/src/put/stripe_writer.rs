@@ -184,7 +184,8 @@ impl StripeWriter {
     /// A body of unknown size is received into the largest cells. If it ends within its first stripe, it is cut again into
     /// the cells of its size: parity cells are as long as the first data cell, so it would be stored up to m+1 times.
     async fn fit_cells(&mut self) -> Result<(), Error> {
-        let (len, size) = (self.stripe.len(), Some(self.size));
+        let len = self.stripe.len();
+        let size = Some(self.size);
         if self.is_sized || len as u64 != self.size {
             return Ok(());
         }
@@ -248,7 +249,8 @@ impl StripeWriter {
     }
 
     fn encode(&mut self, cells: &[AlignedBuf], parity_len: usize) -> Vec<AlignedBuf> {
-        let (started, geometry) = (Instant::now(), self.group.geometry);
+        let started = Instant::now();
+        let geometry = self.group.geometry;
         let data = cells.iter().map(|cell| &**cell);
         let absent = std::iter::repeat(&[][..]);
         let data: Vec<&[u8]> = data.chain(absent).take(geometry.k()).collect();
@@ -380,7 +382,8 @@ impl StripeWriter {
         let Some(feed) = self.shards[usize::from(index)].feed.take() else {
             return Ok(());
         };
-        let (drive, busy_ms) = (feed.drive, busy.as_millis());
+        let drive = feed.drive;
+        let busy_ms = busy.as_millis();
         tracing::warn!(%drive, write = %self.write, shard = index, busy_ms, "skipped a slow drive in a write");
         drop(feed);
         self.late |= 1 << index;
@@ -407,7 +410,8 @@ impl StripeWriter {
     fn leave_out(&mut self, index: u8, reason: &'static str) -> Result<(), Error> {
         metrics::counter!("lakeport_object_shards_left_out_total", "reason" => reason).increment(1);
         self.left_out |= 1 << index;
-        let (remaining, floor) = (self.without(self.left_out), self.group.write_floor);
+        let remaining = self.without(self.left_out);
+        let floor = self.group.write_floor;
         if remaining < floor {
             return Err(flush::no_quorum(remaining, floor, self.last_failure.as_ref()));
         }

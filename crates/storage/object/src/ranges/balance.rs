@@ -71,7 +71,8 @@ fn has_room(map: &RangeMap) -> bool {
 impl Engine {
     /// The object versions in each group that takes new ranges and responds.
     async fn group_sizes(&self) -> Result<BTreeMap<IndexGroupId, u64>, Error> {
-        let (map, mut asked) = (self.map(Freshness::Confirmed).await?, Vec::new());
+        let map = self.map(Freshness::Confirmed).await?;
+        let mut asked = Vec::new();
         for group in map.index_groups.values() {
             let id = group.id;
             if group.open {
@@ -216,7 +217,8 @@ impl Engine {
             return Ok(None);
         }
         // Splitting a smaller range would not relieve the group.
-        let (mut most_keys, mut plan) = (limit / 100, None);
+        let mut most_keys = limit / 100;
+        let mut plan = None;
         for row in view.buckets("", None, usize::MAX).map_err(MetadataError::from)? {
             let Some(map) = map_of(view, &row.name)?.filter(has_room) else {
                 continue;

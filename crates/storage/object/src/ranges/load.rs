@@ -47,7 +47,8 @@ impl WriteSamples {
 
 /// The shallowest folder boundary between the first and the third quartile of sorted keys.
 pub(super) fn middle_folder<'k>(keys: &[&'k str]) -> Option<&'k str> {
-    let (low, high) = (*keys.get(keys.len() / 4)?, *keys.get(keys.len() * 3 / 4)?);
+    let low = *keys.get(keys.len() / 4)?;
+    let high = *keys.get(keys.len() * 3 / 4)?;
     let middle = keys[keys.len() / 2];
     let folders = |key: &'k str| key.match_indices('/').map(move |(at, _)| &key[..=at]);
     folders(middle)
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_sample_is_bounded_and_covers_the_whole_period() {
-        let (samples, bucket) = (WriteSamples::default(), BucketName::new("lake").unwrap());
+        let samples = WriteSamples::default();
+        let bucket = BucketName::new("lake").unwrap();
         samples.record(&bucket, "before");
         assert_eq!(samples.take(true).n_writes, 0);
         for n in 0..100_000 {

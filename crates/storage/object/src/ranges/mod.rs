@@ -48,7 +48,8 @@ impl RangeState {
     }
 
     pub(crate) fn learn(&self, map: RangeMap) -> Arc<RangeMap> {
-        let (known, map) = (self.map(map.bucket_id), Arc::new(map));
+        let known = self.map(map.bucket_id);
+        let map = Arc::new(map);
         if map.epoch > known.map_or(0, |known| known.epoch) {
             self.maps.insert(map.bucket_id, Arc::clone(&map));
         }

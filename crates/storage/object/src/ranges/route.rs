@@ -207,7 +207,8 @@ impl Engine {
         make: impl Fn(u64) -> command::Kind,
         is_handed_over: &mut bool,
     ) -> Result<outcome::Kind, MetadataError> {
-        let (client, mut route) = (self.metadata(), self.route(bucket));
+        let client = self.metadata();
+        let mut route = self.route(bucket);
         let mut needs_settings = false;
         loop {
             let command = make(bucket.range_epoch);

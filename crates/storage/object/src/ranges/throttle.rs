@@ -67,7 +67,9 @@ mod tests {
 
     #[test]
     fn the_delay_grows_inside_the_span_and_ends_with_the_move() {
-        let (throttles, bucket, at) = (Throttles::default(), BucketId(1), Duration::from_secs);
+        let throttles = Throttles::default();
+        let bucket = BucketId(1);
+        let at = Duration::from_secs;
         let moving = |id| {
             let moving = RangeMove {
                 id,

@@ -106,7 +106,8 @@ impl Engine {
 
     async fn erase_promised(&self, bucket: &Bucket, row: &ErasureRow) -> Result<Retained, Error> {
         let bucket = self.bucket(&name_of(bucket)?).await?;
-        let (mut erased, mut after) = (Retained::default(), None);
+        let mut erased = Retained::default();
+        let mut after = None;
         loop {
             let mut page = self.list_retained(&bucket, &row.prefix, after.as_ref()).await?;
             page.objects.retain(|object| {

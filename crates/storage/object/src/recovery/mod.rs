@@ -45,7 +45,8 @@ pub struct RecoveryWindow {
 
 impl RecoveryWindow {
     fn of(row: index::BucketRow, now: TimestampMs) -> Self {
-        let (period_ms, state) = (row.recovery_period_ms(), row.window.unwrap_or_default());
+        let period_ms = row.recovery_period_ms();
+        let state = row.window.unwrap_or_default();
         let oldest_ms = now.0.saturating_sub(period_ms);
         let gaps = state.gaps.iter().filter(|gap| gap.to_ms > oldest_ms);
         Self {

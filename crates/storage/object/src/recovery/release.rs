@@ -23,8 +23,8 @@ type Holdings = Vec<(IndexGroupId, WindowHolding)>;
 
 impl Engine {
     pub(super) async fn buckets_by_id(&self) -> Result<Buckets, MetadataError> {
-        let (view, mut all) =
-            (self.metadata().control(Freshness::Linearizable).await?, Buckets::new());
+        let view = self.metadata().control(Freshness::Linearizable).await?;
+        let mut all = Buckets::new();
         for bucket in view.buckets("", None, usize::MAX)? {
             let map = view.range_map(&bucket)?;
             all.insert(bucket.id.0, (bucket, map));
@@ -34,7 +34,8 @@ impl Engine {
 
     /// The holdings by bucket id, and the oldest versions of all.
     async fn holdings(&self, n_oldest: u16) -> Result<(BTreeMap<u64, Holdings>, Holdings), Error> {
-        let (mut by_bucket, mut oldest) = (BTreeMap::<u64, Holdings>::new(), Holdings::new());
+        let mut by_bucket = BTreeMap::<u64, Holdings>::new();
+        let mut oldest = Holdings::new();
         let map = self.map(Freshness::Confirmed).await?;
         let groups: Vec<IndexGroupId> = map.index_groups.keys().copied().collect();
         for groups in groups.chunks(QUERIES_AT_ONCE) {
@@ -62,8 +63,8 @@ impl Engine {
             for buckets in buckets.chunks(QUERIES_AT_ONCE) {
                 let asking: Vec<_> =
                     buckets.iter().map(|one| self.home_row(one.id, one.index_group)).collect();
-                let (rows, now) =
-                    (try_join_all(asking).await?, self.metadata().clock().running_time());
+                let rows = try_join_all(asking).await?;
+                let now = self.metadata().clock().running_time();
                 if rows
                     .into_iter()
                     .flatten()
@@ -79,7 +80,8 @@ impl Engine {
     /// All buckets that have a window, or still hold something for one. It asks for the row of every bucket.
     pub fn recovery_windows(&self) -> BoxFuture<'_, Result<Vec<(Bucket, RecoveryWindow)>, Error>> {
         Box::pin(async move {
-            let (mut held, mut all) = (self.holdings(0).await?.0, Vec::new());
+            let mut held = self.holdings(0).await?.0;
+            let mut all = Vec::new();
             for (id, (bucket, _)) in self.buckets_by_id().await? {
                 let Some(row) = self.home_row(bucket.id, bucket.index_group).await? else {
                     continue;
@@ -102,8 +104,9 @@ impl Engine {
         Box::pin(async move {
             // Read before the periods, so that a window that is extended meanwhile loses nothing that it claims to have.
             let now = self.metadata().clock().now().ok();
-            let (mut held, mut sum, mut result) =
-                (self.holdings(0).await?.0, Retained::default(), Ok(()));
+            let mut held = self.holdings(0).await?.0;
+            let mut sum = Retained::default();
+            let mut result = Ok(());
             for (id, (bucket, map)) in self.buckets_by_id().await? {
                 let holdings = held.remove(&id).unwrap_or_default();
                 for (_, holding) in &holdings {
@@ -155,7 +158,9 @@ impl Engine {
         Box::pin(async move {
             let mut released = Retained::default();
             while released.bytes < bytes {
-                let (mut sum, mut through_ms, mut places) = (released.bytes, 0, BTreeSet::new());
+                let mut sum = released.bytes;
+                let mut through_ms = 0;
+                let mut places = BTreeSet::new();
                 for (group, one) in self.holdings(OLDEST_AT_ONCE).await?.1 {
                     if sum < bytes {
                         sum = sum.saturating_add(one.held.unwrap_or_default().bytes);
@@ -163,7 +168,8 @@ impl Engine {
                         places.insert((one.bucket_id, group));
                     }
                 }
-                let (buckets, before) = (self.buckets_by_id().await?, released);
+                let buckets = self.buckets_by_id().await?;
+                let before = released;
                 for (id, group) in places {
                     let Some((bucket, _)) = buckets.get(&id) else { continue };
                     self.change_window(bucket.id, bucket.index_group, Kind::GiveWayMs(through_ms))

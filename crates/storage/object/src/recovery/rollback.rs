@@ -42,7 +42,8 @@ impl Engine {
         is_forced: bool,
     ) -> BoxFuture<'a, Result<Retained, Error>> {
         Box::pin(async move {
-            let (mut behind, mut erased) = (Vec::new(), Retained::default());
+            let mut behind = Vec::new();
+            let mut erased = Retained::default();
             let Some(deleted) = &bucket.deleted else { return Ok(erased) };
             for &group in map.hosts() {
                 if let Some(row) = self.home_row(bucket.id, group).await?
@@ -79,7 +80,8 @@ impl Engine {
                     }
                 }
                 // Last, because it marks the group as done.
-                let (bucket_id, kind) = (bucket.id.0, Some(Kind::Hide(index::Done {})));
+                let bucket_id = bucket.id.0;
+                let kind = Some(Kind::Hide(index::Done {}));
                 rows.propose(Command::Window(index::WindowCommand { bucket_id, kind })).await?;
                 tracing::info!(bucket = deleted.name, group = %rows.group, "repeated the deletion of a bucket");
             }
@@ -96,7 +98,8 @@ impl Engine {
                 groups.iter().map(|id| self.measure_windows(*id, EVERY_BUCKET, 0)).collect();
             let found = try_join_all(asking).await?;
             // Read between two looks at the groups: a bucket is listed before they get it, and until they have dropped it.
-            let (listed, mut orphans) = (self.buckets_by_id().await?, Vec::new());
+            let listed = self.buckets_by_id().await?;
+            let mut orphans = Vec::new();
             for (group, usage) in groups.into_iter().zip(found) {
                 for one in usage.buckets {
                     if !listed.contains_key(&one.bucket_id)
@@ -169,7 +172,8 @@ impl Rows<'_> {
     }
 
     async fn empty_and_seal(&self) -> Result<(), Error> {
-        let (bucket_id, spans) = (self.row.bucket_id, self.spans().await?);
+        let bucket_id = self.row.bucket_id;
+        let spans = self.spans().await?;
         // The group may be back in a move that nobody drives any more.
         while let Some(hosted) = self.hosted().await?
             && let Some(transfer) = hosted.transfer
@@ -213,8 +217,10 @@ impl Rows<'_> {
     }
 
     async fn remove(&self, listed: &ListedObject, session: Option<u64>) -> Result<(), Error> {
-        let (bucket_id, range_epoch) = (self.row.bucket_id, self.row.range_epoch);
-        let (key, version_id) = (listed.key.clone(), listed.version_id.clone());
+        let bucket_id = self.row.bucket_id;
+        let range_epoch = self.row.range_epoch;
+        let key = listed.key.clone();
+        let version_id = listed.version_id.clone();
         let Some(version) = &listed.object else { return Ok(()) };
         if let Some(session) = session {
             let origin = Some(index::Origin { session, ..Default::default() });

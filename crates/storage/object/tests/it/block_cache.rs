@@ -29,7 +29,8 @@ fn fail_drives(world: &World, fault: ReadFault) {
 #[tokio::test]
 async fn the_second_read_admits_an_object_and_serves_all_its_ranges() {
     for len in [20_000, 100_000, 5 * MIB + 17] {
-        let (world, bytes) = (world().await, pattern(1, len));
+        let world = world().await;
+        let bytes = pattern(1, len);
         world.put("o", &bytes).await.unwrap();
         assert_eq!(world.get("o").await.unwrap(), bytes);
         assert!(!is_cached(&world, "o").await);
@@ -62,7 +63,8 @@ async fn an_overwritten_or_deleted_object_is_not_served() {
 
 #[tokio::test]
 async fn damaged_blocks_are_not_admitted() {
-    let (world, bytes) = (world().await, pattern(1, MIB));
+    let world = world().await;
+    let bytes = pattern(1, MIB);
     world.put("o", &bytes).await.unwrap();
     fail_drives(&world, ReadFault::FlippedByte);
     for _ in 0..3 {
@@ -74,7 +76,8 @@ async fn damaged_blocks_are_not_admitted() {
 
 #[tokio::test]
 async fn one_pass_over_much_data_evicts_nothing_and_repeated_passes_stay_bounded() {
-    let (world, bytes) = (world().await, pattern(1, 2 * MIB));
+    let world = world().await;
+    let bytes = pattern(1, 2 * MIB);
     let names: Vec<String> = (0..20).map(|n| n.to_string()).collect();
     for name in &names {
         world.put(name, &bytes).await.unwrap();

@@ -145,7 +145,8 @@ async fn an_unknown_outcome_in_between_can_be_repeated() {
 #[tokio::test]
 async fn settings_are_read_at_their_source() {
     let world = Shape::new(2, 1).build().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     let before = engine.bucket_settings(bucket).await.unwrap();
     let change = SettingsChange::Versioning(Versioning::Enabled);
     engine.set_bucket_settings(bucket, before.revision, change.clone()).await.unwrap();

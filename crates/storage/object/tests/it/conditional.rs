@@ -16,7 +16,8 @@ fn create_only() -> Precondition {
 async fn race(world: &World, n: u64, len: usize, precondition: Precondition) -> Vec<u64> {
     let writers: Vec<_> = (0..n)
         .map(|writer| {
-            let (engine, bucket) = (world.engine.clone(), world.bucket.clone());
+            let engine = world.engine.clone();
+            let bucket = world.bucket.clone();
             let precondition = precondition.clone();
             tokio::spawn(async move {
                 let mut request = put_request(&bucket, "_delta_log/0.json", None);

@@ -88,7 +88,8 @@ async fn a_copy_to_another_group_has_bytes_of_its_own() {
         put.checks.also = vec![Algorithm::Sha256];
         world.engine.put(put, body_of(bytes.clone())).await.unwrap();
         world.engine.copy(&copy(&world.bucket, "o", &other, "c")).await.unwrap();
-        let (from, to) = (info(&world, &world.bucket, "o").await, info(&world, &other, "c").await);
+        let from = info(&world, &world.bucket, "o").await;
+        let to = info(&world, &other, "c").await;
         assert_eq!((from.headers, from.user_metadata), (to.headers, to.user_metadata));
         assert_eq!((from.tags, from.checksums), (to.tags, to.checksums));
         assert_eq!((from.etag, from.crc64nvme), (to.etag, to.crc64nvme));

@@ -235,7 +235,8 @@ async fn a_refused_deletion_keeps_the_uploads() {
     let bucket = make_bucket(&world.engine, "data", Versioning::Unversioned).await;
     let upload = upload(&world, &bucket).await;
     let (told, put) = tokio::sync::oneshot::channel();
-    let (engine, into) = (world.engine.clone(), bucket.clone());
+    let engine = world.engine.clone();
+    let into = bucket.clone();
     let meanwhile: BoxFuture<'static, ()> = Box::pin(async move {
         let request = put_request(&into, "late", Some(10));
         let _ = told.send(engine.put(request, body_of(pattern(1, 10))).await);

@@ -85,7 +85,8 @@ async fn garbage_of_a_dead_drive_holds_nothing_up() {
     let dead = world.drives[0];
     world.shards.read_fault(dead, Some(ReadFault::Failed));
     let mut walk = GarbageWalk::new(world.bucket.group, HOUR);
-    let (mut dropped, mut kept) = (0, 0);
+    let mut dropped = 0;
+    let mut kept = 0;
     loop {
         let step = world.engine.garbage_step(&mut walk, 5).await.unwrap();
         dropped += step.dropped;

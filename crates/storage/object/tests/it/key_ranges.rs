@@ -122,7 +122,8 @@ async fn listings(
 #[tokio::test]
 async fn listings_do_not_change_with_the_ranges() {
     let world = world().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     let versioned = SettingsChange::Versioning(Versioning::Enabled);
     engine.set_bucket_settings(bucket, 0, versioned).await.unwrap();
     for name in KEYS.iter().chain(&KEYS[1..4]) {
@@ -205,7 +206,8 @@ async fn copies_across_ranges_share_bytes_and_outlive_their_source() {
     split(&world, RangeSelector::Prefix("t/")).await;
     let n_shards = world.shards.all_shards().len();
     for (name, bytes) in &objects {
-        let (there, back) = (format!("t/{name}"), format!("u/{name}"));
+        let there = format!("t/{name}");
+        let back = format!("u/{name}");
         for (from, to) in [(*name, there.as_str()), (there.as_str(), back.as_str())] {
             world.engine.copy(&copy(&world.bucket, from, &world.bucket, to)).await.unwrap();
             world.delete(from).await.unwrap();
@@ -225,7 +227,8 @@ async fn copies_across_ranges_share_bytes_and_outlive_their_source() {
 async fn uploads_and_multipart_objects_move_with_their_range() {
     let world = world().await;
     let whole = assemble(&world, "t/done", &[100_000, 200_000]).await;
-    let (upload, part) = (begin(&world, "t/open", None).await, pattern(4, 100_000));
+    let upload = begin(&world, "t/open", None).await;
+    let part = pattern(4, 100_000);
     let first = upload_part(&world, "t/open", upload, 1, &part).await;
     shift(&world, &world.bucket, RangeSelector::Prefix("t/")).await;
     let second = upload_part(&world, "t/open", upload, 2, &part).await;
@@ -243,7 +246,8 @@ async fn uploads_and_multipart_objects_move_with_their_range() {
 #[tokio::test]
 async fn settings_and_the_quota_hold_in_all_ranges() {
     let world = world().await;
-    let (engine, name) = (&world.engine, &world.bucket.name);
+    let engine = &world.engine;
+    let name = &world.bucket.name;
     world.put("t/old", &pattern(1, 300)).await.unwrap();
     split(&world, RangeSelector::Prefix("t/")).await;
     for change in [SettingsChange::Versioning(Versioning::Enabled), SettingsChange::Quota(1_000)] {
@@ -280,7 +284,8 @@ async fn an_interrupted_change_of_settings_converges() {
 #[tokio::test]
 async fn a_deletion_seals_all_ranges_or_none() {
     let world = world().await;
-    let (engine, name) = (&world.engine, &world.bucket.name);
+    let engine = &world.engine;
+    let name = &world.bucket.name;
     split(&world, RangeSelector::Prefix("t/")).await;
     let upload = begin(&world, "t/upload", None).await;
     for (kept, other) in [("t/x", "a"), ("a", "t/x")] {
@@ -372,7 +377,8 @@ async fn the_balancer_splits_by_size_or_load_only_when_it_is_on() {
 #[tokio::test]
 async fn a_new_table_starts_in_the_least_loaded_group() {
     let world = world().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     engine.place_new_folder("first", "before").await;
     assert!(engine.range_map(bucket).await.unwrap().is_single());
     set(&world, "ranges.auto", "on").await;
@@ -385,7 +391,8 @@ async fn a_new_table_starts_in_the_least_loaded_group() {
 #[tokio::test]
 async fn on_demand_only_a_split_bucket_gives_new_tables_a_range() {
     let world = world().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     set(&world, "ranges.auto", "on-demand").await;
     engine.place_new_folder("first", "small").await;
     assert!(engine.range_map(bucket).await.unwrap().is_single());

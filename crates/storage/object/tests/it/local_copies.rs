@@ -34,8 +34,8 @@ impl Holder {
             hedge_ceiling: never,
             ..small_parts()
         };
-        let (world, folder) =
-            (Shape::new(6, 3).settings(settings).build().await, tempfile::tempdir().unwrap());
+        let world = Shape::new(6, 3).settings(settings).build().await;
+        let folder = tempfile::tempdir().unwrap();
         let drive = |n: usize| LocalCopyDrive {
             drive: Some(world.drives[n]),
             directory: folder.path().join(n.to_string()),
@@ -116,7 +116,8 @@ async fn a_copy_serves_every_range_with_and_without_the_block_cache() {
 
 #[tokio::test]
 async fn ranges_are_kept_at_their_second_read_and_charged_for_their_blocks_also_after_a_restart() {
-    let (holder, bytes) = (Holder::new(0).await, pattern(1, 6 * MIB));
+    let holder = Holder::new(0).await;
+    let bytes = pattern(1, 6 * MIB);
     holder.world.put("o", &bytes).await.unwrap();
     for expected in [(16, 0), (16, MIB + 4096), (0, MIB + 4096)] {
         assert_eq!(
@@ -137,8 +138,10 @@ async fn ranges_are_kept_at_their_second_read_and_charged_for_their_blocks_also_
 
 #[tokio::test]
 async fn parts_are_copied_even_while_a_drive_is_lost() {
-    let (holder, bytes) = (Holder::new(0).await, pattern(1, 8 * MIB));
-    let (world, mut parts) = (&holder.world, Vec::new());
+    let holder = Holder::new(0).await;
+    let bytes = pattern(1, 8 * MIB);
+    let world = &holder.world;
+    let mut parts = Vec::new();
     world.shards.write_fault(world.drives[1], Some(WriteFault::RefuseBegin));
     let upload = begin(world, "o", None).await;
     for (number, range) in (1..).zip([0..100, 100..7 * MIB + 3, 7 * MIB + 3..8 * MIB]) {
@@ -155,7 +158,8 @@ async fn parts_are_copied_even_while_a_drive_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn simultaneous_readers_share_their_fetches_also_if_the_first_one_leaves() {
-    let (world, bytes) = (Shape::new(6, 3).build().await, pattern(1, 3 * MIB));
+    let world = Shape::new(6, 3).build().await;
+    let bytes = pattern(1, 3 * MIB);
     world.put("o", &bytes).await.unwrap();
     for drive in &world.drives {
         world.shards.read_fault(*drive, Some(ReadFault::Slow(Duration::from_millis(8))));
@@ -215,8 +219,10 @@ async fn other_reads_neither_fill_nor_use_copies() {
 
 #[tokio::test]
 async fn the_copy_of_an_encrypted_object_needs_its_key() {
-    let (holder, bytes) = (Holder::new(0).await, Bytes::from(b"a secret".repeat(300_000)));
-    let (world, secret) = (&holder.world, CustomerKey(Secret::new([3; 32])));
+    let holder = Holder::new(0).await;
+    let bytes = Bytes::from(b"a secret".repeat(300_000));
+    let world = &holder.world;
+    let secret = CustomerKey(Secret::new([3; 32]));
     let mut put = put_request(&world.bucket, "o", Some(bytes.len() as u64));
     put.meta.encryption = Some(Sse::Customer(secret.clone()));
     world.engine.put(put, body_of(bytes.clone())).await.unwrap();
@@ -247,7 +253,8 @@ async fn copies_end_with_their_objects() {
 
 #[tokio::test]
 async fn a_scan_beyond_the_limit_keeps_its_start_until_that_is_idle() {
-    let (holder, bytes) = (Holder::new(0).await, pattern(1, MIB));
+    let holder = Holder::new(0).await;
+    let bytes = pattern(1, MIB);
     holder.maintain(4 * MIB).await;
     let names = ["a", "b", "c", "d", "e"];
     for name in names {

@@ -54,7 +54,8 @@ async fn heal_first(world: &World) {
 #[tokio::test]
 async fn a_moving_shard_is_read_from_either_drive() {
     let world = Shape::new(2, 1).drives(4).build().await;
-    let (old, new) = (world.drives[0], world.drives[3]);
+    let old = world.drives[0];
+    let new = world.drives[3];
     let bytes = pattern(1, 5 * MIB);
     world.put("o", &bytes).await.unwrap();
     move_to(&world.metadata, 1, 0, new).await;
@@ -115,8 +116,8 @@ async fn a_write_begun_before_a_move_counts_what_the_map_still_names() {
     for (released, backlogged, commits) in [(0, 0, true), (1, 0b1, true), (2, 0, false)] {
         let world = Shape::new(2, 2).drives(6).build().await;
         let bytes = pattern(1, 6 * MIB);
-        let (metadata, spares): (Arc<MemoryMetadata>, _) =
-            (world.metadata.clone(), [world.drives[4], world.drives[5]]);
+        let metadata: Arc<MemoryMetadata> = world.metadata.clone();
+        let spares = [world.drives[4], world.drives[5]];
         let change = async move {
             let mut epoch = 1;
             for (position, spare) in (0u32..).zip(spares) {
@@ -148,7 +149,8 @@ async fn a_write_begun_before_a_move_counts_what_the_map_still_names() {
 #[tokio::test]
 async fn a_write_begun_with_a_drive_down_commits_when_it_is_back() {
     let world = Shape::new(4, 2).most_per_node(2).drives(7).build().await;
-    let (drive, spare) = (world.drives[1], world.drives[6]);
+    let drive = world.drives[1];
+    let spare = world.drives[6];
     set_state(&world, drive, DriveState::DriveDown).await;
     let bytes = pattern(1, 6 * MIB);
     let metadata = world.metadata.clone();
@@ -199,7 +201,8 @@ async fn a_shard_comes_home_from_the_previous_drive_if_it_is_good_there() {
         let bytes = pattern(1, 9 * MIB + 5);
         world.put("o", &bytes).await.unwrap();
         world.put("p", &pattern(2, 9 * MIB + 5)).await.unwrap();
-        let (old, new) = (world.drives[usize::from(position)], world.drives[4]);
+        let old = world.drives[usize::from(position)];
+        let new = world.drives[4];
         move_to(&world.metadata, 1, position.into(), new).await;
         world.shards.read_fault(old, fault);
         world.shards.reset_counters();

@@ -289,7 +289,8 @@ async fn parts_are_copied_by_reference_or_by_bytes() {
     if other.group == world.bucket.group {
         other = make_bucket(&world.engine, "other2", Versioning::Unversioned).await;
     }
-    let (far, near) = (pattern(1, 3 * MIB), pattern(2, 2 * MIB));
+    let far = pattern(1, 3 * MIB);
+    let near = pattern(2, 2 * MIB);
     world.put_in(&other, "far", &far).await.unwrap();
     world.put("near", &near).await.unwrap();
     let upload = begin(&world, "o", None).await;

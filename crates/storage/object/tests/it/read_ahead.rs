@@ -18,14 +18,16 @@ async fn drive_bytes(world: &World) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn the_window_of_an_open_ended_range_grows_with_what_is_taken() {
-    let (world, bytes) = (Shape::new(2, 1).build().await, pattern(1, 20 * MIB));
+    let world = Shape::new(2, 1).build().await;
+    let bytes = pattern(1, 20 * MIB);
     world.put("o", &bytes).await.unwrap();
     for start in [0, 5, MIB - 1] {
         world.shards.reset_counters();
         let range = RangeSpec::From(start as u64);
         let request = GetRequest::new(&world.bucket, key("o")).with_range(range);
         let mut body = ReadAhead::for_client(world.engine.get(&request)).await.unwrap().body;
-        let (mut taken, mut most_ahead) = (0, 0);
+        let mut taken = 0;
+        let mut most_ahead = 0;
         while let Some(piece) = body.next().await.transpose().unwrap() {
             assert!(piece == bytes[start + taken..][..piece.len()]);
             taken += piece.len();

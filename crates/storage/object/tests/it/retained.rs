@@ -47,7 +47,8 @@ async fn world() -> (World, Arc<dyn RetainPolicy>) {
 
 /// Removes each kind of body by each kind of command. Returns the bodies, newest first.
 async fn churn(world: &World, name: &str) -> Vec<Bytes> {
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     let [inline, striped, copied] = [10, 100_000, 200_000].map(|size| pattern(1, size));
     world.put("source", &copied).await.unwrap();
     world.put(name, &inline).await.unwrap();
@@ -63,7 +64,8 @@ async fn churn(world: &World, name: &str) -> Vec<Bytes> {
 /// After garbage collection, exactly these bodies are retained.
 async fn assert_retained(world: &World, bodies: &[Bytes]) {
     reclaim(world).await;
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let page = world.engine.list_retained(&world.bucket, "", after.as_ref()).await.unwrap();
         for info in page.objects {
@@ -109,7 +111,8 @@ async fn every_removal_retains_until_the_release() {
 #[tokio::test]
 async fn they_move_with_their_range_and_end_with_their_bucket() {
     let (world, _policy) = world().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     let mut bodies = churn(&world, "t/a").await;
     churn(&world, "t/b/released").await;
     begin_move(engine, bucket, RangeSelector::Prefix("t/b/")).await;
@@ -136,7 +139,8 @@ async fn they_move_with_their_range_and_end_with_their_bucket() {
 #[tokio::test]
 async fn they_are_restriped() {
     let (world, _policy) = world().await;
-    let (engine, bucket) = (&world.engine, &world.bucket);
+    let engine = &world.engine;
+    let bucket = &world.bucket;
     let bodies = churn(&world, "t/a").await;
     world.put("t/a", &pattern(7, 100_000)).await.unwrap();
     let before = world.shards.all_shards();

@@ -38,7 +38,8 @@ async fn lose(world: &World, command: fn(FinishDeleteBucket) -> Control) {
 }
 
 async fn record(world: &World, prefix: &str, only_deleted: bool) -> ErasureRow {
-    let (bucket, prefix) = ("first".to_owned(), prefix.to_owned());
+    let bucket = "first".to_owned();
+    let prefix = prefix.to_owned();
     let mut row = ErasureRow { bucket, prefix, only_deleted, ..Default::default() };
     world.engine.date_erasure(&mut row).await.unwrap();
     row.id = world.engine.record_erasure(row.clone(), Vec::new()).await.unwrap();

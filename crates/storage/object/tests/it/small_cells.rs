@@ -9,7 +9,8 @@ use lakeport_types::PlacementGroupId;
 const SIZES: [usize; 5] = [16_385, 20_000, 65_537, 100_000, 324_001];
 
 async fn only_write(world: &World) -> WriteRef {
-    let (home, group) = (world.bucket.group, PlacementGroupId(0));
+    let home = world.bucket.group;
+    let group = PlacementGroupId(0);
     let page = world.engine.references(home, group, None, 10, false).await;
     page.unwrap().writes.remove(0)
 }

@@ -68,7 +68,8 @@ const ALGORITHMS: [Algorithm; 5] =
 async fn wrong_checksums_leave_nothing() {
     for len in SIZES {
         let world = Shape::new(3, 2).build().await;
-        let (bytes, other) = (pattern(1, len), pattern(2, len));
+        let bytes = pattern(1, len);
+        let other = pattern(2, len);
         let mut wrong =
             vec![BodyChecks { md5: Some(Md5::digest(&other).0), ..BodyChecks::default() }];
         for algorithm in ALGORITHMS {

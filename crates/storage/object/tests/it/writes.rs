@@ -173,8 +173,10 @@ async fn drives_that_get_no_bytes_may_be_down() {
 #[tokio::test(start_paused = true)]
 async fn a_drive_that_is_always_late_is_not_waited_for() {
     let world = Shape::new(4, 2).build().await;
-    let (wait, bytes) = (Settings::default().straggler_wait, pattern(1, MIB));
-    let (slow, late) = (world.drives[2], WriteFault::SlowFinish(wait * 4));
+    let wait = Settings::default().straggler_wait;
+    let bytes = pattern(1, MIB);
+    let slow = world.drives[2];
+    let late = WriteFault::SlowFinish(wait * 4);
     let put = async |n: usize| {
         let began = Instant::now();
         for n in 0..n {
@@ -370,9 +372,11 @@ async fn with_stalled_uploads(spool: Spool) -> (World, JoinSet<Result<(), Error>
         ..Settings::default()
     };
     let world = Shape::new(2, 1).settings(settings).build().await;
-    let (head, mut stalled) = (pattern(1, 100_000), JoinSet::new());
+    let head = pattern(1, 100_000);
+    let mut stalled = JoinSet::new();
     for _ in 0..50 {
-        let (engine, bucket) = (world.engine.clone(), world.bucket.clone());
+        let engine = world.engine.clone();
+        let bucket = world.bucket.clone();
         let body = crate::bytes::stuck_after(&head);
         stalled.spawn(async move {
             let request = put_request(&bucket, "stalled", None);

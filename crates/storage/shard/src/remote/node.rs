@@ -114,7 +114,8 @@ impl RemoteNode<'_> {
             place: Some(put_place(place)),
             purpose: put_purpose(purpose).into(),
         };
-        let (peers, limits) = (Arc::clone(self.peers), self.limits.clone());
+        let peers = Arc::clone(self.peers);
+        let limits = self.limits.clone();
         RemoteWrite::begin(peers, (self.node, drive), shard, begin, limits)
     }
 

@@ -150,7 +150,8 @@ impl ShardService {
         };
         let drive = drive_of(&begin.drive_id)?;
         let purpose = take_purpose(begin.purpose());
-        let (shard, place) = (take_shard(begin.shard)?, take_place(begin.place)?);
+        let shard = take_shard(begin.shard)?;
+        let place = take_place(begin.place)?;
         let mut writer = match self.drives.begin(drive, shard, place, purpose).await {
             Ok(writer) => writer,
             Err(error) => return Ok(of_done(Err(error))),

@@ -105,7 +105,8 @@ async fn refused_after_a_drop(choice: Choice) -> usize {
         })
         .collect();
     drop(opened);
-    let (mut done, mut refused) = (0, 0);
+    let mut done = 0;
+    let mut refused = 0;
     for write in writes {
         let (result, buf) = write.await;
         assert_eq!(buf.capacity(), 4096, "the buffer comes back");

@@ -379,7 +379,8 @@ mod tests {
         same((short, &[255, 200]), (long, &[255, 255, 255, 200]));
         assert_ne!(canonical(short, &[0, 200]), canonical(short, &[255, 200]));
         let zero = r#""double""#;
-        let (plus, minus) = (0.0_f64.to_le_bytes(), (-0.0_f64).to_le_bytes());
+        let plus = 0.0_f64.to_le_bytes();
+        let minus = (-0.0_f64).to_le_bytes();
         assert_ne!(canonical(zero, &plus), canonical(zero, &minus));
     }
 

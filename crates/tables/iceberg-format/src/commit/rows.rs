@@ -51,7 +51,8 @@ impl Draft<'_> {
         head: i64,
         current: &Schema,
     ) -> Result<(), Error> {
-        let (before, version) = (base.current_schema(), self.table.format_version);
+        let before = base.current_schema();
+        let version = self.table.format_version;
         let is_schema_changed = before.id() != current.id();
         if !is_schema_changed && base.current_snapshot_id() == Some(head) {
             return Ok(());
@@ -94,7 +95,8 @@ fn check_partitions(base: &TableMetadata, current: &Schema) -> Result<(), Error>
     match other {
         None => Ok(()),
         Some(field) => {
-            let (name, transform) = (&field.name, &field.transform);
+            let name = &field.name;
+            let transform = &field.transform;
             let reason = format!(
                 "partition field {name:?} applies {transform} to a date, which would give different values for a \
                  timestamp"

@@ -60,7 +60,8 @@ impl Draft<'_> {
         if snapshot.manifest_list().is_none() || snapshot.operation().is_none() {
             return refused(ADD, "it needs a manifest-list and a summary with an operation");
         }
-        let (number, last) = (snapshot.sequence_number, self.table.last_sequence_number);
+        let number = snapshot.sequence_number;
+        let last = self.table.last_sequence_number;
         if number < 1 {
             return refused(ADD, "it needs a sequence-number");
         }

@@ -134,8 +134,11 @@ impl<'a> Entry<'a> {
         fields: &'a [Field],
         inherited: &mut Inherited,
     ) -> Result<Self, FileError> {
-        let (mut status, mut file) = (None, None);
-        let (mut snapshot_id, mut sequence, mut file_sequence) = (None, None, None);
+        let mut status = None;
+        let mut file = None;
+        let mut snapshot_id = None;
+        let mut sequence = None;
+        let mut file_sequence = None;
         for field in fields {
             let node = field.node;
             match field.id {
@@ -185,7 +188,8 @@ impl<'a> DataFile<'a> {
         let fields =
             fields.ok_or_else(|| FileError::invalid("a manifest entry has no data_file"))?;
         let mut file = Self::empty(schema);
-        let (mut offset, mut len) = (None, None);
+        let mut offset = None;
+        let mut len = None;
         for field in fields {
             let node = field.node;
             match field.id {
@@ -225,7 +229,8 @@ impl<'a> DataFile<'a> {
             return Err(FileError::invalid("a file has no path"));
         }
         if offset.is_some() {
-            let (offset, len) = (positive(offset)?, positive(len)?);
+            let offset = positive(offset)?;
+            let len = positive(len)?;
             file.vector = Some(DeletedAs { offset, len });
         }
         Ok(file)

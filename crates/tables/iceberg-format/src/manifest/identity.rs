@@ -21,7 +21,8 @@ impl IdentityField {
     pub fn partition_type(fields: &[Self]) -> Option<String> {
         let mut names = HashSet::new();
         let written = fields.iter().map(|field| {
-            let (id, kind) = (field.id, field.avro_type()?);
+            let id = field.id;
+            let kind = field.avro_type()?;
             let mut name = avro_name(&field.name);
             if !names.insert(name.clone()) {
                 // Two names are the same once they are sanitized for Avro.
@@ -70,7 +71,8 @@ impl IdentityField {
                 r#"{"type":"long","logicalType":"timestamp-micros","adjust-to-utc":true}"#
             }
             SimpleType::Decimal { precision, scale } => {
-                let (id, size) = (self.id, decimal_bytes(precision));
+                let id = self.id;
+                let size = decimal_bytes(precision);
                 // Named Avro types must have unique names.
                 return Some(format!(
                     r#"{{"type":"fixed","name":"decimal_{id}","size":{size},"logicalType":"decimal","precision":{precision},"scale":{scale}}}"#

@@ -92,7 +92,8 @@ pub fn read_manifest_list(
 
 /// Counts the entries of a manifest list without decoding them. Stops at the block that exceeds `enough`.
 pub fn count_manifests(input: impl Read, enough: usize) -> Result<usize, FileError> {
-    let (mut file, mut n_manifests) = (Container::open(input)?, 0_usize);
+    let mut file = Container::open(input)?;
+    let mut n_manifests = 0_usize;
     while n_manifests <= enough
         && let Some(block) = file.next_block()?
     {
@@ -133,7 +134,8 @@ fn read_manifest(
 ) -> Result<ListedManifest, FileError> {
     let mut listed = ListedManifest::default();
     let manifest = &mut listed.manifest;
-    let (mut files, mut rows) = ([None; 3], [None; 3]);
+    let mut files = [None; 3];
+    let mut rows = [None; 3];
     for field in fields {
         let node = field.node;
         match field.id {

@@ -19,7 +19,9 @@ fn copy_file(
     is_erased: IsErased<'_>,
     out: &mut Vec<u8>,
 ) -> Result<bool, FileError> {
-    let (mut values, mut path, mut partition) = (Vec::new(), "", Vec::new());
+    let mut values = Vec::new();
+    let mut path = "";
+    let mut partition = Vec::new();
     for field in fields {
         let raw = cursor.raw(field.node)?;
         match field.id {
@@ -36,7 +38,8 @@ fn copy_file(
         }
         values.push(raw);
     }
-    let (is_erased, mut is_changed) = (is_erased(path, &partition), false);
+    let is_erased = is_erased(path, &partition);
+    let mut is_changed = false;
     for (field, raw) in fields.iter().zip(values) {
         // Anything shorter is null, or an empty list.
         if is_erased && raw.len() > 2 && field.id.is_some_and(|id| BOUNDS.contains(&id)) {
@@ -65,11 +68,12 @@ pub fn redact_manifest(
     if !container.metadata.contains_key("partition-spec") {
         return Ok(None);
     }
-    let (mut body, mut is_changed) = (ContainerWriter::new("", &[], container.sync), false);
+    let mut body = ContainerWriter::new("", &[], container.sync);
+    let mut is_changed = false;
     let body_start = body.len();
     while let Some(block) = container.next_block()? {
-        let (schema, mut cursor) =
-            (&container.schema, Cursor::new(&container.schema, &block.bytes));
+        let schema = &container.schema;
+        let mut cursor = Cursor::new(&container.schema, &block.bytes);
         let fields = schema.fields(schema.root()).filter(|_| block.n_values <= block.bytes.len());
         for _ in 0..block.n_values {
             let mut record = Vec::new();
@@ -109,7 +113,8 @@ fn header_of(container: &Container<&[u8]>, len: usize) -> Option<Vec<u8>> {
         |name: &&String| !["avro.schema", "avro.codec", "partition-spec"].contains(&name.as_str());
     let kept =
         container.metadata.keys().filter(is_kept).map(|name| Some((name.as_str(), text(name)?)));
-    let (kept, spec) = (kept.collect::<Option<Vec<_>>>()?, text("partition-spec")?);
+    let kept = kept.collect::<Option<Vec<_>>>()?;
+    let spec = text("partition-spec")?;
     let padded = |in_schema: usize, in_spec: usize| {
         let spec = spec.to_owned() + &" ".repeat(in_spec);
         let metadata = [&kept[..], &[("partition-spec", spec.as_str())]].concat();

@@ -16,7 +16,8 @@ const PROMOTIONS_3: &str = ", date to timestamp or timestamp_ns, unknown to any 
 /// can't be read, and why.
 pub fn check_readable(written: &Schema, read: &Schema, format_version: u8) -> Result<(), String> {
     check_types(written, read, format_version)?;
-    let (rows, columns) = (ColumnIndex::new(written), read.columns());
+    let rows = ColumnIndex::new(written);
+    let columns = read.columns();
     for (at, column) in columns.iter().enumerate() {
         let before = rows.get(column.id);
         if before.is_some_and(|before| !is_unknown(before.kind)) {
@@ -46,14 +47,16 @@ pub fn check_readable(written: &Schema, read: &Schema, format_version: u8) -> Re
 
 /// Checks the types and parents of the fields that both schemas have.
 fn check_types(written: &Schema, read: &Schema, format_version: u8) -> Result<(), String> {
-    let (rows, columns) = (ColumnIndex::new(written), read.columns());
+    let rows = ColumnIndex::new(written);
+    let columns = read.columns();
     for (at, column) in columns.iter().enumerate() {
         let Some(before) = rows.get(column.id) else {
             continue;
         };
         let parent_before = rows.ancestors(before).next().map(|parent| parent.id);
         let reason = if !can_become(before.kind, column.kind, format_version) {
-            let (from, to) = (name_of(before.kind), name_of(column.kind));
+            let from = name_of(before.kind);
+            let to = name_of(column.kind);
             let more = if format_version < 3 { "" } else { PROMOTIONS_3 };
             format!(
                 "its type can't change from {from} to {to}: the allowed promotions are {PROMOTIONS}{more}"

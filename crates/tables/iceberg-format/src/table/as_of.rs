@@ -13,7 +13,8 @@ impl TableMetadata {
         before: Option<i64>,
         last: Option<i64>,
     ) -> Option<Vec<&Snapshot>> {
-        let (mut chain, mut next) = (Vec::new(), last);
+        let mut chain = Vec::new();
+        let mut next = last;
         while next != before {
             let snapshot = self.snapshot(next?).filter(|_| chain.len() < self.snapshots.len())?;
             chain.push(snapshot);

@@ -47,13 +47,15 @@ impl TableMetadata {
         before: Option<i64>,
         after: Option<i64>,
     ) -> Option<(Option<i64>, Vec<&Snapshot>)> {
-        let (mut same_rows, mut next) = (HashSet::new(), before);
+        let mut same_rows = HashSet::new();
+        let mut next = before;
         while same_rows.insert(next) {
             let snapshot = next.and_then(|id| self.snapshot(id));
             let compaction = snapshot.filter(|snapshot| snapshot.operation() == Some("replace"));
             next = compaction.and_then(|snapshot| snapshot.parent_id).or(next);
         }
-        let (mut between, mut next) = (Vec::new(), after);
+        let mut between = Vec::new();
+        let mut next = after;
         while !same_rows.contains(&next) {
             let snapshot = self.snapshot(next?).filter(|_| between.len() < self.snapshots.len())?;
             between.push(snapshot);

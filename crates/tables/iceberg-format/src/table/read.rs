@@ -165,7 +165,8 @@ fn read_refs(json: &Object) -> Result<BTreeMap<String, SnapshotRef>, Error> {
         (current, main) if current != main => {
             let rendered =
                 |id: Option<i64>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
-            let (current, main) = (rendered(current), rendered(main));
+            let current = rendered(current);
+            let main = rendered(main);
             let reason = format!("{current} is not the snapshot of branch main, which has {main}");
             return Err(Error::invalid("current-snapshot-id", reason));
         }

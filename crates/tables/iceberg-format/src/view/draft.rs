@@ -145,12 +145,14 @@ impl<'a> Draft<'a> {
             let queries = current.map(ViewVersion::queries).unwrap_or_default();
             queries.into_iter().map(|(dialect, _)| dialect.to_lowercase()).collect()
         };
-        let (old, new) = (dialects(self.base), dialects(&self.view));
+        let old = dialects(self.base);
+        let new = dialects(&self.view);
         if old.is_subset(&new) {
             return Ok(());
         }
         let rendered = |dialects: BTreeSet<String>| Vec::from_iter(dialects).join(", ");
-        let (old, new) = (rendered(old), rendered(new));
+        let old = rendered(old);
+        let new = rendered(new);
         let reason = format!(
             "the dialects would change from {old} to {new}: set {ALLOWED} to true to allow dropping one"
         );

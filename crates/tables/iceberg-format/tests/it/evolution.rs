@@ -77,7 +77,8 @@ fn types_go_where_readers_can_follow() {
 #[test]
 fn columns_stay_in_their_struct() {
     let whole = |fields: Value| json!({"type": "struct", "fields": fields});
-    let (a, b) = (field(4, "a", json!("int")), field(5, "b", json!("int")));
+    let a = field(4, "a", json!("int"));
+    let b = field(5, "b", json!("int"));
     let table = written(2, &[field(3, "s", whole(json!([a]))), b.clone()]);
     let moved = evolve(&[field(3, "s", whole(json!([a, b])))]);
     check_refused(&table, &moved, "column \"s.b\": it can't move");
@@ -91,7 +92,8 @@ fn columns_stay_in_their_struct() {
 /// Clients let their users add such columns on purpose. Without rows that is fine.
 #[test]
 fn required_columns_without_a_default() {
-    let (id, new) = (required(1, "id", "long"), required(3, "new", "long"));
+    let id = required(1, "id", "long");
+    let new = required(3, "new", "long");
     let updates = evolve(&[id.clone(), new.clone()]);
     for version in 1..=3 {
         let empty = small_table(version);
@@ -126,10 +128,8 @@ fn a_replaced_table_has_nothing_to_do_with_the_old_one() {
     let rows = json!([add(&snapshot(&replaced, 2)), set_ref("main", 2)]);
     let as_select = changed(&table, &joined(&[gone, schema, rows]));
     // Back to rows that the schema can't read, and back with it.
-    let (back, with_schema) = (
-        json!([set_ref("main", 1)]),
-        json!([set_ref("main", 1), {"action": "set-current-schema", "schema-id": 1}]),
-    );
+    let back = json!([set_ref("main", 1)]);
+    let with_schema = json!([set_ref("main", 1), {"action": "set-current-schema", "schema-id": 1}]);
     check_refused(&as_select, &back, "set-snapshot-ref: column \"id\"");
     check_refused(&replaced, &back, "make schema 1 current in the same commit");
     changed(&as_select, &with_schema);

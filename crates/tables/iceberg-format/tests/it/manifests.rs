@@ -171,7 +171,9 @@ fn all_that_is_known_of_a_file() {
     let counts = V::List(vec![V::Record(vec![V::Int(1), V::Int(2)])]);
     let bounds = V::List(vec![V::Record(vec![V::Int(1), V::Bytes(&[1, 0, 0, 0])])]);
     let ids = V::List(vec![V::Int(1), V::Int(4)]);
-    let (path, offset, len) = (V::Text("s3://lake/t/a"), V::Int(4), V::Int(50));
+    let path = V::Text("s3://lake/t/a");
+    let offset = V::Int(4);
+    let len = V::Int(50);
     let file_fields = vec![
         V::Text("s3://lake/t/d"),
         V::Text("puffin"),

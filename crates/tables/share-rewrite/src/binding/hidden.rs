@@ -114,7 +114,8 @@ impl Hidden {
         plan: &Plan,
         is_checked: impl Fn(&str) -> bool,
     ) -> Result<(), String> {
-        let (leaves, known) = (leaves_of(plan), set_of(&self.fields));
+        let leaves = leaves_of(plan);
+        let known = set_of(&self.fields);
         for (name, path) in plan.projection.hidden.iter().filter(|(name, _)| is_checked(name)) {
             let bound = self.columns.get(name);
             let bound = set_of(bound.ok_or_else(|| format!("column '{name}' is not bound"))?);

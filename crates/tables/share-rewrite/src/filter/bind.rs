@@ -28,7 +28,8 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
             }
         }
         Predicate::CompareColumns(left, comparison, right) => {
-            let ((left, a), (right, b)) = (resolve(left, fields)?, resolve(right, fields)?);
+            let (left, a) = resolve(left, fields)?;
+            let (right, b) = resolve(right, fields)?;
             if let Some(padded) =
                 [a, b].into_iter().find(|f| SourceType::of(f) == Some(SourceType::Char))
             {
@@ -38,16 +39,19 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
                 ));
             }
             let is_same_source = SourceType::of(a) == SourceType::of(b);
-            let (a, b) = (comparable(a)?, comparable(b)?);
+            let a = comparable(a)?;
+            let b = comparable(b)?;
             if !is_same_source || (a != b && !(a.is_integer() && b.is_integer())) {
-                let (left, right) = (name_of(fields, &left), name_of(fields, &right));
+                let left = name_of(fields, &left);
+                let right = name_of(fields, &right);
                 return Err(format!("columns '{left}' and '{right}' have different types"));
             }
             Expr::Columns(left, *comparison, right)
         }
         Predicate::In(column, list) => {
             let (path, field) = resolve(column, fields)?;
-            let (mut literals, mut has_null) = (Vec::new(), false);
+            let mut literals = Vec::new();
+            let mut has_null = false;
             for written in list {
                 match Literal::new(written, field)? {
                     Some(literal) if literal.has_remainder => {}
@@ -81,7 +85,8 @@ pub(super) fn resolve<'a>(
     let ColumnRef::Sql(names) = column else {
         return Err(NOT_A_FILTER.to_owned());
     };
-    let (mut path, mut found): (_, Option<&Field>) = (Vec::new(), None);
+    let mut path = Vec::new();
+    let mut found: Option<&Field> = None;
     for name in names {
         let level = match found.map(|outer| (&outer.name, &outer.kind)) {
             None => fields,

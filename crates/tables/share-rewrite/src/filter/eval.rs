@@ -222,7 +222,8 @@ pub(super) fn holds(comparison: Comparison, order: Ordering) -> bool {
 
 /// `%` matches any characters and `_` one. After a mismatch the last `%` takes one character more.
 fn is_like(text: &str, pattern: &[char]) -> bool {
-    let (mut text, mut at) = (text.chars(), 0);
+    let mut text = text.chars();
+    let mut at = 0;
     let mut retry = None;
     loop {
         if pattern.get(at) == Some(&'%') {

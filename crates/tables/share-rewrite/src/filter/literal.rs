@@ -95,7 +95,8 @@ impl Literal {
     pub(super) fn new(written: &Written, field: &Field) -> Result<Option<Self>, String> {
         use DataType as D;
         use LiteralType as W;
-        let (kind, text) = (comparable(field)?, written.text.as_str());
+        let kind = comparable(field)?;
+        let text = written.text.as_str();
         let source = SourceType::of(field);
         let whole = |value: i64| Self::exactly(Value::Whole(value.into()));
         let literal = match (&kind, written.written_as) {

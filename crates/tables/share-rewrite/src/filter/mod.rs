@@ -68,7 +68,8 @@ pub(crate) fn parse(
     values: &Arguments,
 ) -> Result<Vec<Condition>, Error> {
     let invalid = |what| Error::InvalidView { what };
-    let (mut conditions, mut pending) = (Vec::new(), Vec::new());
+    let mut conditions = Vec::new();
+    let mut pending = Vec::new();
     if !text.is_empty() {
         pending.push(parse_filter(text).map_err(invalid)?);
     }
@@ -80,9 +81,11 @@ pub(crate) fn parse(
         if values.skips(&predicate) {
             continue;
         }
-        let (written, mut arguments) = (format!("{predicate:?}"), Vec::new());
+        let written = format!("{predicate:?}");
+        let mut arguments = Vec::new();
         values.substitute(&mut predicate, fields, &mut arguments)?;
-        let (expr, mut columns) = (bind::bind(&predicate, fields).map_err(invalid)?, Vec::new());
+        let expr = bind::bind(&predicate, fields).map_err(invalid)?;
+        let mut columns = Vec::new();
         expr.collect_columns(&mut columns);
         let mut read = columns.iter().flat_map(|path| fields_on(fields, path));
         let has_source_type = read.any(|field| SourceType::of(field).is_some());

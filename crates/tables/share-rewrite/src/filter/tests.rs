@@ -39,7 +39,8 @@ fn passing(filter: &str) -> Vec<usize> {
         Arc::new(StringArray::from(vec![Some("o'é"), None, Some("abab"), Some("")])),
         Arc::new(Float64Array::from(vec![f64::NAN, -0.0, 0.1, 7.0])),
     ];
-    let (columns, mut passes) = (columns.map(Some), [true; 4]);
+    let columns = columns.map(Some);
+    let mut passes = [true; 4];
     for condition in parse(filter, &fields()).unwrap() {
         condition.apply(&columns, &mut passes).unwrap();
     }
@@ -113,7 +114,8 @@ fn passing_as((key, kind): (&str, &str), values: &[&str], filter: &str) -> Optio
     let mut typed = Field::primitive("c", "string");
     typed.metadata.insert(key.to_owned(), kind.into());
     let column: ArrayRef = Arc::new(StringArray::from(values.to_vec()));
-    let (columns, mut passes) = ([Some(column.clone()), Some(column)], vec![true; values.len()]);
+    let columns = [Some(column.clone()), Some(column)];
+    let mut passes = vec![true; values.len()];
     for condition in parse(filter, &[typed, Field::primitive("d", "string")]).ok()? {
         assert!(condition.has_source_type);
         condition.apply(&columns, &mut passes).unwrap();

@@ -98,15 +98,19 @@ impl SnapshotChain {
 
     /// The source files that an append may have rows of, sorted by version and path.
     async fn slots(&self, append: Append) -> Result<(TableView, Vec<Slot>), Error> {
-        let (wanted, client) = (ChangesOf::Files, self.reader.recipient);
+        let wanted = ChangesOf::Files;
+        let client = self.reader.recipient;
         let mut source = self.open(append.version).await?;
         if let Some(after) = append.after {
             source = source.commits((after + 1, append.version), wanted, client).await?;
         }
         source.check_not_overwritten(client).await?;
         let view = source.view(Some(ChangesView { wanted, with_metadata: false, client })).await?;
-        let (mut files, scope) = (source.files(client, false).await?, self.scope(view.source())?);
-        let (mut slots, mut bytes, mut skipped) = (Vec::<Slot>::new(), 0, HashSet::new());
+        let mut files = source.files(client, false).await?;
+        let scope = self.scope(view.source())?;
+        let mut slots = Vec::<Slot>::new();
+        let mut bytes = 0;
+        let mut skipped = HashSet::new();
         while let Some(item) = files.next(&view).await? {
             let SourceItem::Files(mut batch, _) = item else {
                 continue;
@@ -154,11 +158,12 @@ impl SnapshotChain {
     }
 
     async fn of_delta(&self, append: Append) -> Result<Manifests, Error> {
-        let ((view, slots), reader) = (self.slots(append).await?, &self.rewriter.reader);
+        let (view, slots) = self.slots(append).await?;
+        let reader = &self.rewriter.reader;
         let files = reader.files_in(view.source().table.clone());
         let names = Arc::clone(self.rewriter.cache.gateway.file_names());
-        let (bucket, folder) =
-            (files.table.bucket.clone(), self.folder().unwrap_or_default().to_owned());
+        let bucket = files.table.bucket.clone();
+        let folder = self.folder().unwrap_or_default().to_owned();
         let name_of: NameOfFile = Arc::new(move |key: &str| {
             Some(format!("s3://{bucket}/{}", names.name_of(&bucket, &folder, key)?))
         });
@@ -191,7 +196,9 @@ impl SnapshotChain {
             .table
             .day()
             .map(|_| Placeholder::new(&Plan::of(view.source(), rules)?, rules, false));
-        let (empty, mut files, mut bytes) = (empty.transpose()?, Vec::new(), 0);
+        let empty = empty.transpose()?;
+        let mut files = Vec::new();
+        let mut bytes = 0;
         let copy = |at: usize| view.files(SourceBatch::clone(&slots[at].0), vec![slots[at].1]);
         let mut copies =
             stream::iter(0..slots.len()).map(copy).buffered(self.rewriter.files_at_once());
@@ -259,7 +266,8 @@ impl SnapshotChain {
         }
         let files = self.rewriter.reader.files_in(state.table_ref()?);
         let write = move |cancel: &Cancel| {
-            let (files, mut done) = (files.until(cancel), Manifests::new());
+            let files = files.until(cancel);
+            let mut done = Manifests::new();
             for snapshot in snapshots {
                 let list = snapshot.manifest_list().ok_or_else(|| removes_rows(version))?;
                 let all = read_listed_manifests(files.open(list)?, MANIFESTS_MAX);
@@ -268,7 +276,8 @@ impl SnapshotChain {
                 // Where delete files apply, each manifest keeps its own sequence number.
                 let merges = !append.is_state || !all.iter().any(|one| one.manifest.has_deletes);
                 for listed in all {
-                    let (manifest, path) = (&listed.manifest, &listed.manifest.path);
+                    let manifest = &listed.manifest;
+                    let path = &listed.manifest.path;
                     let is_earlier =
                         added_by.zip(manifest.added_snapshot_id).is_some_and(|(a, b)| a != b);
                     if manifest.is_empty() || is_earlier {

@@ -101,7 +101,8 @@ fn fields_of(snapshot: &TableSnapshot) -> Result<Vec<Value>, Error> {
 /// Whether a source has only gained columns, which are null in its earlier rows.
 fn keeps_values(earlier: &TableSnapshot, later: &TableSnapshot) -> Result<bool, Error> {
     if let Some((earlier, later)) = earlier.iceberg_facts()?.zip(later.iceberg_facts()?) {
-        let (earlier, later) = (earlier.schema()?.columns(), later.schema()?.columns());
+        let earlier = earlier.schema()?.columns();
+        let later = later.schema()?.columns();
         let known: HashSet<i32> = earlier.iter().map(|column| column.id).collect();
         let (kept, new): (Vec<_>, Vec<_>) = later.iter().partition(|c| known.contains(&c.id));
         return Ok(kept.iter().map(|c| c.id).eq(earlier.iter().map(|c| c.id))
@@ -273,8 +274,10 @@ impl SnapshotChain {
         let reader = Reader::find(view, share, recipient)?;
         let row = reader.of_streams().row(view, &table)?;
         let is_edited = row.revision < table.generation;
-        let (recorded, read_ms) = (row.chain.unwrap_or_default(), row.chain_read_ms);
-        let (rewriter, view) = (Arc::clone(rewriter), view.clone());
+        let recorded = row.chain.unwrap_or_default();
+        let read_ms = row.chain_read_ms;
+        let rewriter = Arc::clone(rewriter);
+        let view = view.clone();
         Ok(Some(Self {
             rewriter,
             table,
@@ -420,7 +423,8 @@ impl SnapshotChain {
 
     /// `can_begin` is false for a version with delete files.
     async fn next_links(&self, can_begin: bool) -> Result<Vec<ChainLink>, Error> {
-        let (mut links, (version, committed_ms)) = (self.links().to_vec(), self.head);
+        let mut links = self.links().to_vec();
+        let (version, committed_ms) = self.head;
         links::trim(&mut links, self.view.clock().running_time().0, self.view.history_window_ms());
         let step = match self.step_after(&links).await {
             Err(error) if !is_transient(&error) => {
@@ -525,7 +529,8 @@ impl SnapshotChain {
 
     /// Promises the files that a compaction has replaced, if they are still there.
     async fn promise_compacted(&self, links: &[ChainLink]) -> Result<bool, Error> {
-        let (first, last) = (links[0].version, links[links.len() - 1].version);
+        let first = links[0].version;
+        let last = links[links.len() - 1].version;
         // The files of an Iceberg table last as long as its snapshots, which were found.
         if self.folder().is_some() {
             let check = async {
@@ -578,7 +583,8 @@ impl SnapshotChain {
         version: u64,
     ) -> Result<Vec<Snapshot>, Error> {
         let state = |version| self.rewriter.state_of(&self.table, At::Version(version));
-        let (from, to) = (state(after).await?.snapshot_id, state(version).await?.snapshot_id);
+        let from = state(after).await?.snapshot_id;
+        let to = state(version).await?.snapshot_id;
         let is_known = |one: &&Snapshot| {
             matches!(one.operation(), Some("append" | "replace" | "delete" | "overwrite"))
         };
@@ -598,8 +604,10 @@ impl SnapshotChain {
     }
 
     async fn commits_after(&self, last: u64) -> Result<Option<Step>, Error> {
-        let (head, client) = (self.open(self.head.0).await?, self.reader.recipient);
-        let (earlier, view) = (self.open(last).await?.view(None).await?, head.view(None).await?);
+        let head = self.open(self.head.0).await?;
+        let client = self.reader.recipient;
+        let earlier = self.open(last).await?.view(None).await?;
+        let view = head.view(None).await?;
         let [before, after] = [&earlier, &view].map(|view| &view.snapshot().metadata);
         if !ConvertedTable::is_compatible(before, after)?
             || !(view.is_identity() || keeps_values(earlier.source(), view.source())?)
@@ -607,9 +615,11 @@ impl SnapshotChain {
             return Ok(None);
         }
         let commits = head.commits((last + 1, self.head.0), ChangesOf::Files, client).await?;
-        let (mut files, scope) = (commits.files(client, false).await?, self.scope(view.source())?);
-        let (mut adding, mut removing, mut with_changes) =
-            (HashSet::new(), HashSet::new(), HashSet::new());
+        let mut files = commits.files(client, false).await?;
+        let scope = self.scope(view.source())?;
+        let mut adding = HashSet::new();
+        let mut removing = HashSet::new();
+        let mut with_changes = HashSet::new();
         while let Some(item) = files.next(&view).await? {
             let SourceItem::Files(batch, _) = item else {
                 continue;
@@ -639,7 +649,8 @@ impl SnapshotChain {
                 return lineage.file(self, name).await;
             }
             let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-'));
-            let ((id, rest), appends) = (parts.ok_or_else(|| gone(name))?, self.appends());
+            let (id, rest) = parts.ok_or_else(|| gone(name))?;
+            let appends = self.appends();
             let at = appends.iter().position(|append| id.parse() == Ok(append.id));
             let at = at.ok_or_else(|| gone(name))?;
             if rest == super::erased::ERASED {

@@ -61,8 +61,9 @@ impl SnapshotChain {
         let view = self.open(self.head.0).await?.view(None).await?;
         let (bytes, mut end) =
             AddedManifests::new(view.snapshot(), append.id, append.sync())?.empty()?;
-        let (mut missing, mut listing, name) =
-            (end.clone(), Listing::new(), format!("{PREFIX}{}-end.avro", append.id));
+        let mut missing = end.clone();
+        let mut listing = Listing::new();
+        let name = format!("{PREFIX}{}-end.avro", append.id);
         let n_files = self.size_of(append.id).unwrap_or(1).cast_signed();
         missing.counts = Some(ManifestCounts { files: [n_files, 0, 0], rows: [n_files, 0, 0] });
         missing.manifest.path = self.uri(append, &format!("{PREFIX}{}-{ERASED}", append.id));

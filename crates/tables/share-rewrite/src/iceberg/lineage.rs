@@ -67,14 +67,17 @@ fn is_compaction(snapshot: &Snapshot) -> bool {
 fn ancestors_of(table: &TableMetadata, commits: &[Commit], head: Commit) -> Vec<Ancestor> {
     let mut others: HashMap<_, _> = table.snapshots().iter().map(|one| (one.id, one)).collect();
     let first_commits: HashMap<_, _> = commits.iter().rev().map(|c| (c.snapshot_id, *c)).collect();
-    let (mut line, mut next, mut commit) = (Vec::new(), Some(head.snapshot_id), head);
+    let mut line = Vec::new();
+    let mut next = Some(head.snapshot_id);
+    let mut commit = head;
     while let Some(snapshot) = next.and_then(|id| others.remove(&id)) {
         let own = first_commits.get(&snapshot.id).filter(|own| own.version <= commit.version);
         (commit, next) = (own.copied().unwrap_or(commit), snapshot.parent_id);
         line.push(Ancestor { snapshot: snapshot.clone(), commit, is_undone: false });
     }
     // Each undone compaction, by the snapshot whose rows it has.
-    let (mut undone, mut origins) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
+    let mut undone = HashMap::<_, Vec<_>>::new();
+    let mut origins = HashMap::new();
     for &commit in commits {
         if let Some(snapshot) = others.remove(&commit.snapshot_id).filter(|s| is_compaction(s)) {
             let origin = origins.get(&snapshot.parent_id).copied().unwrap_or(snapshot.parent_id);
@@ -116,7 +119,8 @@ impl Lineage {
         (metadata, live): (Arc<TableMetadata>, HashSet<i64>),
         version: u64,
     ) -> Result<Self, Error> {
-        let (table, first) = (&chain.table, chain.links().first().map_or(0, |link| link.version));
+        let table = &chain.table;
+        let first = chain.links().first().map_or(0, |link| link.version);
         let read = |found: CatalogTable<'_>| {
             let found = table.rules.catalog(found);
             let rows = found.versions_from(first)?;
@@ -181,9 +185,10 @@ impl Lineage {
 
     /// Makes the promise of a load, and returns the links after it.
     pub(super) async fn next_links(&self, chain: &SnapshotChain) -> Result<Vec<ChainLink>, Error> {
-        let (view, mut links) = (&chain.view, chain.links().to_vec());
-        let (now_ms, window_ms) =
-            (view.clock().running_time().0.cast_signed(), view.history_window_ms());
+        let view = &chain.view;
+        let mut links = chain.links().to_vec();
+        let now_ms = view.clock().running_time().0.cast_signed();
+        let window_ms = view.history_window_ms();
         let is_older = |link: &ChainLink, ms: u64| link.timestamp_ms + ms.cast_signed() < now_ms;
         links.retain(|link| self.position(link).is_some());
         let kept_ms = WINDOWS_MAX * window_ms + window_ms / PROMISE_RENEWALS;
@@ -228,11 +233,13 @@ impl Lineage {
 
     /// Puts the served ancestors into metadata that was rendered with its history.
     pub(super) fn add_to(&self, chain: &SnapshotChain, table: &mut Value) {
-        let (served, mut line) = (self.served(chain), Vec::<Value>::new());
+        let served = self.served(chain);
+        let mut line = Vec::<Value>::new();
         let ids: HashSet<i64> = served.iter().map(|one| one.snapshot.id).collect();
         let mut last_ms = 0;
         for ancestor in served {
-            let (mut snapshot, own_ms) = (ancestor.to_json(), ancestor.snapshot.timestamp_ms);
+            let mut snapshot = ancestor.to_json();
+            let own_ms = ancestor.snapshot.timestamp_ms;
             // Of snapshots with the same time, `stream-from-timestamp` would find only the last.
             last_ms = ancestor.commit.published_ms.map_or(own_ms, |ms| ms.max(last_ms + 1));
             snapshot["timestamp-ms"] = last_ms.into();
@@ -295,7 +302,8 @@ impl Lineage {
             let snapshots: Vec<_> = part.iter().map(|one| one.snapshot.clone()).collect();
             let names: Vec<_> = snapshots.iter().map(|s| (s.id, s.manifest_list())).collect();
             let hash = blake3::hash(json!([self.state.location, names]).to_string().as_bytes());
-            let (reader, folder) = (Arc::clone(&chain.rewriter.reader), self.state.table_ref()?);
+            let reader = Arc::clone(&chain.rewriter.reader);
+            let folder = self.state.table_ref()?;
             let list = async move {
                 let reachable = reader.files_of_snapshots(folder, snapshots).await?;
                 Ok(Listing { reachable, ..Listing::new() })

@@ -97,7 +97,8 @@ pub(super) fn add_snapshots(
         let replace_id = snapshot_id(seed, link, &json!("replace"));
         let second = if state.is_some() { link.operation.as_str() } else { "replace" };
         for (later, id, operation) in [(0, append.id, "append"), (1, replace_id, second)] {
-            let (mut snapshot, mut number) = (current.clone(), append.sequence_number() + later);
+            let mut snapshot = current.clone();
+            let mut number = append.sequence_number() + later;
             if id == replace_id && at + 1 == links.len() {
                 number = number.max(own_number.unwrap_or(0));
             } else {

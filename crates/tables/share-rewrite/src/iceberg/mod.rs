@@ -111,7 +111,8 @@ async fn next_copies(
     view: &TableView,
     sources: &mut Option<SourceFiles>,
 ) -> Result<Option<Vec<(FileBatch, Vec<usize>)>>, Error> {
-    let (mut copies, mut n_files) = (Vec::new(), 0);
+    let mut copies = Vec::new();
+    let mut n_files = 0;
     while let Some(files) = sources.as_mut().filter(|_| n_files < view.files_at_once(None)) {
         let Some(SourceItem::Files(batch, _)) = files.next(view).await? else {
             *sources = None;
@@ -220,8 +221,8 @@ impl IcebergCopies {
     pub fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
         Box::pin(async move {
             if self.rewriter.listings.failed.get(&self.listing_id()).is_none() {
-                let (view, uri_of) =
-                    (self.source.view(None).await?, |name: &str| self.names.uri(&self.load, name));
+                let view = self.source.view(None).await?;
+                let uri_of = |name: &str| self.names.uri(&self.load, name);
                 let id = self.snapshot_id(&view)?;
                 let json =
                     CopiedTable::metadata_only(view.snapshot(), id, self.location(), uri_of)?;
@@ -272,7 +273,8 @@ impl IcebergCopies {
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
-        let (id, failed) = (self.listing_id(), &self.rewriter.listings.failed);
+        let id = self.listing_id();
+        let failed = &self.rewriter.listings.failed;
         let listing = self
             .rewriter
             .cached_listing((id, true), age_max, || Box::pin(self.clone().list()))
@@ -314,7 +316,9 @@ impl IcebergCopies {
     async fn list(self) -> Result<Listing, Error> {
         let view = self.source.view(None).await?;
         let mut sources = Some(self.source.files(self.recipient, false).await?);
-        let (mut files, mut listing, mut bytes) = (Vec::new(), Listing::new(), 0);
+        let mut files = Vec::new();
+        let mut listing = Listing::new();
+        let mut bytes = 0;
         let mut large = None;
         while let Some(copies) = next_copies(&view, &mut sources).await? {
             if bytes + listing.path_bytes > SMALL_BYTES_MAX {
@@ -327,7 +331,8 @@ impl IcebergCopies {
             }
             check_size(bytes + listing.path_bytes)?;
         }
-        let (names, load) = (self.names.clone(), self.load.clone());
+        let names = self.names.clone();
+        let load = self.load.clone();
         let id = Some(self.snapshot_id(&view)?);
         let write = move |_: &_| {
             CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
@@ -356,9 +361,12 @@ impl Rewriter {
             None => {}
         }
         let waiting = Arc::clone(&self.listings.waiting).try_acquire_owned();
-        let (this, waiting, list) = (Arc::clone(self), waiting.map_err(|_| Error::Busy)?, list());
+        let this = Arc::clone(self);
+        let waiting = waiting.map_err(|_| Error::Busy)?;
+        let list = list();
         let task = tokio::spawn(async move {
-            let (_waiting, listings) = (waiting, &this.listings);
+            let _waiting = waiting;
+            let listings = &this.listings;
             let list = async {
                 let permits = if is_of_copies { &listings.copying } else { &listings.running };
                 let _permit = permits.acquire().await.map_err(internal)?;
@@ -411,7 +419,8 @@ impl Rewriter {
             let recipient =
                 view.token(grant.token_id)?.map(|token| view.recipient(token.recipient));
             let recipient = recipient.transpose()?.flatten().ok_or_else(|| gone(key))?;
-            let (id, epoch) = (recipient.id, recipient.properties_epoch);
+            let id = recipient.id;
+            let epoch = recipient.properties_epoch;
             let names = Names::new(self.cache.gateway.sealer(), table, (id, epoch));
             let parsed = names
                 .parse(key)

@@ -94,7 +94,8 @@ mod tests {
         let load = |version, tenant: &str| {
             Load(version, Some(9), [("tenant".into(), vec![tenant.into()])].into())
         };
-        let (own, uri) = (names(b"a"), names(b"a").uri(&load(3, "x"), "1.parquet"));
+        let own = names(b"a");
+        let uri = names(b"a").uri(&load(3, "x"), "1.parquet");
         assert_eq!(own.parse(&uri), Some((load(3, "x"), "1.parquet")));
         assert_eq!(load(3, "x").encode(), URL_SAFE_NO_PAD.encode(r#"[3,9,{"tenant":["x"]},true]"#));
         assert_eq!(own.parse(&own.uri(&load(5, "x"), "a")), Some((load(5, "x"), "a")));

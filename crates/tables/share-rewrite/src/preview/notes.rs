@@ -30,7 +30,8 @@ pub struct MaskedField {
 /// Whether a text has a name at the beginning of a word, ignoring case and separators.
 fn mentions(text: &str, name: &str) -> bool {
     let fold = |text: &str| text.to_lowercase().replace(['_', '-'], " ");
-    let (text, name) = (fold(text), fold(name));
+    let text = fold(text);
+    let name = fold(name);
     text.match_indices(&name)
         .any(|(at, _)| !text[..at].ends_with(|c: char| c.is_ascii_alphabetic()))
 }

@@ -57,8 +57,10 @@ fn chains_of(
     share: Uuid,
     table: &SharedTable,
 ) -> Result<(Vec<Reader>, BTreeSet<u64>), Error> {
-    let (mut readers, mut versions) = (Vec::new(), BTreeSet::new());
-    let (mut page, mut after) = (vec![Uuid::nil()], None);
+    let mut readers = Vec::new();
+    let mut versions = BTreeSet::new();
+    let mut page = vec![Uuid::nil()];
+    let mut after = None;
     while !page.is_empty() {
         for recipient in page {
             let reader = Reader { share, recipient, is_named: !recipient.is_nil() };
@@ -84,7 +86,8 @@ impl Rewriter {
             return Ok(());
         }
         let view = self.catalog().await?;
-        let (locations, mut by_table) = (self.locations(&view)?, HashMap::<_, Vec<_>>::new());
+        let locations = self.locations(&view)?;
+        let mut by_table = HashMap::<_, Vec<_>>::new();
         // A later metadata file may have the same snapshots, and their manifest lists are deleted before the last one is.
         for object in objects.into_iter().filter(|object| !object.key.ends_with(".metadata.json")) {
             for id in locations.around(bucket, object.key) {
@@ -132,7 +135,8 @@ impl Rewriter {
             return Ok(());
         }
         let since = readable_since(view, granted);
-        let (all, object) = (ReadView::WITH_RETAINED, (bucket, key));
+        let all = ReadView::WITH_RETAINED;
+        let object = (bucket, key);
         let Some(found) = self.find_object(all, object).await? else {
             // The metadata that would tell which links need the file may have been released with it.
             if is_data_file(key) && n_links_before_grant(&links, granted) > 0 {
@@ -176,7 +180,9 @@ impl Rewriter {
         (bucket, mut objects): (&str, Vec<Stored<'_>>),
     ) -> Result<Option<u64>, Error> {
         // A binary search that tries the oldest version first, because usually no chain needs the objects.
-        let (mut n_lost, mut end, mut next) = (0, versions.len(), 0);
+        let mut n_lost = 0;
+        let mut end = versions.len();
+        let mut next = 0;
         while n_lost < end {
             match self.loses_files(table, versions[next], bucket, &mut objects).await? {
                 true => n_lost = next + 1,

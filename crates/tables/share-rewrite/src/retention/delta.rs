@@ -72,12 +72,14 @@ impl Rewriter {
         published: &PublishedVersion,
     ) -> Result<Option<Head>, Error> {
         let files = |life| PublishedFiles::of_pin(&live.bucket, published, life);
-        let (time, version) = (files(LogLife::default()).time.to, published.version);
+        let time = files(LogLife::default()).time.to;
+        let version = published.version;
         let mut logs = self.logs_of(live).await?;
         // The table's id decides, because the clocks of nodes differ.
         logs.sort_by_key(|life| life.from > time);
         for life in logs {
-            let (whole, mut then) = (during(live, life), during(live, life.until(time)));
+            let whole = during(live, life);
+            let mut then = during(live, life.until(time));
             let mut commit = self.reader.find_commit(&then, version).await?;
             if let Some(order) = published
                 .files_order
@@ -106,7 +108,8 @@ impl Rewriter {
         (view, table): (&ControlView, &SharedTable),
         delay: Duration,
     ) -> Result<Option<Head>, Error> {
-        let (time, due) = (view.published_until(table, delay), view.delayed_until(delay));
+        let time = view.published_until(table, delay);
+        let due = view.delayed_until(delay);
         let lineage = table.options.lineage.as_ref().filter(|_| table.options.by_name);
         let id = lineage.map(|lineage| &lineage.table_id).filter(|id| !id.is_empty());
         let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| *id == found.metadata.id);

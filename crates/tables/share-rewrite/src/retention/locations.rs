@@ -72,7 +72,8 @@ pub(super) struct Locations {
 
 impl Locations {
     pub(super) fn read(view: &ControlView) -> Result<Self, Error> {
-        let (read_at, mut found) = (Instant::now(), Vec::new());
+        let read_at = Instant::now();
+        let mut found = Vec::new();
         view.for_each_shared_table(|_, table| {
             if table.history || table.is_held_back() {
                 found.push((table.id, locations_of(view, &table)));

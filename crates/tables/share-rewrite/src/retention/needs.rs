@@ -138,7 +138,8 @@ impl Rewriter {
         head: Option<&Head>,
         promised: &Promised,
     ) -> Result<Vec<Part>, Error> {
-        let (logs, mut parts) = (self.logs_of(live).await?, Vec::new());
+        let logs = self.logs_of(live).await?;
+        let mut parts = Vec::new();
         let served = head.map(|head| head.life).or(logs.first().copied()).unwrap_or_default();
         if let Some(head) = head {
             let others =
@@ -272,7 +273,8 @@ impl Rewriter {
             |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(object.0, object.1));
         let for_streams = ReadView::WITH_RETAINED.without_removed_by(readable_since(view, granted));
         let is_recent = self.find_object(for_streams, object).await?.is_some();
-        let (recent, name) = (&self.retention.recent, (table.id, table.data_revision(), is_recent));
+        let recent = &self.retention.recent;
+        let name = (table.id, table.data_revision(), is_recent);
         if recent.get(&name).is_some_and(|(at, all)| at.elapsed() < TRUSTED_FOR && has_key(&all)) {
             return Ok(true);
         }

@@ -54,7 +54,8 @@ impl Rewriter {
             &(Arc::clone(self), is_leader),
             |(rewriter, is_leader), job| async move {
                 job.allow_long_rounds();
-                let (mut last, mut took) = (Progress::default(), Duration::ZERO);
+                let mut last = Progress::default();
+                let mut took = Duration::ZERO;
                 loop {
                     let pause = (took * PAUSE_PER_ROUND).clamp(ROUND_EVERY, PAUSE_MAX);
                     job.idle(job.pause(pause)).await;
@@ -90,7 +91,8 @@ impl Rewriter {
                 view.buckets("", None, usize::MAX)?.into_iter().map(|bucket| bucket.name).collect()
             }
         };
-        let (promises, mut result) = (view.history_revision(), Ok(()));
+        let promises = view.history_revision();
+        let mut result = Ok(());
         drop(view);
         for name in buckets {
             result = result.and(self.release_if_changed(name, promises, last).await);
@@ -150,7 +152,9 @@ impl Rewriter {
 
     /// Releases what is retained for the shares of a source table. Files that another table has promised too stay.
     pub(crate) async fn erase_retained(&self, source: &TableSource) -> Result<Erased, Error> {
-        let (view, folder, mut found) = (self.catalog().await?, folder_of(source), Vec::new());
+        let view = self.catalog().await?;
+        let folder = folder_of(source);
+        let mut found = Vec::new();
         // A standby follows the releases of its primary.
         if view.is_read_only() {
             return Ok(Erased::default());
@@ -174,14 +178,16 @@ impl Rewriter {
     /// Releases what only streams need, oldest first, until that adds up to `bytes` or nothing is left.
     pub fn give_way(&self, bytes: u64) -> BoxFuture<'_, Result<Erased, Error>> {
         Box::pin(async move {
-            let (view, mut by_time, mut all) =
-                (self.catalog().await?, BTreeMap::<u64, u64>::new(), Erased::default());
+            let view = self.catalog().await?;
+            let mut by_time = BTreeMap::<u64, u64>::new();
+            let mut all = Erased::default();
             // A standby follows the releases of its primary.
             if view.is_read_only() {
                 return Ok(all);
             }
             let step_ms = (view.history_window_ms() / GIVE_WAY_STEPS).max(1);
-            let (keep, mut buckets) = (Keep::PUBLISHED, Vec::new());
+            let keep = Keep::PUBLISHED;
+            let mut buckets = Vec::new();
             for name in self.locations(&view)?.buckets.keys() {
                 let Some(bucket) = self.existing_bucket(name).await? else { continue };
                 let mut survey = Survey::new(self, &bucket, "", keep);
@@ -215,8 +221,10 @@ impl Rewriter {
         keep: Keep<'_>,
         through: TimestampMs,
     ) -> Result<Erased, Error> {
-        let (mut erased, mut first_commits) = (Erased::default(), Vec::new());
-        let (engine, mut survey) = (&self.cache.engine, Survey::new(self, bucket, prefix, keep));
+        let mut erased = Erased::default();
+        let mut first_commits = Vec::new();
+        let engine = &self.cache.engine;
+        let mut survey = Survey::new(self, bucket, prefix, keep);
         while let Some(mut objects) = survey.next().await? {
             objects.retain(|(object, need)| *need == Need::None && object.removed <= Some(through));
             // The survey has found that no stream needs the later ones.

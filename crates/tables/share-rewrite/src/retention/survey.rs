@@ -89,7 +89,8 @@ impl<'a> Survey<'a> {
 
     /// Tables are read after the objects were listed, so every version that had one of them is known.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<(ObjectInfo, Need)>>, Error> {
-        let (engine, mut objects) = (&self.rewriter.cache.engine, Vec::new());
+        let engine = &self.rewriter.cache.engine;
+        let mut objects = Vec::new();
         while !self.is_done && objects.len() < CHECKED_AT_ONCE {
             let page = engine
                 .list_retained(self.bucket, self.prefix, self.after.as_ref())
@@ -102,7 +103,8 @@ impl<'a> Survey<'a> {
             return Ok(None);
         }
         let view = self.rewriter.catalog().await?;
-        let (locations, mut by_table) = (Locations::read(&view)?, HashMap::<_, Vec<usize>>::new());
+        let locations = Locations::read(&view)?;
+        let mut by_table = HashMap::<_, Vec<usize>>::new();
         for (at, (object, _)) in objects.iter().enumerate() {
             for id in locations.around(self.bucket.name.as_str(), &object.key) {
                 by_table.entry(id).or_default().push(at);
@@ -127,8 +129,8 @@ impl<'a> Survey<'a> {
         objects: &mut [(ObjectInfo, Need)],
         inside: &[usize],
     ) -> Result<(), Error> {
-        let (bucket, Keep { superseded, streams_after, .. }) =
-            (self.bucket.name.as_str(), self.keep);
+        let bucket = self.bucket.name.as_str();
+        let Keep { superseded, streams_after, .. } = self.keep;
         for (need, promised, removed_after) in [
             (Need::Published, vec![view.held(table, false)], None),
             (Need::Stream, Vec::from_iter(superseded.then(|| view.held(table, true))), None),
@@ -164,7 +166,8 @@ impl Rewriter {
         share: Option<Uuid>,
     ) -> BoxFuture<'_, Result<RetainedBytes, Error>> {
         Box::pin(async move {
-            let (view, mut sum) = (self.catalog().await?, RetainedBytes::default());
+            let view = self.catalog().await?;
+            let mut sum = RetainedBytes::default();
             let is_own = |id: &Uuid| {
                 share.is_none()
                     || view.table_by_id(*id).ok().flatten().map(|found| found.share) == share

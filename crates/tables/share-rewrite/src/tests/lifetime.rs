@@ -54,8 +54,10 @@ async fn n_served(world: &World, shared: &SharedTable, files: &[ListedFile]) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_serves_the_same_rows_without_writing() {
-    let (world, mut n_rewritten) = (World::new().await, 0);
-    let (lister, server) = (world.other_node(), world.other_node());
+    let world = World::new().await;
+    let mut n_rewritten = 0;
+    let lister = world.other_node();
+    let server = world.other_node();
     refuse_writes(&lister);
     refuse_writes(&server);
     for seed in 600..612 {

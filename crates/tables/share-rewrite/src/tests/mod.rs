@@ -109,7 +109,8 @@ impl Restriction {
 
     /// The rows that recipients must get, sorted. Those of `partitions` are listed as text.
     fn expected(&self, table: &Table, partitions: &[String]) -> Vec<TextRow> {
-        let (columns, rows) = (self.shared_columns(table), self.shared_rows(&table.files));
+        let columns = self.shared_columns(table);
+        let rows = self.shared_rows(&table.files);
         if rows.is_empty() {
             return Vec::new();
         }
@@ -125,7 +126,8 @@ impl Restriction {
 
     /// The marker values that recipients get, and the values and column names that they must not find anywhere.
     fn markers(&self, table: &Table) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (columns, rows) = (self.shared_columns(table), self.shared_rows(&table.files));
+        let columns = self.shared_columns(table);
+        let rows = self.shared_rows(&table.files);
         let cells = rows.iter().flat_map(|row| columns.iter().map(|at| &row[*at]));
         let shared: BTreeSet<String> = cells.flat_map(|cell| cell.markers()).collect();
         let all = table.files.iter().flat_map(|file| file.rows.iter().flatten());
@@ -137,8 +139,8 @@ impl Restriction {
 }
 
 fn text_rows(batch: &RecordBatch) -> Vec<TextRow> {
-    let (mut rows, options) =
-        (vec![TextRow::new(); batch.num_rows()], FormatOptions::new().with_null("NULL"));
+    let mut rows = vec![TextRow::new(); batch.num_rows()];
+    let options = FormatOptions::new().with_null("NULL");
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let format = ArrayFormatter::try_new(column, &options).unwrap();
         for (at, row) in rows.iter_mut().enumerate() {
@@ -211,7 +213,8 @@ fn with_row_filter(filter: &Filter) -> TableOptions {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_keeps_exactly_the_rows_of_the_oracle() {
-    let (world, mut seen) = (World::new().await, BTreeMap::new());
+    let world = World::new().await;
+    let mut seen = BTreeMap::new();
     for seed in 0..60 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);
@@ -243,7 +246,8 @@ async fn a_filter_keeps_exactly_the_rows_of_the_oracle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_keeps_every_file_with_a_matching_row() {
-    let (world, mut n_pruned) = (World::new().await, [0, 0]);
+    let world = World::new().await;
+    let mut n_pruned = [0, 0];
     for seed in 100..160 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);
@@ -278,7 +282,10 @@ async fn pruning_keeps_every_file_with_a_matching_row() {
 #[tokio::test(flavor = "multi_thread")]
 async fn recipients_get_what_is_shared_and_no_trace_of_the_rest() {
     let world = World::new().await;
-    let (mut n_found, mut n_withheld, mut n_rewritten, mut n_unchanged) = (0, 0, 0, 0);
+    let mut n_found = 0;
+    let mut n_withheld = 0;
+    let mut n_rewritten = 0;
+    let mut n_unchanged = 0;
     for seed in 200..240 {
         let dice = Dice::new(seed);
         let mut table = Table::random(&dice);
@@ -308,7 +315,9 @@ async fn recipients_get_what_is_shared_and_no_trace_of_the_rest() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_filter_alone_lists_exactly_the_files_of_its_partitions() {
-    let (world, mut n_listed, mut n_withheld) = (World::new().await, 0, 0);
+    let world = World::new().await;
+    let mut n_listed = 0;
+    let mut n_withheld = 0;
     for seed in 300..330 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);
@@ -333,7 +342,8 @@ async fn a_partition_filter_alone_lists_exactly_the_files_of_its_partitions() {
 /// Restrictions are combined from a few parts, so that many differ in one part only.
 #[tokio::test(flavor = "multi_thread")]
 async fn different_restrictions_have_different_cache_keys() {
-    let (world, mut keys) = (World::new().await, HashMap::new());
+    let world = World::new().await;
+    let mut keys = HashMap::new();
     for seed in 400..430 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);
@@ -348,7 +358,8 @@ async fn different_restrictions_have_different_cache_keys() {
                 ..parts[n / 9].clone()
             };
             let shared = world.share(&table, options).await;
-            let (source, options) = (&shared.source, &world.rules(&shared.options));
+            let source = &shared.source;
+            let options = &world.rules(&shared.options);
             let plan = std::sync::Arc::new(Plan::of(&snapshot, options).unwrap());
             let context = world.rewriter.context((source, options), &snapshot);
             let job = crate::copies::Job::new(&context, &plan, file.clone()).await.unwrap();
@@ -370,7 +381,8 @@ async fn different_restrictions_have_different_cache_keys() {
 /// between a query and its downloads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_row_never_comes_back() {
-    let (world, mut n_deleted) = (World::new().await, 0);
+    let world = World::new().await;
+    let mut n_deleted = 0;
     for seed in 500..520 {
         let dice = Dice::new(seed);
         let mut table = Table::random(&dice);

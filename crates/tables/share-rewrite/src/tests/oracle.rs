@@ -127,14 +127,16 @@ impl Filter {
         let right = Self::tree(dice, columns, dice.below(depth));
         let (word, precedence) = *dice.pick(&[("OR", 0), ("and", 1)]);
         let combine = if precedence == 0 { Truth::max } else { Truth::min };
-        let (a, b) = (left.operand(dice, precedence), right.operand(dice, precedence));
+        let a = left.operand(dice, precedence);
+        let b = right.operand(dice, precedence);
         let truth = move |row: &[Cell]| combine((left.truth)(row), (right.truth)(row));
         Self { precedence, ..Self::new(format!("{a} {word} {b}"), truth) }
     }
 
     /// In the text of a condition, `#` is where `NOT` may stand.
     fn condition(dice: &Dice, columns: &[Named<'_>]) -> Self {
-        let (column, value) = (dice.pick(columns), dice.one_in(2));
+        let column = dice.pick(columns);
+        let value = dice.one_in(2);
         let path = column.path.clone();
         let mut filter = match column.shape {
             _ if dice.one_in(30) => Self::new(value.to_string(), move |_| value.into()),
@@ -156,8 +158,11 @@ impl Filter {
             _ if dice.one_in(12) => (None, "NULL"),
             (rank, text) => (Some(rank), text),
         };
-        let (name, rank, operator) = (&column.sql, column.rank(), *dice.pick(&OPERATORS));
-        let ((first, a), (second, b)) = (literal(), literal());
+        let name = &column.sql;
+        let rank = column.rank();
+        let operator = *dice.pick(&OPERATORS);
+        let (first, a) = literal();
+        let (second, b) = literal();
         match (dice.below(8), kind.name) {
             (0, _) => {
                 let list: Vec<_> = (0..=dice.below(4)).map(|_| literal()).collect();
@@ -173,11 +178,13 @@ impl Filter {
             (2, _) => {
                 let is_alike = |other: &&Named<'_>| matches!(other.shape, Shape::Typed(t) if t.ranks == kind.ranks);
                 let other = *dice.pick(&columns.iter().filter(is_alike).collect::<Vec<_>>());
-                let (sql, other) = (format!("{name} {operator} {}", other.sql), other.rank());
+                let sql = format!("{name} {operator} {}", other.sql);
+                let other = other.rank();
                 Self::new(sql, move |row| compare(rank(row), operator, other(row)))
             }
             (3 | 4, "string") => {
-                let (pattern, path) = (*dice.pick(&PATTERNS), column.path.clone());
+                let pattern = *dice.pick(&PATTERNS);
+                let path = column.path.clone();
                 let chars = |text: &str| text.chars().collect::<Vec<_>>();
                 Self::new(format!("{name} #LIKE '{pattern}'"), move |row| {
                     let text = Cell::at(row, &path).text();

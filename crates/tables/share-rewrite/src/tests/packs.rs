@@ -35,7 +35,8 @@ impl Tenants {
         }
         world.create(&table);
         let (snapshot, batches) = world.source(&table).await;
-        let (mut shares, mut jobs) = (Vec::new(), Vec::new());
+        let mut shares = Vec::new();
+        let mut jobs = Vec::new();
         for _ in 0..8 + dice.below(16) {
             let row_filter = Some(Filter::random(&dice, &table.columns));
             let restriction =
@@ -69,7 +70,8 @@ impl Tenants {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_packed_copy_has_its_own_bytes_before_and_after_an_eviction() {
-    let (world, mut n_packed) = (World::new().await, 0);
+    let world = World::new().await;
+    let mut n_packed = 0;
     for seed in 1_200..1_220 {
         let tenants = Tenants::new(&world, seed).await;
         let entries = tenants.write(&world).await;
@@ -97,14 +99,15 @@ async fn a_packed_copy_has_its_own_bytes_before_and_after_an_eviction() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_that_is_short_of_memory_completes_its_first_copies() {
-    let (world, mut n_partial) = (World::new().await, 0);
+    let world = World::new().await;
+    let mut n_partial = 0;
     for seed in 1_200..1_210 {
         let mut jobs = Tenants::new(&world, seed).await.jobs;
         let read = jobs[0].plan.read.clone();
         jobs.retain(|job| job.plan.read == read);
         for n_bytes in [0, 3_000, 10_000, 1 << 30] {
-            let (all, mut memory) =
-                (jobs.clone(), Memory::new(n_bytes, &Arc::new(Semaphore::new(0))));
+            let all = jobs.clone();
+            let mut memory = Memory::new(n_bytes, &Arc::new(Semaphore::new(0)));
             let work = move |cancel: &Cancel| split(&all, &mut memory, cancel);
             let files = world.rewriter.reader.run_blocking(REWRITE_DEADLINE, work).await.unwrap();
             n_partial += usize::from((1..jobs.len()).contains(&files.len()));
@@ -120,7 +123,8 @@ async fn a_pass_that_is_short_of_memory_completes_its_first_copies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pack_has_no_url_and_ends_with_its_source() {
-    let (world, mut n_packs) = (World::new().await, 0);
+    let world = World::new().await;
+    let mut n_packs = 0;
     let rewriter = &world.rewriter;
     for seed in 1_200..1_205 {
         let tenants = Tenants::new(&world, seed).await;

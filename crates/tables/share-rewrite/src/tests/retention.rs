@@ -35,7 +35,8 @@ impl Pinned {
     /// Publishes version 3, and deletes all data files.
     async fn new(history: bool) -> Self {
         let world = World::new().await;
-        let (engine, gateway) = (&world.rewriter.cache.engine, &world.rewriter.cache.gateway);
+        let engine = &world.rewriter.cache.engine;
+        let gateway = &world.rewriter.cache.gateway;
         let request = CreateBucket {
             name: BucketName::new(BUCKET).unwrap(),
             owner: "root".into(),
@@ -143,7 +144,8 @@ impl Pinned {
 async fn only_promised_files_are_served_and_stay_retained() {
     for (history, promised) in [(false, &FILES[3..4]), (true, &FILES[2..])] {
         let pinned = Pinned::new(history).await;
-        let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+        let view = pinned.rewriter.catalog().await.unwrap();
+        let table = pinned.table().await;
         for key in FILES {
             let is_served = pinned
                 .rewriter
@@ -171,7 +173,8 @@ async fn only_the_first_content_of_a_unique_name_is_published_before_its_time() 
         assert!(matches!(found, Ok(_) | Err(StoreError::NotFound { .. })), "{found:?}");
         found.is_ok()
     };
-    let (unique, reusable) = (format!("t/part-{UUID}.parquet"), "t/part-daily.parquet");
+    let unique = format!("t/part-{UUID}.parquet");
+    let reusable = "t/part-daily.parquet";
     for key in [unique.as_str(), reusable] {
         pinned.put(key, "rows".to_owned()).await;
     }
@@ -200,7 +203,8 @@ async fn an_unreadable_table_keeps_its_retained_files_until_they_are_erased() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_keeps_its_log_when_the_folder_is_rebuilt() {
     let pinned = Pinned::new(true).await;
-    let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+    let view = pinned.rewriter.catalog().await.unwrap();
+    let table = pinned.table().await;
     let log = pinned.rewriter.promised_ref(&view, &table, 3).await.unwrap();
     let earlier = pinned.rewriter.reader.open(&log, At::Version(3)).await.unwrap();
     let commits = [0, 1, 2, 3, 4].map(|version| format!("t/_delta_log/{version:020}.json"));
@@ -242,7 +246,8 @@ async fn a_chain_loses_the_links_whose_files_give_way() {
 async fn a_refused_file_shortens_a_chain_that_needs_it_from_before_the_grant() {
     let pinned = Pinned::new(true).await;
     pinned.record_chain().await;
-    let (before_delete, after_delete) = (TimestampMs(0), TimestampMs(u64::MAX / 2));
+    let before_delete = TimestampMs(0);
+    let after_delete = TimestampMs(u64::MAX / 2);
     for (key, granted, expected) in [
         ("t/_delta_log", after_delete, &[1, 2, 3][..]),
         ("t/_delta_log/00000000000000000010.checkpoint.parquet", after_delete, &[1, 2, 3]),
@@ -250,7 +255,8 @@ async fn a_refused_file_shortens_a_chain_that_needs_it_from_before_the_grant() {
         (FILES[1], before_delete, &[1, 2, 3]),
         (FILES[1], after_delete, &[3]),
     ] {
-        let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+        let view = pinned.rewriter.catalog().await.unwrap();
+        let table = pinned.table().await;
         let dropped = pinned.rewriter.drop_unreadable_links(
             (&view, &table),
             (READER, granted),
@@ -272,7 +278,8 @@ async fn a_released_file_shortens_only_a_chain_from_before_the_grant() {
     };
     pinned.rewriter.update_reader(&pinned.table().await, READER, edit).await.unwrap();
     for (granted_ms, expected) in [(5, &[1, 2, 3][..]), (15, &[2, 3]), (35, &[3])] {
-        let (view, table) = (pinned.rewriter.catalog().await.unwrap(), pinned.table().await);
+        let view = pinned.rewriter.catalog().await.unwrap();
+        let table = pinned.table().await;
         let reader = (READER, TimestampMs(granted_ms));
         let dropped = pinned.rewriter.drop_unreadable_links(
             (&view, &table),

@@ -47,7 +47,8 @@ fn mask(
 
 /// Checks that the rows have these markers, and that no other value of the table is anywhere.
 fn assert_markers(received: &Received, table: &Table, visible: &BTreeSet<String>, seed: u64) {
-    let (rows, anywhere) = (format!("{:?}", received.rows()), received.markers());
+    let rows = format!("{:?}", received.rows());
+    let anywhere = received.markers();
     for marker in
         table.files.iter().flat_map(|file| file.rows.iter().flatten()).flat_map(Cell::markers)
     {
@@ -58,15 +59,18 @@ fn assert_markers(received: &Received, table: &Table, visible: &BTreeSet<String>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn masks_hide_exactly_their_fields() {
-    let (world, mut n_hidden, mut n_nested) = (World::new().await, 0, 0);
+    let world = World::new().await;
+    let mut n_hidden = 0;
+    let mut n_nested = 0;
     for seed in 700..780 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);
         world.create(&table);
         let restriction = Restriction::random(&dice, &table);
-        let (mut options, (mut visible, _)) =
-            (restriction.options(&table), restriction.markers(&table));
-        let (rows, n_shared) = (restriction.shared_rows(&table.files), visible.len());
+        let mut options = restriction.options(&table);
+        let (mut visible, _) = restriction.markers(&table);
+        let rows = restriction.shared_rows(&table.files);
+        let n_shared = visible.len();
         for (at, column) in table.columns.iter().enumerate() {
             mask(
                 &dice,
@@ -87,14 +91,16 @@ async fn masks_hide_exactly_their_fields() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hidden_column_may_be_absent_but_not_renamed() {
-    let (world, mut n_mapped) = (World::new().await, [0, 0]);
+    let world = World::new().await;
+    let mut n_mapped = [0, 0];
     for seed in 600..640 {
         let table = Table::random(&Dice::new(seed));
         if table.columns.len() < table.n_partitions + 2 {
             continue;
         }
         world.create(&table);
-        let (at, mut options) = (table.columns.len() - 1, TableOptions::default());
+        let at = table.columns.len() - 1;
+        let mut options = TableOptions::default();
         let name = table.columns[at].name.clone();
         match seed % 2 {
             0 => options.excluded_columns.push(name),
@@ -108,8 +114,8 @@ async fn a_hidden_column_may_be_absent_but_not_renamed() {
             "seed {seed}"
         );
 
-        let (rules, mut metadata) =
-            (world.rules(&shared.options), world.source(&table).await.0.metadata.clone());
+        let rules = world.rules(&shared.options);
+        let mut metadata = world.source(&table).await.0.metadata.clone();
         let mut schema: serde_json::Value = serde_json::from_str(&metadata.schema_string).unwrap();
         schema["fields"][at]["name"] = json!("renamed");
         metadata.schema_string = schema.to_string();
@@ -130,9 +136,11 @@ async fn a_hidden_column_may_be_absent_but_not_renamed() {
 /// Another node serves the URLs, with a cache that is full, emptied or unwritable.
 #[tokio::test(flavor = "multi_thread")]
 async fn recipients_of_one_filter_never_get_each_others_copies() {
-    let (world, mut n_recipients) = (World::new().await, 0);
+    let world = World::new().await;
+    let mut n_recipients = 0;
     for seed in 800..824 {
-        let (table, mut lister) = (Table::random(&Dice::new(seed)), world.other_node());
+        let table = Table::random(&Dice::new(seed));
+        let mut lister = world.other_node();
         let Some(at) = table.columns.iter().position(|c| matches!(c.shape, Shape::Marker)) else {
             continue;
         };
@@ -168,12 +176,14 @@ async fn recipients_of_one_filter_never_get_each_others_copies() {
 }
 
 async fn n_changed_files(world: &World, shared: &SharedTable, version: u64) -> usize {
-    let (wanted, client) = (ChangesOf::Files, Uuid::nil());
+    let wanted = ChangesOf::Files;
+    let client = Uuid::nil();
     let latest = world.rewriter.open(&world.resolve(shared).await, At::Latest).await.unwrap();
     let commit = latest.commits((version, version), wanted, client).await.unwrap();
     let view =
         commit.view(Some(ChangesView { wanted, with_metadata: true, client })).await.unwrap();
-    let (mut files, mut n_files) = (commit.files(client, false).await.unwrap(), 0);
+    let mut files = commit.files(client, false).await.unwrap();
+    let mut n_files = 0;
     while let Some(item) = files.next(&view).await.unwrap() {
         if let SourceItem::Files(batch, _) = item {
             let all = (0..batch.n_files()).collect();
@@ -185,7 +195,8 @@ async fn n_changed_files(world: &World, shared: &SharedTable, version: u64) -> u
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
-    let (world, mut n_commits) = (World::new().await, [0, 0]);
+    let world = World::new().await;
+    let mut n_commits = [0, 0];
     for seed in 900..940 {
         let dice = Dice::new(seed);
         let mut table = Table::random(&dice);
@@ -193,10 +204,8 @@ async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
         let restriction = Restriction::random(&dice, &table);
         let shared = world.share(&table, restriction.options(&table)).await;
         for version in 1..table.files[0].rows.len() as u64 {
-            let (before, remove) = (
-                restriction.shared_rows(&table.files).len(),
-                world.action(&table, &table.files[0]),
-            );
+            let before = restriction.shared_rows(&table.files).len();
+            let remove = world.action(&table, &table.files[0]);
             table.files[0].deleted.insert(version);
             world.commit(
                 &table,
@@ -217,8 +226,8 @@ async fn a_stream_sees_a_deletion_vector_only_if_it_deletes_a_shared_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_published_version_is_the_latest() {
-    let (world, mut tables) =
-        (World::new().await, (0..).map(|seed| Table::random(&Dice::new(seed))));
+    let world = World::new().await;
+    let mut tables = (0..).map(|seed| Table::random(&Dice::new(seed)));
     let table = tables.find(|table| table.files.len() > 2).unwrap();
     world.create(&table);
     let action = |kind: &str, at: usize| json!({kind: world.action(&table, &table.files[at])});
@@ -228,7 +237,8 @@ async fn a_published_version_is_the_latest() {
     let mut shared = world.share(&table, TableOptions::default()).await;
     (shared.publishing, shared.published) =
         (Publishing::Manual, Some(PublishedVersion { version: 1, ..PublishedVersion::default() }));
-    let (resolved, rewriter) = (world.resolve(&shared).await, &world.rewriter);
+    let resolved = world.resolve(&shared).await;
+    let rewriter = &world.rewriter;
     for (at, version) in [(At::Latest, 1), (At::Timestamp(i64::MAX), 1), (At::Version(0), 0)] {
         assert_eq!(rewriter.open(&resolved, at).await.unwrap().version(), version);
     }

@@ -11,7 +11,9 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 /// The same table is first read without the option, so that the cache has copies which lack the partition columns.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_file_has_exactly_the_shared_columns() {
-    let (world, mut n_shared, mut n_withheld) = (World::new().await, 0, 0);
+    let world = World::new().await;
+    let mut n_shared = 0;
+    let mut n_withheld = 0;
     for seed in 700..730 {
         let dice = Dice::new(seed);
         let table = Table::random(&dice);

@@ -8,8 +8,11 @@ use lakeport_table_read::At;
 /// Another node generates each footer again, from an entry in the cache or in the URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_column_list_gives_its_columns_and_no_trace_of_the_others() {
-    let (world, mut n_spliced, mut n_copied) = (World::new().await, 0, 0);
-    let (unwritable, server) = (world.other_node(), world.other_node());
+    let world = World::new().await;
+    let mut n_spliced = 0;
+    let mut n_copied = 0;
+    let unwritable = world.other_node();
+    let server = world.other_node();
     refuse_writes(&unwritable);
     for seed in 900..960 {
         let dice = Dice::new(seed);

@@ -202,7 +202,8 @@ impl Column {
             Cell::Marker(text) => Some((0, text.as_str())),
             _ => None,
         });
-        let (min, max) = (values.clone().min(), values.max());
+        let min = values.clone().min();
+        let max = values.max();
         let [min, max] = match &self.shape {
             Shape::Typed(kind) => [min, max].map(|bound| kind.to_stat(bound?.1)),
             Shape::Marker => [min, max].map(|bound| Some(bound?.1.into())),

@@ -89,7 +89,8 @@ impl World {
         let outcome = metadata.propose_control(command::Kind::Initialize(bootstrap()));
         let outcome = outcome.await.unwrap();
         assert!(!matches!(outcome, outcome::Kind::Refused(_)), "{outcome:?}");
-        let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SeededRandom::new(1)));
+        let clock = Arc::new(SystemClock::new());
+        let random = Arc::new(SeededRandom::new(1));
         let shards = Arc::new(MemShards::new(&[DriveId(DRIVE)]));
         let deps = lakeport_object::Deps {
             metadata: metadata.clone(),
@@ -110,8 +111,8 @@ impl World {
             random,
         };
         let gateway = Gateway::new(GatewaySettings::default(), deps);
-        let (store, handle) =
-            (Arc::new(MemoryTableStore::new()), tokio::runtime::Handle::current());
+        let store = Arc::new(MemoryTableStore::new());
+        let handle = tokio::runtime::Handle::current();
         let reader = TableReader::new(store.clone(), Default::default(), handle).unwrap();
         let rewriter = Rewriter::new(reader, engine, gateway, 2);
         Self { store, rewriter, shards, recipient: Attributes::default() }
@@ -119,7 +120,8 @@ impl World {
 
     /// Another node of the same cluster.
     pub(super) fn other_node(&self) -> Self {
-        let (reader, cache) = (Arc::clone(&self.rewriter.reader), &self.rewriter.cache);
+        let reader = Arc::clone(&self.rewriter.reader);
+        let cache = &self.rewriter.cache;
         Self {
             store: Arc::clone(&self.store),
             shards: Arc::clone(&self.shards),
@@ -165,7 +167,8 @@ impl World {
     /// The content of an `add` or a `remove`. An odd number of deleted rows is inline, an even number in an object.
     pub(super) fn action(&self, table: &Table, file: &DataFile) -> Value {
         let mut action = table.action(file, self.get(table, &file.path).len());
-        let (n_deleted, inline) = (file.deleted.len(), file.deleted.to_inline());
+        let n_deleted = file.deleted.len();
+        let inline = file.deleted.to_inline();
         let mut vector = json!({"storageType": "i", "pathOrInlineDv": inline.text,
             "sizeInBytes": inline.len, "cardinality": n_deleted});
         if n_deleted.is_multiple_of(2) {
@@ -183,9 +186,11 @@ impl World {
 
     /// The latest version and its files, as the owner has them.
     pub(super) async fn source(&self, table: &Table) -> (Arc<TableSnapshot>, Vec<FileBatch>) {
-        let (reader, table_ref) = (&self.rewriter.reader, TableRef::new(BUCKET, &table.location));
+        let reader = &self.rewriter.reader;
+        let table_ref = TableRef::new(BUCKET, &table.location);
         let snapshot = reader.open(&table_ref, At::Latest).await.unwrap();
-        let (mut files, mut batches) = (reader.files(&snapshot).await.unwrap(), Vec::new());
+        let mut files = reader.files(&snapshot).await.unwrap();
+        let mut batches = Vec::new();
         while let Some(batch) = files.next().await {
             batches.push(batch.unwrap());
         }
@@ -241,7 +246,8 @@ impl World {
     pub(super) async fn query(&self, shared: &SharedTable, at: At) -> Listing {
         let source = self.rewriter.open(&self.resolve(shared).await, at).await.unwrap();
         let view = source.view(None).await.unwrap();
-        let (mut files, mut listed) = (source.files(Uuid::nil(), false).await.unwrap(), Vec::new());
+        let mut files = source.files(Uuid::nil(), false).await.unwrap();
+        let mut listed = Vec::new();
         while let Some(SourceItem::Files(batch, _)) = files.next(&view).await.unwrap() {
             let all = (0..batch.n_files()).collect();
             let (batch, rows) = view.files(*batch, all).await.unwrap();
@@ -271,7 +277,8 @@ impl World {
             return self.get(table, &file.path);
         };
         let file = self.rewriter.download(self.granted(shared).await, name).await.unwrap();
-        let (start, end) = (0, file.size());
+        let start = 0;
+        let end = file.size();
         let body = file.read(ByteRange { start, end }).await.unwrap();
         body.try_collect::<Vec<_>>().await.unwrap().concat().into()
     }

@@ -60,7 +60,8 @@ impl Zone {
     fn fixed(id: &str) -> Option<Self> {
         let offset = id.strip_prefix("GMT")?;
         let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "0"));
-        let (hours, minutes) = (hours.parse::<i8>().ok()?, minutes.parse::<u8>().ok()?);
+        let hours = hours.parse::<i8>().ok()?;
+        let minutes = minutes.parse::<u8>().ok()?;
         let seconds = i64::from(hours).abs() * 3_600 + i64::from(minutes) * 60;
         (hours.unsigned_abs() <= 18).then_some(Self::Fixed(if offset.starts_with('-') {
             -seconds

@@ -56,7 +56,8 @@ fn every_julian_date_keeps_its_year_month_and_day() {
 
 #[test]
 fn timestamps_keep_their_local_time() {
-    let (year_1, year_1850) = (i64::from(FIRST_DAY + 1) * 86_400, -3_786_825_600);
+    let year_1 = i64::from(FIRST_DAY + 1) * 86_400;
+    let year_1850 = -3_786_825_600;
     for (zone, second, shift) in [
         ("UTC", year_1, Some(172_800)),
         ("GMT+08:00", year_1850, Some(0)),

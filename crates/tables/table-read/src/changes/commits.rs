@@ -89,7 +89,8 @@ impl TableReader {
                 return Err(Error::TooManyVersions { start, end });
             }
             let first = self.open(table, At::Version(start)).await?;
-            let (log, permit) = (first.table.clone(), self.scan_limits.take(client).await?);
+            let log = first.table.clone();
+            let permit = self.scan_limits.take(client).await?;
             let look = move |cancel: &Cancel| Look::new(first, end, wanted)?.run(cancel);
             let found = self.pool.run(COMMITS_DEADLINE, look).await;
             drop(permit);
@@ -168,7 +169,8 @@ impl Look {
     fn times(&self, cancel: &Cancel) -> Result<Vec<i64>, Error> {
         let start = self.found.first.version;
         let all = start.saturating_sub(TIMES_AHEAD)..=self.end;
-        let (mut times, mut time) = (Vec::new(), i64::MIN);
+        let mut times = Vec::new();
+        let mut time = i64::MIN;
         let mut next = start;
         for (version, written) in list_commits(&*self.log.engine, all, cancel)? {
             time = written.max(time.saturating_add(1));

@@ -66,7 +66,8 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'a, Result<ChangeStream, Error>> {
         Box::pin(async move {
-            let (reader, commits) = (Arc::clone(self), Arc::clone(commits));
+            let reader = Arc::clone(self);
+            let commits = Arc::clone(commits);
             let work = move |giver: &mut Giver<Change>| match &commits.iceberg {
                 Some(changes) => {
                     let cancel = giver.cancel.clone();

@@ -304,7 +304,8 @@ impl<'a> CatalogTable<'a> {
         timestamp: i64,
         time_of: fn(&DeltaVersionRow) -> u64,
     ) -> Result<u64, Error> {
-        let (mut from, mut to) = (self.entry.first_delta_version, self.latest() + 1);
+        let mut from = self.entry.first_delta_version;
+        let mut to = self.latest() + 1;
         while from < to {
             let middle = from + (to - from) / 2;
             let made = i64::try_from(time_of(&self.row(middle)?)).unwrap_or(i64::MAX);

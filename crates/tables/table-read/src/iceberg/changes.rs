@@ -168,7 +168,8 @@ fn add_steps(
     previous: Option<&IcebergState>,
     state: &IcebergState,
 ) -> Result<(), Error> {
-    let (version, before) = (state.version, previous.and_then(|state| state.snapshot_id));
+    let version = state.version;
+    let before = previous.and_then(|state| state.snapshot_id);
     let find = |id: Option<i64>| {
         let found = id.map(|id| table.snapshot(id).cloned());
         found.map(|found| found.ok_or(Error::Expired { version })).transpose()
@@ -225,7 +226,8 @@ fn add_steps(
         return Ok(());
     }
     for run in chain.chunk_by(|a, b| is_compaction(a) == is_compaction(b)) {
-        let (first, last) = (run[0], run[run.len() - 1]);
+        let first = run[0];
+        let last = run[run.len() - 1];
         if is_compaction(first) {
             continue;
         }
@@ -379,8 +381,10 @@ impl IcebergChanges {
         table: &IcebergMetadata,
         candidates: Candidates<'a>,
     ) -> Result<(&'a IcebergState, OtherFiles), Error> {
-        let (mut changed, mut kept) = (BTreeMap::new(), BTreeMap::new());
-        let (mut deletes, mut has_deletes) = (ChangedDeletes::default(), false);
+        let mut changed = BTreeMap::new();
+        let mut kept = BTreeMap::new();
+        let mut deletes = ChangedDeletes::default();
+        let mut has_deletes = false;
         let mut overwrites = OverwriteCheck::new(files, table);
         let mut needed: Vec<(u64, i32)> = Vec::new();
         let by_path = |manifest: ManifestFile| (manifest.path.clone(), manifest);
@@ -411,7 +415,8 @@ impl IcebergChanges {
             if changed.len().max(kept.len()) > MANIFESTS_MAX
                 || deletes.n_files > 2 * DELETE_FILES_MAX
             {
-                let (start, end) = (self.steps[0].version, step.version);
+                let start = self.steps[0].version;
+                let end = step.version;
                 return Err(Error::TooManyVersions { start, end });
             }
         }

@@ -84,7 +84,8 @@ impl<'a> Constant<'a> {
                 Some(format!("{number:?}").replace("inf", "Infinity"))
             }
             (T::Decimal { scale, .. }, SingleValue::Decimal(digits)) => {
-                let (sign, scale) = (if digits < 0 { "-" } else { "" }, usize::from(scale));
+                let sign = if digits < 0 { "-" } else { "" };
+                let scale = usize::from(scale);
                 let digits = format!("{:0width$}", digits.unsigned_abs(), width = scale + 1);
                 let (whole, fraction) = digits.split_at(digits.len() - scale);
                 let point = if fraction.is_empty() { "" } else { "." };

@@ -40,7 +40,8 @@ pub(super) struct PathCache {
 
 /// The scheme is left out, because `s3://` and `s3a://` name the same object.
 pub(super) fn path_hash(entry: &Entry<'_>) -> u64 {
-    let (mut hasher, path) = (DefaultHasher::new(), entry.file.path);
+    let mut hasher = DefaultHasher::new();
+    let path = entry.file.path;
     hasher.write(path.split_once(':').map_or(path, |(_, rest)| rest).as_bytes());
     hasher.finish()
 }
@@ -102,7 +103,8 @@ impl TableReader {
                 return Ok(());
             };
             let find = async {
-                let (iceberg, caches) = (Arc::clone(iceberg), Arc::clone(&self.deletes));
+                let iceberg = Arc::clone(iceberg);
+                let caches = Arc::clone(&self.deletes);
                 let files = self.files_in(snapshot.table.clone());
                 let find = move |cancel: &Cancel| {
                     caches

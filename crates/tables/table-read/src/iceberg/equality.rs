@@ -186,7 +186,8 @@ impl<'a> Keys<'a> {
         columns: &KeyColumns,
         kinds: &[DataType],
     ) -> Result<Self, Error> {
-        let (told, location) = (Told::default(), (&*file.uri, file.size));
+        let told = Told::default();
+        let location = (&*file.uri, file.size);
         let keys = Self::open(files, location, &file.columns, columns, &told, kinds)?;
         if !keys.reader.has_all() {
             let what = format!("'{}' lacks its equality columns", file.uri);
@@ -215,13 +216,15 @@ impl<'a> Keys<'a> {
             );
             return Err(Error::Unsupported { what });
         }
-        let (mut kinds, mut lacking) = (Vec::new(), Vec::new());
+        let mut kinds = Vec::new();
+        let mut lacking = Vec::new();
         for (at, id) in compared.iter().enumerate() {
             let unsupported = |problem: String| Error::Unsupported {
                 what: format!("equality deletes compare the column with id {id}, which {problem}"),
             };
             // A dropped column may be in none of the schemas that the table still has.
-            let (column, stored) = (columns.get(id), reader.stored_type(at));
+            let column = columns.get(id);
+            let stored = reader.stored_type(at);
             let kind = settled.get(at).cloned();
             let kind = kind.or_else(|| common_type(column?.kind));
             let kind = kind.or_else(|| comparison_type(stored?));

@@ -121,7 +121,8 @@ impl FileSchema {
         let has_int96 = leaves.any(|leaf| leaf.physical_type() == PhysicalType::INT96);
         let fields = without_shredding_schemas(schema.fields());
         let pandas_index = pandas_index(footer).unwrap_or_default();
-        let (mut has_ids, mut lacks_ids) = (false, false);
+        let mut has_ids = false;
+        let mut lacks_ids = false;
         let mut left: Vec<(&Field, bool)> = fields.iter().map(|f| (&**f, true)).collect();
         while let Some((field, is_named)) = left.pop() {
             has_ids |= field_id(field).is_some();

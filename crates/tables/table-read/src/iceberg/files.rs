@@ -236,7 +236,8 @@ impl Window {
         if piece.len() - skipped >= len {
             return Some(piece.slice(skipped..));
         }
-        let (mut joined, mut rest) = (Vec::with_capacity(len), self.pieces[at + 1..].iter());
+        let mut joined = Vec::with_capacity(len);
+        let mut rest = self.pieces[at + 1..].iter();
         joined.extend_from_slice(&piece[skipped..]);
         while joined.len() < len {
             let (_, next) = rest.next()?;
@@ -313,7 +314,8 @@ impl Windowed {
         let pieces = self.files.wait(read).inspect_err(|error| {
             *self.failure.lock() = Some(error.clone());
         })?;
-        let (window, mut windows) = (Arc::new(Window::new(from, pieces)), self.windows.lock());
+        let window = Arc::new(Window::new(from, pieces));
+        let mut windows = self.windows.lock();
         windows.push_back(Arc::clone(&window));
         if windows.len() > self.kept.number {
             windows.pop_front();

@@ -227,7 +227,8 @@ fn check_size(file: &DeleteFile) -> Result<(), Error> {
 
 /// Names what these deletes take from a data file, the same for every snapshot that has them all.
 fn name_of(target: &DeleteTarget<'_>, deletes: &Applicable, fallbacks: &Fallbacks) -> [u8; 32] {
-    let (mut name, uri) = (blake3::Hasher::new(), target.uri);
+    let mut name = blake3::Hasher::new();
+    let uri = target.uri;
     // A later commit may add another file under the same name.
     name.update(&target.sequence_number.to_le_bytes());
     name.update(&fallbacks.mapping_digest);

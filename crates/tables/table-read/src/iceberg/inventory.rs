@@ -252,7 +252,8 @@ impl Reader<'_> {
         let body = self.files.open(&manifest.path)?;
         let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
         let spec_id = reader.spec_id();
-        let (mut inventory, mut pending) = (Inventory::default(), Vec::new());
+        let mut inventory = Inventory::default();
+        let mut pending = Vec::new();
         let mut paths = Vec::new();
         while let Some(entry) = reader.next_entry().map_err(explain)? {
             if is_listed(&entry) {
@@ -361,7 +362,8 @@ impl Reader<'_> {
 
 /// Refuses a file that can't be shared whatever its columns are.
 pub(super) fn check(file: &DataFile<'_>) -> Result<(), Error> {
-    let (path, format) = (file.path, file.format);
+    let path = file.path;
+    let format = file.format;
     if file.content != FileContent::Data {
         let what = "a data manifest lists a delete file".to_owned();
         return Err(Error::invalid_metadata(what));

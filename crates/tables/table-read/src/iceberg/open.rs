@@ -72,7 +72,8 @@ impl TableReader {
             metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "iceberg")
                 .increment(1);
             let table = state.table_ref()?;
-            let (files, wanted) = (self.files_in(table.clone()), Arc::clone(&state));
+            let files = self.files_in(table.clone());
+            let wanted = Arc::clone(&state);
             let caches = Arc::clone(&self.deletes);
             let load = move |cancel: &Cancel| load(&files.until(cancel), &wanted, &caches);
             let loaded = self.pool.run(SNAPSHOT_DEADLINE, load).await;
@@ -140,7 +141,8 @@ impl TableReader {
                 return Err(unknown().into());
             };
             let (bucket, key) = vector.delta_object().ok_or_else(unknown)?;
-            let (bucket, key) = (bucket.as_str(), key.as_str());
+            let bucket = bucket.as_str();
+            let key = key.as_str();
             let facts = self.store.for_files(view).head(bucket, key).await?;
             if offset.checked_add(*len).is_none_or(|end| end > facts.size) {
                 return Err(StoreError::Range { size: facts.size }.into());
@@ -168,7 +170,8 @@ impl TableReader {
         Box::pin(async move {
             let first =
                 (range.start == 0 && range.end > 0).then(|| Ok(Bytes::from_static(&[VERSION])));
-            let (start, end) = (range.start.saturating_sub(1), range.end.saturating_sub(1));
+            let start = range.start.saturating_sub(1);
+            let end = range.end.saturating_sub(1);
             let rest = match &vector.record {
                 _ if start >= end => stream::empty().boxed(),
                 Record::Stored { bucket, key, offset, view } => {

@@ -108,7 +108,8 @@ fn files_to_check(
 
 impl CurrentManifests {
     fn read(files: &Files, latest: &IcebergState) -> Result<Self, Error> {
-        let (table, mut keys) = (latest.read_metadata(files)?, HashSet::new());
+        let table = latest.read_metadata(files)?;
+        let mut keys = HashSet::new();
         if let Some(snapshot) = latest.snapshot_id.and_then(|id| table.snapshot(id)) {
             let manifests = manifests_of(files, snapshot)?;
             let paths = manifests.iter().map(|one| &*one.path).chain(snapshot.manifest_list());
@@ -139,7 +140,8 @@ impl TableReader {
         let files = self.files_in(snapshot.table.clone());
         let served = self.served_files(&snapshot.table, head);
         let check = move |cancel: &Cancel| {
-            let (files, mut lookups) = (files.until(cancel), Lookups::new(served.until(cancel)));
+            let files = files.until(cancel);
+            let mut lookups = Lookups::new(served.until(cancel));
             if !lookups.find_changed((&files.table, METADATA_FOLDER), None)?
                 && iceberg.has_unique_names.get().is_some()
             {
@@ -186,7 +188,8 @@ impl TableReader {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let table = latest.table_ref()?.with_views(ReadView::Live, ReadView::WITH_RETAINED);
-            let (name, location) = ((latest.uuid, latest.snapshot_id), latest.location.clone());
+            let name = (latest.uuid, latest.snapshot_id);
+            let location = latest.location.clone();
             let files = self.files_in(table.clone());
             let read = self.pool.run(SNAPSHOT_DEADLINE, move |cancel: &Cancel| {
                 CurrentManifests::read(&files.until(cancel), &latest).map(Arc::new)
@@ -195,10 +198,11 @@ impl TableReader {
             if current.contains(Some(&key)) {
                 return Ok(false);
             }
-            let (served, files) = (self.served_files(&table, head), self.files_in(table));
+            let served = self.served_files(&table, head);
+            let files = self.files_in(table);
             let check = move |cancel: &Cancel| {
-                let (files, mut lookups) =
-                    (files.until(cancel), Lookups::new(served.until(cancel)));
+                let files = files.until(cancel);
+                let mut lookups = Lookups::new(served.until(cancel));
                 let Some(lister) = written(&files, &key)? else {
                     return Ok(false);
                 };
@@ -241,8 +245,10 @@ impl<'a> OverwriteCheck<'a> {
         version: u64,
         sides: &[Vec<ManifestFile>; 2],
     ) -> Result<i64, Error> {
-        let (files, mut oldest) = (&self.lookups.files.clone(), i64::MAX);
-        let (mut removed, mut added) = (HashSet::new(), HashSet::new());
+        let files = &self.lookups.files.clone();
+        let mut oldest = i64::MAX;
+        let mut removed = HashSet::new();
+        let mut added = HashSet::new();
         for manifest in &sides[0] {
             for_each_listed(files, manifest, |_, entry| {
                 oldest = oldest.min(entry.sequence_number);

@@ -277,7 +277,8 @@ pub(super) fn shared_names(
             converts: false,
             allows_newer_types: true,
         };
-        let (fallbacks, remedies) = (Fallbacks::new(table, schema)?, Remedies::default());
+        let fallbacks = Fallbacks::new(table, schema)?;
+        let remedies = Remedies::default();
         lay_out(files, &manifests, caches, translation, &fallbacks, &remedies)
     };
     let has_mapping = table.properties().contains_key(NAME_MAPPING);

@@ -191,7 +191,8 @@ fn write_value(out: &mut Vec<u8>, kind: SimpleType, value: SingleValue<'_>) -> O
 /// Years that need more than four digits are read differently by everybody.
 fn write_date(out: &mut Vec<u8>, date: Date, end: &str) -> Option<()> {
     let year = u16::try_from(date.year()).ok().filter(|y| *y <= 9_999)?;
-    let (month, day) = (u8::from(date.month()), date.day());
+    let month = u8::from(date.month());
+    let day = date.day();
     write!(out, "\"{year:04}-{month:02}-{day:02}{end}").ok()
 }
 

@@ -47,7 +47,8 @@ impl Translation<'_> {
         let columns = self.schema.columns();
         let mut walk = Walk::new(self, &columns);
         let (fields, stats) = walk.fields(None, true)?;
-        let (unreadable, has_local_times) = (walk.unreadable, walk.has_local_times);
+        let unreadable = walk.unreadable;
+        let has_local_times = walk.has_local_times;
         if !unreadable.is_empty() {
             let mut columns = unreadable.join(", ");
             if self.is_readable_if_converted() {
@@ -177,7 +178,8 @@ impl<'a> Walk<'a> {
         parent: Option<usize>,
         has_stats: bool,
     ) -> Result<(Vec<Value>, Vec<StatsColumn>), Error> {
-        let (mut fields, mut stats) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut stats = Vec::new();
         let mut names = HashSet::new();
         for at in self.children(parent) {
             let column = &self.columns[at];

@@ -63,7 +63,8 @@ impl<'a> Builder<'a> {
 
     /// Adds a part of an earlier index. It is repacked if most of it was removed, or if it fits into the open chunk.
     pub(super) fn push_part(&mut self, part: Part) -> Option<()> {
-        let (chunk, next) = (&part.chunk, &self.next);
+        let chunk = &part.chunk;
+        let next = &self.next;
         let is_sparse = 2 * part.totals.n_files < chunk.n_files() as u64;
         let fits = !next.hashes.is_empty()
             && next.hashes.len() + chunk.n_files() <= CHUNK_FILES

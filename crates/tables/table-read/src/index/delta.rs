@@ -27,7 +27,8 @@ impl TableReader {
         let Some(latest) = latest.filter(|latest| latest.version > scanned.version) else {
             return;
         };
-        let (reader, scanned) = (Arc::clone(self), Arc::clone(scanned));
+        let reader = Arc::clone(self);
+        let scanned = Arc::clone(scanned);
         self.handle.spawn(async move {
             if reader.is_continued(&scanned).await {
                 reader.update_index(&scanned, &latest).await;
@@ -44,7 +45,8 @@ impl TableReader {
         if old.log().ok()?.revision != new.log().ok()?.revision {
             return None;
         }
-        let (from, to) = (old.units()?.pop()?, new.units()?.pop()?);
+        let from = old.units()?.pop()?;
+        let to = new.units()?.pop()?;
         let index = self.indexes.get(&from);
         // A concurrent request may have done it.
         if let Some(updated) = self.indexes.get(&to) {
@@ -57,7 +59,8 @@ impl TableReader {
         let mut updated = None;
         if is_similar && n_commits <= COMMITS_MAX {
             let versions: Vec<u64> = (old.version + 1..=new.version).collect();
-            let (log, indexes) = (new.log().ok()?.clone(), Arc::clone(&self.indexes));
+            let log = new.log().ok()?.clone();
+            let indexes = Arc::clone(&self.indexes);
             let work = move |cancel: &Cancel| {
                 let commits = read(&log, &versions, cancel);
                 Ok(commits.and_then(|commits| apply(&indexes, &index, &commits)))
@@ -140,7 +143,8 @@ impl Named {
     /// The part without the files that are named. Those that it had are taken out of `self.files`.
     fn remove_from(&mut self, part: &Part) -> Option<Part> {
         let files = part.chunk.decode(|_| true).ok()?;
-        let (mut totals, mut has_vectors) = (Totals::default(), false);
+        let mut totals = Totals::default();
+        let mut has_vectors = false;
         let mut removed = Vec::with_capacity(files.len());
         for (file, row) in files.rows().enumerate() {
             let is_named = part.is_live(file) && self.paths.contains(&*decoded_path(&row));

@@ -75,7 +75,8 @@ where
         .weight_capacity(bytes)
         .build()
         .expect("both capacities are set");
-    let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
+    let hasher = DefaultHashBuilder::default();
+    let lifecycle = DefaultLifecycle::default();
     Cache::with_options(options, ByMemory, hasher, lifecycle)
 }
 

@@ -76,8 +76,10 @@ mod tests {
 
     #[test]
     fn a_query_ends_without_a_panic_when_its_runtime_shuts_down() {
-        let (runtime, cancel) = (tokio::runtime::Runtime::new().unwrap(), Cancel::default());
-        let (handle, guard) = (runtime.handle().clone(), CancelOnDrop(cancel.clone()));
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let cancel = Cancel::default();
+        let handle = runtime.handle().clone();
+        let guard = CancelOnDrop(cancel.clone());
         let pause = || async { tokio::time::sleep(Duration::from_millis(1)).await };
         assert_eq!(cancel.wait(&handle, pause()), Some(()));
         runtime.spawn(async move {

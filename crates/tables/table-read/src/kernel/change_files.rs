@@ -42,7 +42,8 @@ fn commits_since(
     since_ms: i64,
     cancel: &Cancel,
 ) -> Result<Vec<(u64, i64)>, Error> {
-    let (mut found, mut end) = (Vec::new(), last);
+    let mut found = Vec::new();
+    let mut end = last;
     loop {
         let start = end.saturating_sub(LISTED_AT_ONCE - 1);
         let commits = list_commits(engine, start..=end, cancel)?;

@@ -110,7 +110,8 @@ fn without_irrelevant_features(
     mut features: Vec<String>,
 ) -> KernelResult<KernelSnapshot> {
     let table = kernel.table_configuration();
-    let (protocol, metadata) = (table.protocol(), table.metadata());
+    let protocol = table.protocol();
+    let metadata = table.metadata();
     features.retain(|feature| !IRRELEVANT_FEATURES.contains(&feature.as_str()));
     if protocol.writer_features().is_none() && protocol.min_reader_version() == 2 {
         features.push("columnMapping".to_owned());

@@ -185,9 +185,10 @@ impl NeededFiles {
                 self.add_file(path, None)?;
             }
             for files in [part(actions, "add")?, part(actions, "remove")?] {
-                let (paths, vectors) = (strings(files, "path")?, part(files, "deletionVector")?);
-                let (kinds, vector_paths) =
-                    (strings(vectors, "storageType")?, strings(vectors, "pathOrInlineDv")?);
+                let paths = strings(files, "path")?;
+                let vectors = part(files, "deletionVector")?;
+                let kinds = strings(vectors, "storageType")?;
+                let vector_paths = strings(vectors, "pathOrInlineDv")?;
                 let flags = column(files, "dataChange")?.as_boolean_opt().filter(|_| only_changes);
                 let is_wanted =
                     |row| flags.is_none_or(|flags| flags.is_null(row) || flags.value(row));
@@ -252,7 +253,8 @@ impl TableReader {
             let has_changes = (first.version > wanted || only_changes && wanted == 0)
                 && self.find_commit(table, first.version).await?.is_some();
             let read = move |cancel: &_| {
-                let (log, start) = (first.log()?, first.version + u64::from(!has_changes));
+                let log = first.log()?;
+                let start = first.version + u64::from(!has_changes);
                 let needed = NeededFiles::read(
                     log,
                     first.table.clone(),

@@ -170,7 +170,8 @@ mod tests {
         for _ in 0..50 {
             let barrier = Arc::new(Barrier::new(3));
             let meet = || {
-                let (pool, barrier) = (Arc::clone(&pool), Arc::clone(&barrier));
+                let pool = Arc::clone(&pool);
+                let barrier = Arc::clone(&barrier);
                 let work = move |_: &Cancel| {
                     barrier.wait();
                     Ok(name())

@@ -170,15 +170,21 @@ impl FileBatch {
     /// The files of these records, which must all be of one table.
     pub(crate) fn of_records<'a>(records: impl Iterator<Item = &'a [u8]>) -> Result<Self, Error> {
         let records: Vec<&[u8]> = records.collect();
-        let (n_files, bytes) = (records.len(), records.iter().map(|record| record.len()).sum());
+        let n_files = records.len();
+        let bytes = records.iter().map(|record| record.len()).sum();
         let pairs = || MapBuilder::with_capacity(None, texts(), texts(), n_files);
         let longs = || Int64Builder::with_capacity(n_files);
         // Paths and statistics are most of a record.
         let long_texts = || StringBuilder::with_capacity(n_files, bytes / 2);
-        let (mut path, mut stats, mut provider) = (long_texts(), long_texts(), texts());
-        let (mut size, mut modified, mut row_id, mut version) =
-            (longs(), longs(), longs(), longs());
-        let (mut partition_values, mut tags) = (pairs(), pairs());
+        let mut path = long_texts();
+        let mut stats = long_texts();
+        let mut provider = texts();
+        let mut size = longs();
+        let mut modified = longs();
+        let mut row_id = longs();
+        let mut version = longs();
+        let mut partition_values = pairs();
+        let mut tags = pairs();
         let mut vectors = VectorColumns::new();
         for record in records {
             let mut fields = Fields(record);

@@ -84,7 +84,8 @@ impl ListingCursor {
                 let Some(until) = self.listing.until else {
                     return Ok(None);
                 };
-                let (id, subject) = (self.listing.id, self.subject().clone());
+                let id = self.listing.id;
+                let subject = self.subject().clone();
                 let next = self.reader.listing(id, &subject, until, self.client).await?;
                 if next.digest != self.digest() {
                     let what = "the table's files changed during the response".to_owned();
@@ -111,7 +112,8 @@ impl ListingCursor {
         }
         let mut sorted: Vec<(u128, &[u8])> = entries(&bytes).collect();
         sorted.sort_unstable();
-        let (mut positions, mut records) = (Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut records = Vec::new();
         for same_path in sorted.chunk_by(|a, b| a.0 == b.0) {
             for (nth, &(hash, record)) in (0..).zip(same_path) {
                 let position = Position { version, action, hash, nth };

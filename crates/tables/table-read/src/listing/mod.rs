@@ -54,7 +54,9 @@ fn number_of(action: FileAction) -> u8 {
 impl TableSnapshot {
     /// The id of a listing of this snapshot. `part` tells apart several listings that are derived from it.
     pub fn listing_id(&self, part: &str) -> ListingId {
-        let (table, protocol, metadata) = (&self.table, &self.protocol, &self.metadata);
+        let table = &self.table;
+        let protocol = &self.protocol;
+        let metadata = &self.metadata;
         let state = (
             self.version,
             self.timestamp,

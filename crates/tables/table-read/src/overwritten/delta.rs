@@ -44,7 +44,8 @@ impl TableReader {
             if log.head.is_some() || head.is_some_and(|head| head.version == version) {
                 return Ok(());
             }
-            let (mut check, id) = (self.delta_check(snapshot, head), snapshot.metadata.id.clone());
+            let mut check = self.delta_check(snapshot, head);
+            let id = snapshot.metadata.id.clone();
             let known = Arc::clone(&self.uniquely_named);
             let scan = move |cancel: &Cancel| {
                 check.cancel_with(cancel);
@@ -93,7 +94,8 @@ impl TableReader {
                 check.find_changed(None)?;
                 read_commit_files(&*engine, &versions, cancel, |at, lines| {
                     for action in actions[at] {
-                        let (version, is_removed) = (versions[at], *action == FileAction::Remove);
+                        let version = versions[at];
+                        let is_removed = *action == FileAction::Remove;
                         let is_read = !is_removed || wanted == ChangesOf::Rows;
                         let Some(batch) = FileBatch::of_action(lines, *action)?.filter(|_| is_read)
                         else {
@@ -150,11 +152,13 @@ impl DeltaCheck {
 
     /// The commit of a version, or its checkpoint if the commit was cleaned up.
     fn lister_of(&self, version: u64) -> Result<Option<KeyContent>, Error> {
-        let (log, key) = (&self.log, self.log.table.key(&commit_path(version)));
+        let log = &self.log;
+        let key = self.log.table.key(&commit_path(version));
         if let Some(commit) = written(log, &key)? {
             return Ok(Some(commit));
         }
-        let (bucket, prefix) = (&log.table.bucket, key.trim_end_matches("json"));
+        let bucket = &log.table.bucket;
+        let prefix = key.trim_end_matches("json");
         let first = ListFrom { bucket, prefix, is_recursive: false, after: "", max: 1 };
         let page = log.wait(log.store.list(&first)).map_err(explain_store)?;
         page.objects.first().map_or(Ok(None), |object| written(log, &object.key))
@@ -210,6 +214,7 @@ fn listed_file(row: &FileRow<'_>, key: String, has_unique_name: bool) -> ListedF
     let bounds = stats["minValues"].as_object().into_iter().flatten().filter_map(|(name, min)| {
         Some((name.clone(), min.as_i64()?..=stats["maxValues"][name.as_str()].as_i64()?))
     });
-    let (n_rows, bounds) = (stats["numRecords"].as_u64(), bounds.take(BOUNDS_MAX).collect());
+    let n_rows = stats["numRecords"].as_u64();
+    let bounds = bounds.take(BOUNDS_MAX).collect();
     ListedFile { key, size: row.size(), has_unique_name, n_rows, bounds }
 }

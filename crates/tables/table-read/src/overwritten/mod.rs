@@ -121,7 +121,8 @@ impl Lookups {
     ) -> Result<bool, Error> {
         let order =
             WriteOrder { lister, is_exact: self.has_exact_order()?, is_trusted: trusts_order };
-        let (files, mut candidates) = (&self.files, Vec::new());
+        let files = &self.files;
+        let mut candidates = Vec::new();
         let histories = stream::iter(listed).map(|file| contents(files, &file.key));
         let found: Result<Vec<_>, _> =
             files.wait(histories.buffered(LOOKUPS_AT_ONCE).try_collect());

@@ -86,7 +86,8 @@ mod tests {
         let first = LISTED_AT - history.find('|').unwrap() as u64;
         let contents = history.chars().zip(first..).filter(|(name, _)| *name != '|');
         let contents: Vec<_> = contents.map(|(name, at)| content(name, at)).collect();
-        let (key, bounds) = (String::new(), Vec::new());
+        let key = String::new();
+        let bounds = Vec::new();
         let file = ListedFile { key, size: LISTED_SIZE, has_unique_name, n_rows: None, bounds };
         WriteOrder { lister: &content('l', LISTED_AT), is_exact, is_trusted }
             .verdict(&file, &contents)
@@ -137,7 +138,8 @@ mod tests {
     #[test]
     fn contents_without_a_checksum_differ() {
         let unsummed = |at| KeyContent { crc64nvme: None, ..content('a', at) };
-        let (key, bounds) = (String::new(), Vec::new());
+        let key = String::new();
+        let bounds = Vec::new();
         let file =
             ListedFile { key, size: LISTED_SIZE, has_unique_name: true, n_rows: None, bounds };
         let order = WriteOrder { lister: &content('l', 2), is_exact: true, is_trusted: false };

@@ -161,13 +161,15 @@ impl PrunedColumn {
             // In the writer's time zone, which the log does not record.
             (Kind::Timestamp, None) => {
                 let micros = Instant::parse(text.trim())?.micros;
-                let (low, high) = (micros - DAY_MICROS, micros + DAY_MICROS);
+                let low = micros - DAY_MICROS;
+                let high = micros + DAY_MICROS;
                 return Some((Value::Timestamp(low), Value::Timestamp(high)));
             }
             (_, Some(Value::Single(single))) => Value::Float(single.into()),
             (_, Some(Value::Float(double))) if self.may_be_widened => {
                 let single = f64::from(text.trim().parse::<f32>().ok()?);
-                let (low, high) = (single.min(double), single.max(double));
+                let low = single.min(double);
+                let high = single.max(double);
                 return Some((Value::Float(low), Value::Float(high)));
             }
             (_, value) => value?,
@@ -233,7 +235,8 @@ impl PrunedColumn {
             reason = "whole numbers; the cast saturates beyond all decimals"
         )]
         let decimal = |digits: f64| Value::Decimal(digits as i128, self.scale.into());
-        let (low, high) = ((digits - error).ceil(), (digits + error).floor());
+        let low = (digits - error).ceil();
+        let high = (digits + error).floor();
         (low <= high).then(|| (decimal(low), decimal(high)))
     }
 }

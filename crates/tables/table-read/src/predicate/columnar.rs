@@ -97,7 +97,8 @@ impl ColumnBounds {
 
     /// The result of a comparison for each file.
     pub(super) fn compare(&self, comparison: Comparison, literal: &LiteralRange) -> Vec<MayBe> {
-        let (high, low) = (self.sorted.rank(&literal.high), self.sorted.rank(&literal.low));
+        let high = self.sorted.rank(&literal.high);
+        let low = self.sorted.rank(&literal.low);
         let test = |file: &FileBounds| match file.may_be_value {
             true => {
                 let bounds = (order_of(file.min, high), order_of(file.max, low));
@@ -165,7 +166,8 @@ impl Sorted {
     /// `None` when the literal can't be compared with these values.
     fn rank(&self, literal: &Value) -> Option<Rank> {
         let count = |is_before: fn(Ordering) -> bool| {
-            let (mut low, mut high) = (0, self.len());
+            let mut low = 0;
+            let mut high = self.len();
             while low < high {
                 let middle = low.midpoint(high);
                 match is_before(self.compare(middle, literal)?) {

@@ -43,7 +43,8 @@ fn node(json: &Value, depth: usize) -> Option<Predicate> {
 fn compare(left: &Value, comparison: Comparison, right: &Value) -> Option<Predicate> {
     use ValueType::{Int, Long};
     // Other differences come from nested casts, of which Spark sends the inner one.
-    let (cast, literal_type) = (value_type(left)?, value_type(right)?);
+    let cast = value_type(left)?;
+    let literal_type = value_type(right)?;
     let are_integers = matches!((cast, literal_type), (Int | Long, Int | Long));
     if right.get("op")? != "literal" || (cast != literal_type && !are_integers) {
         return None;

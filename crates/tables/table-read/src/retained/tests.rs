@@ -54,7 +54,8 @@ fn every_version_is_restored_from_the_files_that_repeated_releases_leave() {
         }
         assert_eq!(stored.len(), n_files, "{n_unexpired} {lost}");
         for version in (2..=130_u64).filter(|version| !(lost..=lost + 1).contains(version)) {
-            let (mut table, wanted) = (metadata(130, 1), earlier(version - 1..=version, 130));
+            let mut table = metadata(130, 1);
+            let wanted = earlier(version - 1..=version, 130);
             wanted.restore(&|file| Ok(read(&stored, file, n_unexpired)), &mut table).unwrap();
             assert!((0..2).all(|at| wanted.complete(at, &table).is_some()), "{version}");
         }

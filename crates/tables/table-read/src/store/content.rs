@@ -49,9 +49,11 @@ impl Content {
     }
 
     pub(super) fn payload(&self) -> Payload {
-        let (content, size) = (self.clone(), self.size());
+        let content = self.clone();
+        let size = self.size();
         let pieces = stream::iter(0..size.div_ceil(PIECE_BYTES)).then(move |n| {
-            let (content, start) = (content.clone(), n * PIECE_BYTES);
+            let content = content.clone();
+            let start = n * PIECE_BYTES;
             let read = move || content.read(start, PIECE_BYTES.min(size - start));
             async move {
                 let read = tokio::task::spawn_blocking(read).await;

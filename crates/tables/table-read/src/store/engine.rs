@@ -128,7 +128,8 @@ impl TableStore for EngineTableStore {
         prefix: &str,
         each: &mut (dyn FnMut(String, KeyContent) + Send),
     ) -> Result<(), StoreError> {
-        let (bucket, mut after) = (self.bucket(bucket).await?, None);
+        let bucket = self.bucket(bucket).await?;
+        let mut after = None;
         loop {
             let page = self.engine.list_overwritten(&bucket, prefix, after.as_ref()).await;
             let page = page.map_err(|error| explain(error, prefix))?;
@@ -205,7 +206,8 @@ impl TableStore for EngineTableStore {
         let name = ObjectKey::new(key).map_err(StoreError::unavailable)?;
         let mut request = PutRequest::new(&bucket, name, self.owner(&bucket), payload.size);
         request.precondition.if_none_match_any = mode == WriteMode::Create;
-        let (engine, source) = (&self.engine, &payload.source);
+        let engine = &self.engine;
+        let source = &payload.source;
         request.meta.encryption = match mode {
             WriteMode::Bookkeeping => {
                 let sse = engine.bookkeeping_encryption(&bucket, key, source).await;
@@ -226,7 +228,8 @@ impl TableStore for EngineTableStore {
         let Err(error) = self.engine.put_exempt(request, body.boxed(), exemption).await else {
             return Ok(());
         };
-        let (key, what) = (key.to_owned(), error.to_string());
+        let key = key.to_owned();
+        let what = error.to_string();
         Err(match (&error, error.class()) {
             (Error::PreconditionFailed, _) => StoreError::Exists { key },
             (_, ErrorClass::OutcomeUnknown) => StoreError::OutcomeUnknown { what },

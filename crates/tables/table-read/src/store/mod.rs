@@ -51,7 +51,8 @@ pub struct ObjectFacts {
 impl ObjectFacts {
     /// The only content that its key is known to have held.
     fn content(&self, crc64nvme: Option<u64>) -> KeyContent {
-        let (since_order, since_ms) = (self.identity, self.modified.0);
+        let since_order = self.identity;
+        let since_ms = self.modified.0;
         KeyContent { since_order, since_ms, size: Some(self.size), crc64nvme }
     }
 }
@@ -245,8 +246,8 @@ impl ReadOnlyStore {
         let ReadView::AsOf { at: TimestampMs(u64::MAX), removed_after } = table.log_view else {
             return Ok(None);
         };
-        let (key, mut at) =
-            (table.key("_delta_log/00000000000000000000.json"), TimestampMs(u64::MAX));
+        let key = table.key("_delta_log/00000000000000000000.json");
+        let mut at = TimestampMs(u64::MAX);
         loop {
             let view = ReadView::AsOf { at, removed_after };
             match self.with_view(view).head(&table.bucket, &key).await {

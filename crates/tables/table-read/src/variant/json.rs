@@ -30,10 +30,13 @@ const BAD_SCALAR: Invalid = "a value is truncated, out of range, not UTF-8 or of
 
 /// `rows` are unshredded. A null stays null, and the variant null becomes `null`.
 pub(super) fn to_text(rows: &StructArray) -> Result<ArrayRef, Invalid> {
-    let (metadata, values) = (rows.column(0).as_binary::<i32>(), rows.column(1).as_binary::<i32>());
-    let (mut writer, mut offsets) = (Writer::default(), vec![0]);
+    let metadata = rows.column(0).as_binary::<i32>();
+    let values = rows.column(1).as_binary::<i32>();
+    let mut writer = Writer::default();
+    let mut offsets = vec![0];
     for row in 0..rows.len() {
-        let (metadata, value) = (metadata.value(row), values.value(row));
+        let metadata = metadata.value(row);
+        let value = values.value(row);
         // A required variant in a null struct is empty.
         if rows.is_valid(row) && !(metadata.is_empty() && value.is_empty()) {
             writer.names.set(metadata);
@@ -42,7 +45,8 @@ pub(super) fn to_text(rows: &StructArray) -> Result<ArrayRef, Invalid> {
         }
         offsets.push(i32::try_from(writer.out.len()).map_err(|_| TOO_LARGE)?);
     }
-    let (offsets, text) = (OffsetBuffer::new(offsets.into()), Buffer::from_vec(writer.out));
+    let offsets = OffsetBuffer::new(offsets.into());
+    let text = Buffer::from_vec(writer.out);
     Ok(Arc::new(StringArray::try_new(offsets, text, rows.nulls().cloned()).map_err(|_| NOT_UTF8)?))
 }
 

@@ -14,7 +14,8 @@ fn describe(row: &FileRow<'_>) -> String {
 /// The files in the order in which they come, their totals, and whether one has a deletion vector.
 async fn listing(lake: &Lake) -> (Vec<String>, Option<Totals>, bool) {
     let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
-    let (mut stream, mut files) = (lake.reader.files(&snapshot).await.unwrap(), Vec::new());
+    let mut stream = lake.reader.files(&snapshot).await.unwrap();
+    let mut files = Vec::new();
     while let Some(batch) = stream.next().await {
         files.extend(batch.unwrap().rows().map(|row| describe(&row)));
     }
@@ -38,7 +39,8 @@ fn with_vector(mut action: Value, n: u64) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_are_applied_without_a_scan() {
-    let (indexed, scanned) = (Lake::new(), scanning());
+    let indexed = Lake::new();
+    let scanned = scanning();
     let commit = |version, actions: &[Value]| {
         indexed.commit(version, actions);
         scanned.commit(version, actions);
@@ -64,7 +66,8 @@ async fn commits_are_applied_without_a_scan() {
         (state >> 33) % below
     };
     for version in 2..30 {
-        let (mut actions, mut next) = (Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut next = Vec::new();
         let one_in = [6, 100, 2_000][usize::try_from(draw(3)).unwrap()];
         for (n, vector) in live {
             let removal = with_vector(remove(&format!("f%20{n}")), vector);
@@ -169,8 +172,8 @@ async fn hints_skip_the_same_files_as_without_the_index() {
                 let all = all.next().await.unwrap().unwrap();
                 let expected = all.rows().filter(|row| pruning.keeps(row));
                 let expected: Vec<String> = expected.map(|row| describe(&row)).collect();
-                let (mut files, mut found) =
-                    (lake.reader.files(&snapshot).await.unwrap(), Vec::new());
+                let mut files = lake.reader.files(&snapshot).await.unwrap();
+                let mut found = Vec::new();
                 files.skip_unmatched(&pruning);
                 while let Some(batch) = files.next().await {
                     found.extend(batch.unwrap().rows().map(|row| describe(&row)));

@@ -20,7 +20,8 @@ fn lake(cache_bytes: u64, n_commits: i64) -> Lake {
 /// At most so many files from a position on, and the digest of all.
 async fn page(lake: &Lake, from: Position, max: usize) -> (Vec<(Position, String)>, u128) {
     let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
-    let (id, subject) = (snapshot.listing_id(""), Subject::Snapshot(snapshot));
+    let id = snapshot.listing_id("");
+    let subject = Subject::Snapshot(snapshot);
     let cursor = lake.reader.list_from(id, &subject, from, Uuid::nil());
     let mut cursor = cursor.await.unwrap();
     let mut files = Vec::new();

@@ -22,7 +22,8 @@ async fn a_warm_table_costs_one_list_and_no_read() {
     lake.commit(0, &[protocol(), metadata(), add("1", "a", 0, 9)]);
     lake.paths(At::Latest).await.unwrap();
     lake.paths(At::Latest).await.unwrap();
-    let (reads, lists) = (lake.store.reads(), lake.store.lists());
+    let reads = lake.store.reads();
+    let lists = lake.store.lists();
     assert_eq!(lake.paths(At::Latest).await.unwrap(), ["1"]);
     assert_eq!((lake.store.reads(), lake.store.lists()), (reads, lists + 1));
 }

@@ -51,7 +51,8 @@ impl Numbers {
 /// The log's objects, by their path in the table.
 fn files_of(name: &str) -> BTreeMap<String, Vec<u8>> {
     let root = Path::new("tests/data").join(name);
-    let (mut folders, mut found) = (vec![root.join("_delta_log")], BTreeMap::new());
+    let mut folders = vec![root.join("_delta_log")];
+    let mut found = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -69,7 +70,8 @@ fn files_of(name: &str) -> BTreeMap<String, Vec<u8>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_logs_end_in_lists_or_errors() {
     let cases = std::env::var("LAKEPORT_MUTATIONS").map_or(CASES, |n| n.parse().unwrap());
-    let (mut n_read, mut n_refused) = (0, 0);
+    let mut n_read = 0;
+    let mut n_refused = 0;
     for name in ["classic", "multi-part", "v2-sidecars", "v2-parquet"] {
         let files = files_of(name);
         // Commits below the checkpoint are not read.

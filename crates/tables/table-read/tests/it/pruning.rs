@@ -121,16 +121,16 @@ fn action(n: usize, (p, rows): &File) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_row_is_lost_and_much_is_pruned() {
     let lake = Lake::new();
-    let (mut kept, mut all, mut version) = (0, 0, 0);
+    let mut kept = 0;
+    let mut all = 0;
+    let mut version = 0;
     let handle = tokio::runtime::Handle::current();
     let mut runner = TestRunner::new(Config { cases: 300, ..Config::default() });
     let result = tokio::task::block_in_place(|| {
-        let (lake, kept, all, version) = (
-            &lake,
-            std::cell::RefCell::new(&mut kept),
-            std::cell::RefCell::new(&mut all),
-            std::cell::RefCell::new(&mut version),
-        );
+        let lake = &lake;
+        let kept = std::cell::RefCell::new(&mut kept);
+        let all = std::cell::RefCell::new(&mut all);
+        let version = std::cell::RefCell::new(&mut version);
         runner.run(&(files(), trees()), |(files, tree)| {
             // Each case is a table made again at version 0.
             let mut actions = vec![protocol(), metadata()];

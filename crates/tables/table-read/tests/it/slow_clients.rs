@@ -72,7 +72,8 @@ async fn a_log_that_is_replaced_during_a_pause_ends_the_stream_with_an_error() {
 async fn slow_queries_of_one_client_leave_threads_to_others() {
     let lake = Lake::new();
     let snapshot = large_table(&lake).await;
-    let (slow, other) = (Uuid::from_u128(1), Uuid::from_u128(2));
+    let slow = Uuid::from_u128(1);
+    let other = Uuid::from_u128(2);
     let first = lake.reader.files_for(&snapshot, slow).await.unwrap();
     let mut second = pin!(lake.reader.files_for(&snapshot, slow));
     assert!(futures::poll!(second.as_mut()).is_pending());

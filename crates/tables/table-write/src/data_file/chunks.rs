@@ -24,7 +24,8 @@ impl Chunks {
         target: &SchemaDescriptor,
         spec: &WriteSpec,
     ) -> Option<Self> {
-        let (file, codec) = (source.file_metadata(), discriminant(&spec.codec_alone()?));
+        let file = source.file_metadata();
+        let codec = discriminant(&spec.codec_alone()?);
         if roots.len() != target.num_columns()
             || !is_consistent(source, footer_start)
             || !are_in_order(source)

@@ -199,7 +199,8 @@ fn add_leaves<'a>(field: &'a Field, outer: &[&'a Field], leaves: &mut Vec<Vec<&'
 
 /// Parses dotted names, separated by commas and quoted by backticks, into lower case; `None` if a quote is not closed.
 fn column_list(text: &str) -> Option<Vec<Vec<String>>> {
-    let (mut all, mut is_quoted) = (vec![vec![String::new()]], false);
+    let mut all = vec![vec![String::new()]];
+    let mut is_quoted = false;
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
         match c {

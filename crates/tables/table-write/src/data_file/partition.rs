@@ -63,7 +63,8 @@ impl Partitioning {
     pub(super) fn of_iceberg(spec: &PartitionSpec, columns: &[ColumnSpec]) -> Result<Self, String> {
         let mut this = Self::default();
         for field in spec.fields() {
-            let (id, name) = (field.id, field.name.to_string());
+            let id = field.id;
+            let name = field.name.to_string();
             let unsupported = |what: &str| format!("its partition field '{}' {what}", field.name);
             let resolved = resolve(field, columns);
             let resolved = resolved.filter(|(t, from, _)| from.is_some() || *t == Transform::Void);
@@ -83,7 +84,8 @@ impl Partitioning {
 
     /// Fails for a column whose values have no text that all readers agree on.
     pub(super) fn of_delta(all: &[delta_schema::Field], names: &[String]) -> Result<Self, String> {
-        let (mut fields, mut sources) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut sources = Vec::new();
         for name in names {
             let unsupported = || format!("its partition column '{name}' is binary, or missing");
             let field = &all[delta_schema::find(all, name).ok_or_else(unsupported)?];
@@ -206,7 +208,8 @@ pub(crate) fn partition_folder(
     columns: &[ColumnSpec],
     key: &PartitionKey,
 ) -> Option<String> {
-    let (fields, values) = (spec.fields(), key.values()?);
+    let fields = spec.fields();
+    let values = key.values()?;
     let of_field = |field: &PartitionField| {
         let (transform, _, kind) = resolve(field, columns)?;
         // Values are in the order of field ids, and numbers have 64 bits.
@@ -235,7 +238,8 @@ fn folder(
         (_, None) => "null".to_owned(),
         (Transform::Year, Some(SingleValue::Number(n))) => n.checked_add(EPOCH_YEAR)?.to_string(),
         (Transform::Month, Some(SingleValue::Number(n))) => {
-            let (year, month) = (EPOCH_YEAR + n.div_euclid(12), n.rem_euclid(12) + 1);
+            let year = EPOCH_YEAR + n.div_euclid(12);
+            let month = n.rem_euclid(12) + 1;
             format!("{year:04}-{month:02}")
         }
         (Transform::Hour, Some(SingleValue::Number(n))) => {

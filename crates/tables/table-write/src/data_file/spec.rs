@@ -130,7 +130,8 @@ impl WriteSpec {
         table: &TableMetadata,
         stored_name: StoredName<'_>,
     ) -> Result<Self, WriteError> {
-        let (all, order) = (Properties(table.properties()), table.default_sort_order());
+        let all = Properties(table.properties());
+        let order = table.default_sort_order();
         check_writable(table)?;
         let columns = table.current_schema().columns();
         let columns = metrics::of_iceberg(all, &columns, order, stored_name)?;
@@ -263,7 +264,8 @@ impl WriteSpec {
         for column in &mut self.columns {
             if column.field.is_some_and(|(id, _)| id == field_id) {
                 column.mode = Mode::Full;
-                let (builder, path) = (self.parquet.clone().into_builder(), column.path.clone());
+                let builder = self.parquet.clone().into_builder();
+                let path = column.path.clone();
                 let builder =
                     builder.set_column_statistics_enabled(path.into(), EnabledStatistics::Page);
                 self.parquet = builder.build();

@@ -33,7 +33,8 @@ struct Leaf {
 
 impl FileStats {
     pub(crate) fn of(footer: &ParquetMetaData) -> Self {
-        let (file, groups) = (footer.file_metadata(), footer.row_groups());
+        let file = footer.file_metadata();
+        let groups = footer.row_groups();
         let leaves = file.schema_descr().columns().iter().enumerate();
         let columns = leaves.filter_map(|(at, leaf)| {
             let chunks = groups.iter().map(|group| group.columns().get(at));

@@ -125,10 +125,12 @@ fn iceberg_metrics_cover_all_row_groups() {
         assert_eq!(found.lower_bound.as_deref(), Some(lower));
         assert_eq!(found.upper_bound.as_deref(), Some(upper));
     };
-    let (three, nine) = (3_i64.to_le_bytes(), 9_i64.to_le_bytes());
+    let three = 3_i64.to_le_bytes();
+    let nine = 9_i64.to_le_bytes();
     check(&entry.columns[0], (1, Some(0), None), &three, &nine);
     check(&entry.columns[1], (2, Some(2), None), b"ab", b"bd");
-    let (minus, plus) = ((-0.0_f64).to_le_bytes(), 0.0_f64.to_le_bytes());
+    let minus = (-0.0_f64).to_le_bytes();
+    let plus = 0.0_f64.to_le_bytes();
     check(&entry.columns[2], (3, Some(3), Some(0)), &minus, &plus);
 }
 
@@ -217,7 +219,8 @@ fn mixed_rows_give_one_file_per_partition_in_little_memory() {
     for start in (0..5_000).step_by(250) {
         writer.write(&rows.slice(start, 250)).unwrap();
     }
-    let (files, mut all) = (writer.finish().unwrap(), Vec::new());
+    let files = writer.finish().unwrap();
+    let mut all = Vec::new();
     assert_eq!(files.len(), 7);
     for file in &files {
         let values = read(file);

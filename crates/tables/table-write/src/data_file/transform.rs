@@ -77,8 +77,8 @@ pub struct DerivedValue {
 impl DerivedValue {
     /// Whether the file may have values below, at and above the first of `values`. A number is followed by its predecessor.
     pub fn orders(&self, values: &ArrayRef) -> Option<[bool; 3]> {
-        let (derived, is_bucket) =
-            (self.transform.apply(values).ok()?, matches!(self.transform, Transform::Bucket(_)));
+        let derived = self.transform.apply(values).ok()?;
+        let is_bucket = matches!(self.transform, Transform::Bucket(_));
         let (order, is_lowest) = match derived.as_primitive_opt::<Int64Type>() {
             Some(numbers) => {
                 // Early writers rounded times before 1970 upward.

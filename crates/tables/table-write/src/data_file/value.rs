@@ -32,7 +32,8 @@ pub(super) fn text(kind: SimpleType, value: SingleValue<'_>) -> Option<String> {
         (SingleValue::Boolean(value), _) => value.to_string(),
         (SingleValue::Double(number), _) => format!("{number:?}").replace("inf", "Infinity"),
         (SingleValue::Decimal(digits), SimpleType::Decimal { scale, .. }) => {
-            let (sign, scale) = (if digits < 0 { "-" } else { "" }, usize::from(scale));
+            let sign = if digits < 0 { "-" } else { "" };
+            let scale = usize::from(scale);
             let digits = format!("{:0width$}", digits.unsigned_abs(), width = scale + 1);
             let (whole, fraction) = digits.split_at(digits.len() - scale);
             let point = if fraction.is_empty() { "" } else { "." };

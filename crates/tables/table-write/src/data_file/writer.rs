@@ -65,7 +65,8 @@ impl<W: Write + Send> FileWriter<W> {
         file_bytes: usize,
     ) -> Result<Option<RecordBatch>, WriteError> {
         // Sizes are checked between slices, which must be small beside them.
-        let (n_rows, slice_bytes) = (rows.num_rows(), file_bytes.min(self.row_group_bytes) / 4);
+        let n_rows = rows.num_rows();
+        let slice_bytes = file_bytes.min(self.row_group_bytes) / 4;
         let row_bytes = rows.get_array_memory_size() / n_rows.max(1);
         let step = (slice_bytes / row_bytes.max(1)).max(SLICE_ROWS_MIN);
         for start in (0..n_rows).step_by(step) {

@@ -47,7 +47,8 @@ impl IdAssigner {
             // Only tables with Iceberg compatibility have ids for elements, keys and values.
             let ids = field.metadata.get("delta.columnMapping.nested.ids");
             let ids = ids.filter(|_| self.is_mapped).cloned().unwrap_or_default();
-            let (name, path) = (field.name.clone(), field.physical.clone());
+            let name = field.name.clone();
+            let path = field.physical.clone();
             self.nested(field, &name, &path, &ids)?;
         }
         Ok(())

@@ -72,7 +72,8 @@ impl CopyLayout {
     pub fn new(metadata: &TableMetadata, spec: &WriteSpec) -> Result<Self, Error> {
         let (columns, _) = columns_of(metadata)?;
         let leaf = |path: &[String]| {
-            let (mut level, mut found) = (&columns[..], None);
+            let mut level = &columns[..];
+            let mut found = None;
             for name in path {
                 found = level.iter().find(|column| column.name == *name);
                 level = found?.children();
@@ -186,8 +187,9 @@ impl CopiedTable {
             identity.finalize_xof().fill(&mut sync);
         }
         let table = table_at(view, location, sync)?;
-        let (mut manifests, mut listed, mut totals) =
-            (HashMap::new(), Vec::new(), Totals::default());
+        let mut manifests = HashMap::new();
+        let mut listed = Vec::new();
+        let mut totals = Totals::default();
         let mut keep = |bytes: Vec<u8>, name: Option<String>| {
             let name =
                 name.unwrap_or_else(|| format!("{}.avro", &blake3::hash(&bytes).to_hex()[..32]));

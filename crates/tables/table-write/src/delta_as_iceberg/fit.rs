@@ -57,8 +57,10 @@ pub(super) fn check_note(file: &FileMetaData) -> Result<(), Error> {
             what: format!("the schema of some files can't be read: {error}"),
         })
     };
-    let (embedded, own) = (schema(file.key_value_metadata())?, schema(None)?);
-    let (embedded, own) = (embedded.flattened_fields(), own.flattened_fields());
+    let embedded = schema(file.key_value_metadata())?;
+    let own = schema(None)?;
+    let embedded = embedded.flattened_fields();
+    let own = own.flattened_fields();
     for (at, field) in embedded.iter().enumerate() {
         let id = field_id(field);
         if id.is_some() && id != own.get(at).and_then(|field| field_id(field)) {
@@ -104,7 +106,8 @@ impl Check {
                 wrongly_read(&columns[twice.column], &format!("in some files, {twice}"))
             })
         };
-        let (delta, iceberg) = (find(self.is_mapped_by_id)?, find(self.has_ids)?);
+        let delta = find(self.is_mapped_by_id)?;
+        let iceberg = find(self.has_ids)?;
         for (at, column) in columns.iter().enumerate() {
             let found = delta.columns[at];
             // Name mappings are case-sensitive.
@@ -215,7 +218,8 @@ fn stored(kind: SimpleType, field: &Type) -> Result<Stored, &'static str> {
         return Err(INCOMPATIBLE);
     }
     let info = field.get_basic_info();
-    let (physical, converted) = (field.get_physical_type(), info.converted_type());
+    let physical = field.get_physical_type();
+    let converted = info.converted_type();
     // Newer logical types have no converted type.
     let is_number = matches!(info.logical_type_ref(), None | Some(LogicalType::Integer(_)));
     let is_int = is_number

@@ -98,7 +98,8 @@ impl HiddenColumns {
         let by_name: HashMap<&str, &Field> =
             columns.iter().map(|c| (c.physical.as_str(), c)).collect();
         for (name, field) in fields {
-            let (column, id) = (by_name.get(name).copied(), field_id(field));
+            let column = by_name.get(name).copied();
+            let id = field_id(field);
             let misread = match column {
                 Some(column) => (column.id != id).then_some(column),
                 None => columns.iter().find(|column| column.id == id),
@@ -181,7 +182,8 @@ mod tests {
             Field { id: Some(1), kind: Kind::Struct(vec![inner]), ..Field::primitive("s", "") };
         let own = json!([mapping_json(&column)]).to_string();
         let file = parse_message_type(&format!("message m {{ {file} }}")).unwrap();
-        let (mut hidden, mut later) = (HiddenColumns::default(), HiddenColumns::default());
+        let mut hidden = HiddenColumns::default();
+        let mut later = HiddenColumns::default();
         hidden.add_file(&[column], &SchemaDescriptor::new(Arc::new(file)))?;
         let mapping = hidden.extend_mapping(&own)?;
         later.add_mapping(&mapping)?;

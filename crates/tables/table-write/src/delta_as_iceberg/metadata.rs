@@ -19,7 +19,8 @@ pub(super) fn metadata(
             what: format!("the generated metadata is invalid: {error}"),
         })
     };
-    let (id, ms) = (table.snapshot_id, table.timestamp);
+    let id = table.snapshot_id;
+    let ms = table.timestamp;
     let snapshot = json!({
         "snapshot-id": id,
         "sequence-number": SEQUENCE_NUMBER,

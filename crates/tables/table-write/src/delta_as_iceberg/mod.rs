@@ -103,8 +103,10 @@ impl ConvertedTable {
         let fields: Vec<Value> = columns.iter().map(field_json).collect();
         let schema = serde_json::json!({"type": "struct", "schema-id": 0, "fields": fields});
         let names: Vec<Value> = columns.iter().map(mapping_json).collect();
-        let (schema, names) = (schema.to_string(), Value::from(names).to_string());
-        let (spec_fields, id) = (partitions.spec_fields().to_string(), &snapshot.metadata.id);
+        let schema = schema.to_string();
+        let names = Value::from(names).to_string();
+        let spec_fields = partitions.spec_fields().to_string();
+        let id = &snapshot.metadata.id;
         let mapping = snapshot.schema.mapping;
         let layout = digest(&[RULES, id, &schema, &names, &spec_fields, &format!("{mapping:?}")]);
         let head = digest(&[id, &snapshot.version.to_string(), identity]);
@@ -239,7 +241,8 @@ pub fn write_iceberg_metadata<'a>(
         let id = digest(&[&table.head, &options.id.to_string()]);
         table.snapshot_id = (number(&id) >> 1).cast_signed();
     }
-    let (files, snapshot) = (reader.files_in(snapshot.table.clone()), Arc::clone(snapshot));
+    let files = reader.files_in(snapshot.table.clone());
+    let snapshot = Arc::clone(snapshot);
     let show = move |cancel: &Cancel| {
         write::show(&files.until(cancel), &snapshot, &table, &options, cancel)
     };

@@ -130,7 +130,8 @@ impl NewFile {
                 what: "some of its rows are deleted by deletion vectors".to_owned(),
             });
         }
-        let (key, size) = (files.table.resolve(row.path())?, row.size());
+        let key = files.table.resolve(row.path())?;
+        let size = row.size();
         let uri = name_of(&key).ok_or_else(|| Error::Unsupported {
             what: "the names of some files are too long".to_owned(),
         })?;

@@ -263,7 +263,8 @@ async fn write_version(
     entry: Bytes,
     source: &SourceEncryption,
 ) -> Result<bool, CommitError> {
-    let (bucket, key) = (&table.bucket, table.key(&commit_path(version)));
+    let bucket = &table.bucket;
+    let key = table.key(&commit_path(version));
     let unknown = |cause: String| CommitError::Unknown { version, cause };
     for n_sent in 0..RESENDS_MAX {
         let payload = Payload::from(entry.clone()).derived_from(source.clone());

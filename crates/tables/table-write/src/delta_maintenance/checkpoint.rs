@@ -22,7 +22,8 @@ impl DeltaMaintenance {
         let version = snapshot.version;
         let log = snapshot.log()?.clone();
         let name = format!("_delta_log/{version:020}.checkpoint.parquet");
-        let (bucket, key) = (&self.table.bucket, self.table.key(&name));
+        let bucket = &self.table.bucket;
+        let key = self.table.key(&name);
         // The reader may know the version from before there was one.
         let is_there = match self.store.head(bucket, &key).await {
             Err(StoreError::NotFound { .. }) => log.has_checkpoint(),

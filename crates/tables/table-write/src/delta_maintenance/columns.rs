@@ -48,7 +48,8 @@ impl Columns {
     pub(super) fn of(table: &TableSnapshot) -> Result<Self, MaintenanceError> {
         let shape = FileShape::of(table)?;
         let keeps_row_ids = RowTracking::of(table) == RowTracking::Enabled;
-        let (mut fields, mut hidden) = (shape.arrow.fields().to_vec(), Vec::new());
+        let mut fields = shape.arrow.fields().to_vec();
+        let mut hidden = Vec::new();
         for property in ROW_TRACKING_COLUMNS {
             let name = table.property(property);
             let name = name.filter(|name| fields.iter().all(|field| field.name() != *name));
@@ -62,7 +63,8 @@ impl Columns {
                 fields.push(Arc::new(Field::new(name, DataType::Int64, true)));
             }
         }
-        let (plain, schema) = (shape.without_variant_values()?, Arc::new(Schema::new(fields)));
+        let plain = shape.without_variant_values()?;
+        let schema = Arc::new(Schema::new(fields));
         let columns = delta_schema::parse(&table.metadata.schema_string, table.schema.mapping)?;
         let descriptor = annotated_schema(&schema, &columns).map_err(Error::from)?;
         Ok(Self { shape, plain, hidden, keeps_row_ids, schema, descriptor })
@@ -154,7 +156,8 @@ impl SecondReader<'_> {
     /// The next batch that has live rows, the position of its first row, and which rows are live.
     fn next_batch(&mut self) -> Result<Option<(RecordBatch, u64, BooleanArray)>, ArrowError> {
         for batch in &mut self.batches {
-            let (batch, first) = (batch?, self.position);
+            let batch = batch?;
+            let first = self.position;
             self.position += batch.num_rows() as u64;
             let live: Vec<bool> =
                 (first..self.position).map(|row| !self.deleted.contains(row)).collect();
@@ -233,7 +236,8 @@ fn with_variants(
     let Some(stored) = stored else {
         return Ok(new_null_array(target, plain.len()));
     };
-    let (fields, (parts, _)) = (children(target), child_arrays(plain));
+    let fields = children(target);
+    let (parts, _) = child_arrays(plain);
     // Only a variant lacks one of its fields.
     if parts.len() < fields.len() {
         let variant = unshred(field.name(), stored)?;

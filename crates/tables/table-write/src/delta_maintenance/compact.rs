@@ -171,7 +171,8 @@ impl DeltaMaintenance {
 
     /// The table's write properties, and the statistics that clustering requires.
     async fn write_spec(&self, snapshot: &TableSnapshot) -> Result<WriteSpec, Error> {
-        let (mut spec, log) = (WriteSpec::delta(&snapshot.metadata)?, snapshot.log()?.clone());
+        let mut spec = WriteSpec::delta(&snapshot.metadata)?;
+        let log = snapshot.log()?.clone();
         let clustering =
             self.reader.run_blocking(STEP_DEADLINE, move |_| log.clustering_columns()).await?;
         spec.require_delta_stats(&clustering);
@@ -185,7 +186,8 @@ impl DeltaMaintenance {
         snapshot: &TableSnapshot,
         groups: &[Group],
     ) -> Result<(Vec<SourceEncryption>, SourceEncryption), MaintenanceError> {
-        let (store, table) = (&*self.store, &self.table);
+        let store = &*self.store;
+        let table = &self.table;
         let mut of_entry = SourceEncryption::default();
         let mut sources = Vec::with_capacity(groups.len());
         for group in groups {
@@ -256,7 +258,8 @@ impl Compacted {
 
 /// As many groups as go into one entry, and one at least.
 fn part_of(groups: &mut impl Iterator<Item = Group>) -> Vec<Group> {
-    let (mut n_files, mut bytes) = (0, 0);
+    let mut n_files = 0;
+    let mut bytes = 0;
     let mut part = Vec::new();
     while n_files < FILES_OF_ENTRY && bytes < BYTES_OF_ENTRY {
         let Some(group) = groups.next() else {

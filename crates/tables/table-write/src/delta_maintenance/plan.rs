@@ -84,7 +84,8 @@ impl Group {
     /// Returns whether the rest is still worth rewriting.
     fn skip_dominant_files(&mut self) -> bool {
         loop {
-            let (total, n_files) = (self.bytes(), self.files.len());
+            let total = self.bytes();
+            let n_files = self.files.len();
             self.files.retain(|file| {
                 file.is_due() || file.size < DOMINANT_BYTES_MIN || file.size <= total / 2
             });

@@ -66,7 +66,8 @@ impl Rewrite {
         let failed =
             |e: WriteError| MaintenanceError::local(self.output.path(), io::Error::other(e));
         let mut calendar: Option<KeyValue> = None;
-        let (mut rewritten, mut skipped) = (Vec::new(), Vec::new());
+        let mut rewritten = Vec::new();
+        let mut skipped = Vec::new();
         let reader = FileReader {
             store: &*self.store,
             handle: &self.handle,
@@ -128,7 +129,8 @@ impl FileReader<'_> {
         shape: &FileShape,
         each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
     ) -> Result<(), MaintenanceError> {
-        let (deleted, rows) = (self.deleted_rows(old)?, self.fetch(old)?);
+        let deleted = self.deleted_rows(old)?;
+        let rows = self.fetch(old)?;
         match find_blocker(&rows, shape, &[]).map_err(|error| fault(old, error.to_string()))? {
             Some(reason) => Err(fault(old, reason)),
             None => shape.read(rows, &deleted, each).map(drop).map_err(|what| fault(old, what)),
@@ -173,7 +175,8 @@ impl FileReader<'_> {
         let rows = rows.map_err(|error| fault(old, error.to_string()))?;
         // Rows would come back, or others go.
         if i64::try_from(rows.len()) != Ok(vector.cardinality) {
-            let (found, recorded) = (rows.len(), vector.cardinality);
+            let found = rows.len();
+            let recorded = vector.cardinality;
             let what =
                 format!("its deletion vector deletes {found} rows, but the log records {recorded}");
             return Err(fault(old, what));

@@ -123,13 +123,16 @@ impl DeltaMaintenance {
             other => other?,
         };
         plan.skip_dominant_files();
-        let (planned, is_partial) = (plan.snapshot.version, plan.is_partial);
+        let planned = plan.snapshot.version;
+        let is_partial = plan.is_partial;
         let done = self.compact(plan, |_| {}).await?;
         (run.removed_files, run.removed_bytes) = (done.n_removed, done.removed_bytes);
         run.added_files = done.n_added;
         run.repaired_files = Some(done.n_repaired);
         run.warning = done.skipped.first().map(|file| {
-            let (n, path, reason) = (done.skipped.len(), &file.path, &file.reason);
+            let n = done.skipped.len();
+            let path = &file.path;
+            let reason = &file.reason;
             shortened(&format!("{n} files were not compacted, such as '{path}': {reason}"))
         });
         // Files that others committed in between were not in the plan.

@@ -80,7 +80,9 @@ impl Garbage {
     }
 
     fn count(&mut self) -> io::Result<()> {
-        let (mut n_files, mut bytes, mut n_uncommitted) = (0, 0, 0);
+        let mut n_files = 0;
+        let mut bytes = 0;
+        let mut n_uncommitted = 0;
         for found in self.found() {
             let found = found?;
             if found.is_uncommitted {
@@ -149,7 +151,8 @@ impl DeltaMaintenance {
             let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
             now_ms.saturating_sub(age_ms)
         };
-        let (cutoff_ms, uncommitted_ms) = (retention.map_or(i64::MAX, before), before(commit_time));
+        let cutoff_ms = retention.map_or(i64::MAX, before);
+        let uncommitted_ms = before(commit_time);
         let needed = self.needed(&snapshot, cutoff_ms, uncommitted_ms);
         let needed = needed.await?;
         let list = temporary_file(&self.scratch)?;
@@ -222,7 +225,8 @@ impl DeltaMaintenance {
                 self.needed(&latest, cutoff_ms, cutoff_ms).await?
             }
         };
-        let (mut n_files, mut bytes) = (0, 0);
+        let mut n_files = 0;
+        let mut bytes = 0;
         let mut files = garbage.files().peekable();
         while files.peek().is_some() {
             self.guarded_time()?;

@@ -157,7 +157,8 @@ impl SnapshotBuilder {
         if !merges && self.bounds(&kind).is_none() {
             kind.partitions.clone_from(&listed.partitions);
         }
-        let (mut open, kind) = (self.take_writer(&kind)?, Arc::new(kind));
+        let mut open = self.take_writer(&kind)?;
+        let kind = Arc::new(kind);
         while let Some(entry) = reader.next_entry()? {
             let file = &entry.file;
             if !entry.is_live() {
@@ -200,7 +201,8 @@ impl SnapshotBuilder {
             let what = format!("the file to replace, '{old}', is not in any manifest");
             return Err(FileError::Invalid { what });
         };
-        let (mut files, partition) = (files.iter(), (&*partition.avro, Some(&partition.key)));
+        let mut files = files.iter();
+        let partition = (&*partition.avro, Some(&partition.key));
         files.try_for_each(|file| self.add(&kind, file, partition, Some(sequence_number)))
     }
 

@@ -163,7 +163,8 @@ impl StagedSnapshot {
     }
 
     fn request(&self, table: &TableMetadata, snapshot: &Value) -> Value {
-        let (schema, spec) = (table.current_schema(), table.default_partition_spec());
+        let schema = table.current_schema();
+        let spec = table.default_partition_spec();
         let mut requirements = vec![
             json!({ "type": "assert-ref-snapshot-id", "ref": MAIN, "snapshot-id": table.current_snapshot_id() }),
             json!({ "type": "assert-current-schema-id", "current-schema-id": schema.id() }),

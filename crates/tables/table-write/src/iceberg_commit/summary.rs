@@ -95,7 +95,8 @@ impl Changes {
             let before = parent.map_or(Some(0), |p| p.summary(total)?.parse::<u64>().ok());
             before?.checked_add(added)?.checked_sub(self.get(removed))
         };
-        let (total, added) = ("total-files-size", self.get("added-files-size"));
+        let total = "total-files-size";
+        let added = self.get("added-files-size");
         counts.extend(continued(total, added, "removed-files-size").map(|n| (total, n)));
         for (total, added, removed) in [
             (

@@ -53,7 +53,8 @@ pub(super) fn deleted_rows(
         rows.push(of_file(found)?);
     }
     for ((compared, _), ByValue { deletes, concerned, .. }) in &by_value {
-        let (files, columns) = (inputs.files, &survey.columns);
+        let files = inputs.files;
+        let columns = &survey.columns;
         let looked = delete_reader.keys_in_parts(files, deletes, columns, |keys| {
             for index in concerned {
                 let file = &survey.files[wanted[*index]];

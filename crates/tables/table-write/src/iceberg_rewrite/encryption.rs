@@ -23,7 +23,8 @@ pub(super) async fn writer_for(
 
 /// The data files with the delete files that apply to them; and their manifests with the manifest list.
 fn sources<'a>(survey: &'a Survey, wanted: &[usize]) -> (BTreeSet<Box<str>>, Vec<&'a str>) {
-    let (mut inputs, mut manifests) = (BTreeSet::new(), BTreeSet::new());
+    let mut inputs = BTreeSet::new();
+    let mut manifests = BTreeSet::new();
     for file in wanted.iter().filter_map(|at| survey.files.get(*at)) {
         inputs.insert(file.uri.clone());
         manifests.insert(&*file.manifest);

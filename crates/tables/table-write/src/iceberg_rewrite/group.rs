@@ -67,7 +67,8 @@ pub(super) fn rewrite(
             });
         }
     };
-    let (mut readable, mut left) = (Vec::new(), Vec::new());
+    let mut readable = Vec::new();
+    let mut left = Vec::new();
     let deleted = deleted_rows(&inputs, &wanted, delete_reader)?;
     for (at, deleted) in wanted.into_iter().zip(deleted) {
         match deleted {

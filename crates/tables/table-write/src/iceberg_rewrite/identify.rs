@@ -79,7 +79,9 @@ pub(super) fn identify(
 
 impl Identifier<'_> {
     fn fields(&mut self, fields: &Fields, level: Level<'_>) -> Result<Fields, Error> {
-        let (columns, uses_history, outer) = (self.columns, self.uses_history, level.path);
+        let columns = self.columns;
+        let uses_history = self.uses_history;
+        let outer = level.path;
         let rule = Rule::Iceberg {
             mapping: level.mapping,
             fallback: &|name| uses_history.then(|| columns.only_named(level.parent, name))?,

@@ -146,7 +146,8 @@ impl<'a> Inputs<'a> {
     }
 
     fn identify(&self, metadata: &ArrowReaderMetadata) -> Result<Identified, Error> {
-        let (mapping, mode) = (self.survey.mapping.as_ref(), self.survey.mode);
+        let mapping = self.survey.mapping.as_ref();
+        let mode = self.survey.mode;
         identify(metadata.schema().fields(), &self.columns, mapping, (mode, self.unknown))
     }
 
@@ -155,7 +156,8 @@ impl<'a> Inputs<'a> {
         file: &SurveyedFile,
         metadata: &ArrowReaderMetadata,
     ) -> Result<Projection, Error> {
-        let (found, lacking) = (self.identify(metadata)?, self.lacking(file)?);
+        let found = self.identify(metadata)?;
+        let lacking = self.lacking(file)?;
         Projection::new(&self.target.schema, &found, &lacking, self.survey.mode)
     }
 
@@ -165,7 +167,8 @@ impl<'a> Inputs<'a> {
         parquet: &ParquetFile,
         metadata: ArrowReaderMetadata,
     ) -> Result<ArrowReaderMetadata, Error> {
-        let (file, mut as_micros) = (Arc::new(parquet.clone()), Vec::new());
+        let file = Arc::new(parquet.clone());
+        let mut as_micros = Vec::new();
         for (at, leaf) in metadata.parquet_schema().columns().iter().enumerate() {
             if !is_int96(leaf) {
                 as_micros.push(false);
@@ -191,7 +194,8 @@ impl<'a> Inputs<'a> {
         compared: &BTreeSet<i32>,
     ) -> Result<DeletedRows, Error> {
         let metadata = read_footer(&self.files.parquet_in(&file.uri, file.size, FOOTER)?)?;
-        let (found, lacking) = (self.identify(&metadata)?, self.lacking(file)?);
+        let found = self.identify(&metadata)?;
+        let lacking = self.lacking(file)?;
         check_comparable(&metadata, &found, compared)?;
         // The keys must be the values that the projection gives, so they are found by the same names.
         let is_partition = |id: i32| lacking.partition.contains_key(&id);
@@ -274,7 +278,8 @@ pub(super) fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, 
 impl<'a> Input<'a> {
     /// For reading some of its rows.
     pub(super) fn into_scan(self) -> (Scan, Projection) {
-        let (parquet, metadata) = (self.for_rows(), self.metadata);
+        let parquet = self.for_rows();
+        let metadata = self.metadata;
         (Scan { parquet, metadata }, self.projection)
     }
 

@@ -55,7 +55,8 @@ pub fn survey_files<'a>(
     table: Arc<TableMetadata>,
     selection: Selection,
 ) -> BoxFuture<'a, Result<Option<Arc<Survey>>, Error>> {
-    let (files, delete_reader) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let files = reader.files_in(locations.clone());
+    let delete_reader = reader.delete_reader();
     let look = move |cancel: &Cancel| {
         let survey = survey::survey(&files.until(cancel), table, &delete_reader, &selection);
         Ok(survey?.map(Arc::new))
@@ -76,7 +77,8 @@ pub fn rewrite_files<'a>(
     options: RewriteOptions,
     store: Arc<FileIo>,
 ) -> BoxFuture<'a, Result<Rewritten, Error>> {
-    let (files, delete_reader) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let files = reader.files_in(locations.clone());
+    let delete_reader = reader.delete_reader();
     let survey = Arc::clone(survey);
     Box::pin(async move {
         let store = Arc::new(encryption::writer_for(&store, &survey, &wanted, &options).await?);
@@ -97,7 +99,8 @@ pub(crate) fn read_rows(
     io: &FileIo,
     each: &mut dyn FnMut(&RecordBatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (files, deletes) = (reader.files_in(locations), reader.delete_reader());
+    let files = reader.files_in(locations);
+    let deletes = reader.delete_reader();
     let mode = RewriteMode::All { truncates_timestamps: false };
     // No file has such a name, so none is left out.
     let all = Selection {

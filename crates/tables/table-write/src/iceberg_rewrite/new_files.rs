@@ -26,7 +26,8 @@ pub(super) struct Layout {
 impl Layout {
     /// For the partition of `file`.
     pub(super) fn of(inputs: &Inputs<'_>, file: &SurveyedFile) -> Result<Self, Error> {
-        let (table, names) = (&inputs.survey.table, &inputs.survey.names);
+        let table = &inputs.survey.table;
+        let names = &inputs.survey.names;
         let spec = WriteSpec::iceberg_with_names(table, &|column| {
             let name = names.get(&column.id).map_or(column.name, String::as_str);
             Some(name.to_owned())
@@ -140,7 +141,8 @@ impl<'a> NewFiles<'a> {
     fn begin(&mut self) -> Result<(FileWriter<Upload>, String), Error> {
         let name = data_file_name(format!("{}-{:05}", self.options.name, self.n_begun));
         self.n_begun += 1;
-        let (folder, spec) = (&self.options.folder, &self.layout.spec);
+        let folder = &self.options.folder;
+        let spec = &self.layout.spec;
         let path = spec.path_in(folder, &self.layout.partition, &name);
         let uri = format!("{folder}/{path}");
         Ok((output::begin(self.inputs, self.store, &uri, spec)?, uri))

@@ -32,7 +32,8 @@ pub(super) fn begin(
         piece: Vec::new(),
         running: None,
     };
-    let (schema, descriptor) = (&inputs.target.schema, &inputs.target.descriptor);
+    let schema = &inputs.target.schema;
+    let descriptor = &inputs.target.descriptor;
     Ok(FileWriter::new(spec, schema, Some(descriptor), upload)?)
 }
 
@@ -79,7 +80,8 @@ impl Upload {
     fn send(&mut self, piece: Piece) -> Result<(), StoreError> {
         let running = self.running.get_or_insert_with(|| {
             let (pieces, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
-            let (store, uri) = (Arc::clone(&self.store), self.uri.clone());
+            let store = Arc::clone(&self.store);
+            let uri = self.uri.clone();
             let write = async move { store.write(&uri, Payload::stream(body(receiver))).await };
             let write = lakeport_env::Priority::Background.scope(write);
             Running { pieces, done: self.files.handle.spawn(write) }

@@ -169,8 +169,10 @@ impl Planner<'_> {
             }
             _ => {}
         }
-        let (path, wanted) = (self.lacking.path(target), target.data_type());
-        let (found, wanted) = (type_name(found), type_name(wanted));
+        let path = self.lacking.path(target);
+        let wanted = target.data_type();
+        let found = type_name(found);
+        let wanted = type_name(wanted);
         unsupported(format!(
             "column '{path}' is {found} in the file and {wanted} in the table; replace the file with one that has \
              the table's type"
@@ -208,7 +210,8 @@ fn is_convertible(from: &DataType, to: &DataType) -> bool {
 impl Lacking<'_> {
     /// The value of a column in all rows of a file that lacks it, as an array of one row.
     pub(super) fn value(&self, field: &Field) -> Result<ArrayRef, Error> {
-        let (kind, path) = (field.data_type(), self.path(field));
+        let kind = field.data_type();
+        let path = self.path(field);
         let id = field_id(field).unwrap_or_default();
         let default = self.defaults.get(&id).filter(|value| **value != Json::Null);
         let value = match (self.partition.get(&id), default, kind) {
@@ -268,7 +271,8 @@ impl Part {
     }
 
     fn convert(&self, column: &ArrayRef, inner: &Inner) -> Result<ArrayRef, Error> {
-        let (kind, path) = (self.field.data_type(), &self.path);
+        let kind = self.field.data_type();
+        let path = &self.path;
         let converted = match inner {
             Inner::Primitive => match cast_exactly(column, kind) {
                 Err(_) if is_nanos(column.data_type()) => return Err(loses_nanos(path)),
@@ -300,7 +304,8 @@ impl Part {
 
     /// Arrow's message is left out where it may quote a value: the status is not limited to readers of the data.
     fn unfit(&self, error: &ArrowError) -> Error {
-        let (path, kind) = (&self.path, self.field.data_type());
+        let path = &self.path;
+        let kind = self.field.data_type();
         let what = match kind.is_nested() {
             true => format!(
                 "column '{path}' does not fit the table's schema ({error}); make its fields optional, or replace \

@@ -79,7 +79,8 @@ impl<'a> ParquetReader<'a> {
 
     /// The chunks of a top-level column in all row groups.
     pub fn chunks_of(&self, root: usize) -> impl Iterator<Item = &ColumnChunkMetaData> {
-        let (schema, groups) = (self.metadata.parquet_schema(), self.footer().row_groups());
+        let schema = self.metadata.parquet_schema();
+        let groups = self.footer().row_groups();
         let leaves =
             (0..schema.num_columns()).filter(move |leaf| schema.get_column_root_idx(*leaf) == root);
         leaves
@@ -137,14 +138,16 @@ impl<'a> ParquetReader<'a> {
         &self,
         sink: impl std::io::Write + Send,
     ) -> Result<(u64, i64), Error> {
-        let (parquet, footer) = (Arc::new(self.for_rows()?), self.metadata.metadata());
+        let parquet = Arc::new(self.for_rows()?);
+        let footer = self.metadata.metadata();
         let size =
             surplus::copy_without(&parquet, footer, sink).map_err(|e| parquet.explain(&e))?;
         Ok((size, footer.file_metadata().num_rows()))
     }
 
     fn for_rows(&self) -> Result<ParquetFile, Error> {
-        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        let uri = self.file.uri(self.files);
+        let size = self.file.size;
         self.files.parquet_in(&uri, size, file_windows(size, &self.metadata))
     }
 
@@ -198,7 +201,8 @@ impl<'a> ParquetReader<'a> {
         splice: &Splice,
         check: &SpliceCheck<'_>,
     ) -> Result<Option<bool>, Error> {
-        let (uri, size) = (self.file.uri(self.files), self.file.size);
+        let uri = self.file.uri(self.files);
+        let size = self.file.size;
         let parquet = Arc::new(self.files.parquet_in(&uri, size, Windows::default())?);
         check.run(splice, &parquet, self.metadata.metadata()).map_err(|e| parquet.explain(&e))
     }
@@ -255,7 +259,8 @@ impl IcebergReader {
     /// A file's partition values that transforms derive from the columns, unless they are null.
     pub fn derived_values(&self, origin: &IcebergOrigin) -> Option<Vec<DerivedValue>> {
         let spec = self.table.partition_specs().iter().find(|spec| spec.id() == origin.spec_id)?;
-        let (mut fields, partition) = (Vec::from_iter(spec.fields()), origin.partition()?);
+        let mut fields = Vec::from_iter(spec.fields());
+        let partition = origin.partition()?;
         fields.sort_by_key(|field| field.id);
         let values = partition.values().filter(|values| values.len() == fields.len())?;
         let derived = fields.into_iter().zip(values).filter_map(|(field, value)| {

@@ -67,9 +67,12 @@ impl Batches {
 
     /// The row groups to read, and the rows among theirs.
     fn selection(&self) -> (Vec<usize>, RowSelection) {
-        let (mut groups, mut ranges, mut n_rows) = (Vec::new(), Vec::new(), 0);
+        let mut groups = Vec::new();
+        let mut ranges = Vec::new();
+        let mut n_rows = 0;
         for (at, group) in self.groups.iter().enumerate().filter(|(_, group)| !group.is_empty()) {
-            let (before, left_out) = (ranges.len(), group.start - n_rows);
+            let before = ranges.len();
+            let left_out = group.start - n_rows;
             ranges.extend(
                 self.within(group.clone()).map(|rows| rows.start - left_out..rows.end - left_out),
             );
@@ -109,7 +112,9 @@ impl Scan {
 
     /// With no batch wanted yet. `None` if there is just one, or the footer's counts are implausible.
     fn batches(&self) -> Option<Batches> {
-        let (footer, mut groups, mut end) = (self.metadata.metadata(), Vec::new(), 0_usize);
+        let footer = self.metadata.metadata();
+        let mut groups = Vec::new();
+        let mut end = 0_usize;
         for group in footer.row_groups() {
             let start = end;
             end = start.checked_add(group.num_rows().try_into().ok()?)?;
@@ -131,9 +136,11 @@ impl Scan {
             false => self.parquet.with_windows(FILTER_WINDOWS),
         };
         self.mark_candidates(&parquet, roots, filter, &mut batches);
-        let (candidates, mut n_mixed) = (batches.clone(), 0);
+        let candidates = batches.clone();
+        let mut n_mixed = 0;
         self.decode(&parquet, roots, Some(&candidates), &mut |first, rows| {
-            let (n_rows, n_passing) = (rows.num_rows(), filter.count(rows)?);
+            let n_rows = rows.num_rows();
+            let n_passing = filter.count(rows)?;
             batches.wanted[first / batches.len] = n_passing > 0;
             n_mixed = if (1..n_rows).contains(&n_passing) { n_mixed + 1 } else { 0 };
             Ok(n_mixed < MIXED_BATCHES_MAX)
@@ -164,8 +171,8 @@ impl Scan {
                 .with_row_selection_policy(RowSelectionPolicy::Selectors);
         }
         let miscounted = || parquet.explain(&"its footer has a wrong number of rows");
-        let (mut expected, mut first) =
-            (batches.map(|batches| batches.within(0..batches.n_rows())), 0);
+        let mut expected = batches.map(|batches| batches.within(0..batches.n_rows()));
+        let mut first = 0;
         for rows in builder.build().map_err(|error| parquet.explain(&error))? {
             let rows = rows.map_err(|error| parquet.explain(&error))?;
             let rows = calendar.rebase(rows, &mask).map_err(|what| Error::Unsupported { what })?;

@@ -320,7 +320,8 @@ impl Look<'_> {
         {
             return Ok(at_most);
         }
-        let (index, columns) = (&self.survey.deletes, &self.survey.columns);
+        let index = &self.survey.deletes;
+        let columns = &self.survey.columns;
         let rows = self.delete_reader.by_position(self.files, index, columns, target, deletes)?;
         Ok(rows.len())
     }
@@ -362,7 +363,8 @@ pub(super) fn skip_reason(files: &Files, file: &DataFile<'_>) -> Option<SkipReas
 
 impl SurveyedFile {
     pub(super) fn of(entry: &Entry<'_>, scope: Scope, manifest: &Arc<str>, is_due: bool) -> Self {
-        let (file, (spec_id, partition)) = (&entry.file, scope);
+        let file = &entry.file;
+        let (spec_id, partition) = scope;
         Self {
             uri: file.path.into(),
             size: file.size,

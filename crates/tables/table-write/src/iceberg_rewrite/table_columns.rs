@@ -35,8 +35,8 @@ impl TableColumns {
                 ids.or_default().insert(column.id);
             }
         }
-        let (mut current, mut children) =
-            (HashMap::<_, Current>::new(), HashMap::<_, Vec<_>>::new());
+        let mut current = HashMap::<_, Current>::new();
+        let mut children = HashMap::<_, Vec<_>>::new();
         let columns = schema.columns();
         for column in &columns {
             let parent = column.parent.map(|at| columns[at].id);

@@ -170,10 +170,8 @@ impl Destination<'_> {
 
     /// Casts simple values, and proves by casting back that none changed.
     fn convert(&self, array: &ArrayRef, to: &DataType, path: &str) -> Result<ArrayRef, Problem> {
-        let (from, remedy) = (
-            array.data_type(),
-            "use a type that holds every value, with --type for a top-level column",
-        );
+        let from = array.data_type();
+        let remedy = "use a type that holds every value, with --type for a top-level column";
         let strict = CastOptions { safe: false, ..CastOptions::default() };
         let converted = cast_with_options(array, to, &strict).map_err(|error| {
             Problem::new(

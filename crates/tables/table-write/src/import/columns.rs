@@ -112,7 +112,8 @@ impl Kind {
             (Self::Date, one @ (Self::Timestamp | Self::LocalTimestamp))
             | (one @ (Self::Timestamp | Self::LocalTimestamp), Self::Date) => one.clone(),
             (a @ Self::Decimal { .. }, b) | (b, a @ Self::Decimal { .. }) => {
-                let (a, b) = (a.digits()?, b.digits()?);
+                let a = a.digits()?;
+                let b = b.digits()?;
                 let scale = a.1.max(b.1);
                 let precision = Some(a.0.max(b.0) + scale).filter(|p| *p <= DIGITS_MAX)?;
                 Self::Decimal { precision, scale }
@@ -289,7 +290,8 @@ fn kind(data_type: &DataType, path: &str, unsupported: &mut Vec<String>) -> Opti
         DataType::Binary => return Some(Kind::Binary),
         DataType::FixedSizeBinary(length) => return Some(Kind::Fixed(*length)),
         DataType::Decimal128(precision, scale) if *scale >= 0 => {
-            let (precision, scale) = (*precision, scale.unsigned_abs());
+            let precision = *precision;
+            let scale = scale.unsigned_abs();
             return Some(Kind::Decimal { precision, scale });
         }
         DataType::List(element) => return Some(Kind::List(inner(element)?)),

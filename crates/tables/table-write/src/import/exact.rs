@@ -157,7 +157,8 @@ mod tests {
             ("2024-01-31 12:00:00", "timestamptz", "date", None),
             ("2024-01-31", "date", "timestamptz", Some("2024-01-31T00:00:00Z")),
         ] {
-            let (from, to) = (parse_kind(from).unwrap(), parse_kind(to).unwrap());
+            let from = parse_kind(from).unwrap();
+            let to = parse_kind(to).unwrap();
             let values: ArrayRef = Arc::new(StringArray::from(vec![None, Some(value)]));
             let converted = convert(&values, &from, &to).ok();
             assert!(converted.iter().all(|values| values.is_null(0)));

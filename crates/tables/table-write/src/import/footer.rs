@@ -59,7 +59,8 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
     if (0..schema.fields().len()).any(|root| calendar.may_shift(root)) {
         rewrite_reason = Some("its dates are converted from Spark's legacy calendar".to_owned());
     }
-    let (n_rows, declared) = (count_rows(&metadata)?, metadata.file_metadata().num_rows());
+    let n_rows = count_rows(&metadata)?;
+    let declared = metadata.file_metadata().num_rows();
     if n_rows != declared {
         rewrite_reason =
             Some(format!("its footer says {declared} rows but its row groups hold {n_rows}"));
@@ -99,7 +100,8 @@ fn range_index(metadata: &ParquetMetaData, n_rows: i64) -> Option<RangeIndex> {
     let pandas: Value = serde_json::from_str(pandas).ok()?;
     let index = &pandas["index_columns"][0];
     let name = index["name"].as_str().filter(|name| !name.is_empty())?.to_owned();
-    let (start, step) = (index["start"].as_i64()?, index["step"].as_i64()?);
+    let start = index["start"].as_i64()?;
+    let step = index["step"].as_i64()?;
     // The files of a partitioned dataset all repeat the range of the whole, which pandas then ignores too.
     let excess =
         start.checked_add(step.checked_mul(n_rows)?)?.checked_sub(index["stop"].as_i64()?)?;

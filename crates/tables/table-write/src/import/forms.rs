@@ -57,7 +57,8 @@ fn moment() -> DataType {
 /// How a column of simple values is stored, if that is not as tables want it, and the type that it gets then: the next
 /// wider one, or microseconds.
 fn other_form(data_type: &DataType, leaf: &ColumnDescriptor) -> Option<(&'static str, DataType)> {
-    let (physical, converted) = (leaf.physical_type(), leaf.converted_type());
+    let physical = leaf.physical_type();
+    let converted = leaf.converted_type();
     let time = |zone: &Option<_>| match zone {
         Some(_) => moment(),
         None => DataType::Timestamp(TimeUnit::Microsecond, None),

@@ -151,7 +151,8 @@ impl Finder<'_> {
         let mut walk = walk.sort_by_file_name().into_iter();
         while let Some(entry) = walk.next() {
             let entry = entry.map_err(|error| local(folder)(error.into()))?;
-            let (path, name) = (entry.path(), file_name(entry.path()));
+            let path = entry.path();
+            let name = file_name(entry.path());
             let metadata = std::fs::metadata(path).map_err(local(path))?;
             check_not_a_table(path)?;
             if is_bookkeeping(&name) || is_ignored(&name, metadata.is_dir()) {

@@ -109,7 +109,8 @@ impl ObjectInput {
         let selection = Selection::of(&self.key);
         done.is_folder = selection.pattern.is_none();
         let mut tables = BTreeMap::new();
-        let (mut objects, mut after) = (Vec::<ObjectFacts>::new(), Some(String::new()));
+        let mut objects = Vec::<ObjectFacts>::new();
+        let mut after = Some(String::new());
         while let Some(start) = after {
             let request = ListFrom {
                 bucket: &self.bucket,

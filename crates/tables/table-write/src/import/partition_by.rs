@@ -49,7 +49,8 @@ impl PartitionBy {
 
     /// Checks that an existing table is partitioned as the option says, if it was given.
     pub(super) fn check_same(&self, table: &Self) -> Result<(), ImportError> {
-        let (given, found) = (self.to_string(), table.to_string());
+        let given = self.to_string();
+        let found = table.to_string();
         if self.0.is_empty() || fold_case(&given) == fold_case(&found) {
             return Ok(());
         }

@@ -94,7 +94,8 @@ pub(super) struct Prepared {
 impl Preparation {
     /// Stops at the first file that cannot be imported.
     pub(super) fn run(mut self) -> Result<Prepared, ImportError> {
-        let (notes, mut prepared) = (Notes::default(), Prepared::default());
+        let notes = Notes::default();
+        let mut prepared = Prepared::default();
         let done = self.fill(&mut prepared, &notes);
         let is_new = |name: &String, value: &mut String| self.properties.get(name) != Some(&*value);
         prepared.properties.retain(is_new);
@@ -357,7 +358,8 @@ fn convert(
     limit: Option<usize>,
     mut take: impl FnMut(&RecordBatch) -> Result<(), ImportError>,
 ) -> Result<(), ImportError> {
-    let (input, mut n_rows) = (&source.input, 0);
+    let input = &source.input;
+    let mut n_rows = 0;
     source.read(to, limit, &mut |batch| {
         let rows = to.assemble(batch, &input.partitions, n_rows);
         let rows = rows.map_err(|problem| problem.in_file(&input.name))?;

@@ -77,7 +77,8 @@ impl Target {
                 return Err(unrelated(source, "the table"));
             }
         }
-        let (mut target, mut added) = (self.clone(), Vec::new());
+        let mut target = self.clone();
+        let mut added = Vec::new();
         for column in &occurrences(sources, types)? {
             let Some(known) = find_mut(&mut target.columns, column.name) else {
                 target.columns.push(column.as_new(text, types, notes)?);
@@ -128,7 +129,8 @@ impl Target {
             }
         }
         for column in occurrences(sources, types)? {
-            let (name, given) = (column.name, types.get(column.name));
+            let name = column.name;
+            let given = types.get(column.name);
             let Some(&kind) = kinds.get(&fold_case(name)) else {
                 continue;
             };
@@ -311,7 +313,8 @@ fn occurrences<'a>(
     sources: &'a [Source],
     types: &Types,
 ) -> Result<Vec<Occurrences<'a>>, ImportError> {
-    let (mut all, mut index) = (Vec::<Occurrences<'a>>::new(), HashMap::new());
+    let mut all = Vec::<Occurrences<'a>>::new();
+    let mut index = HashMap::new();
     let mut slot = |all: &mut Vec<Occurrences<'a>>, name: &'a str| -> usize {
         *index.entry(fold_case(name)).or_insert_with(|| {
             all.push(Occurrences { name, ..Occurrences::default() });

@@ -40,7 +40,9 @@ pub(super) struct Scanner<'a> {
 impl Scanner<'_> {
     /// Reads the footer of a Parquet file, and all of a text file.
     pub(super) fn scan(&mut self, input: Input) -> Result<Source, ImportError> {
-        let (options, notes, progress) = (self.options, self.notes, self.progress);
+        let options = self.options;
+        let notes = self.notes;
+        let progress = self.progress;
         let content = match input.format {
             InputFormat::Parquet => {
                 progress.add(input.size);
@@ -130,7 +132,8 @@ impl Source {
         limit: Option<usize>,
         sink: Sink<'_>,
     ) -> Result<(), ImportError> {
-        let (input, mut n_rows) = (&self.input, 0);
+        let input = &self.input;
+        let mut n_rows = 0;
         let sink: Sink<'_> = &mut |batch| {
             n_rows += batch.n_rows as u64;
             sink(batch)

@@ -157,7 +157,8 @@ impl Meaning {
             i32::try_from(n.checked_mul(length)?.checked_add(offset)?).ok()
         };
         let first_day = |month: i32| {
-            let (year, month) = (1970 + month.div_euclid(12), month.rem_euclid(12));
+            let year = 1970 + month.div_euclid(12);
+            let month = month.rem_euclid(12);
             let date = NaiveDate::from_ymd_opt(year, month.unsigned_abs() + 1, 1)?;
             Some(Date32Type::from_naive_date(date))
         };

@@ -53,7 +53,8 @@ impl DeltaState {
     /// Requires its data files and deletion vectors. Returns how many are in other buckets, and so were not checked.
     pub async fn require_files(&self, files: &dyn PastFiles) -> Result<u64, Failure> {
         let table = self.snapshot.table.clone().with_locations([String::new()]);
-        let (mut batches, mut n_outside) = (self.reader.files(&self.snapshot).await?, 0);
+        let mut batches = self.reader.files(&self.snapshot).await?;
+        let mut n_outside = 0;
         while let Some(batch) = batches.next().await {
             let mut keys = Vec::new();
             for row in batch?.rows() {
@@ -79,7 +80,8 @@ impl DeltaState {
         known: &HashSet<String>,
         describe: fn(&FileRow<'_>) -> T,
     ) -> Result<Vec<T>, Failure> {
-        let (mut batches, mut found) = (self.reader.files(&self.snapshot).await?, Vec::new());
+        let mut batches = self.reader.files(&self.snapshot).await?;
+        let mut found = Vec::new();
         while let Some(batch) = batches.next().await {
             for row in batch?.rows().filter(|row| !known.contains(&identity(row))) {
                 found.push(describe(&row));
@@ -99,7 +101,8 @@ impl DeltaState {
         drop(live);
         let earlier = HashSet::from_iter(past.files_but(&none, identity).await?);
         let removed = self.files_but(&earlier, remove).await?;
-        let (now, then) = (&self.snapshot, &past.snapshot);
+        let now = &self.snapshot;
+        let then = &past.snapshot;
         let metadata = restored_metadata(&now.metadata, &then.metadata);
         let metadata = (metadata != now.metadata).then(|| metadata_action(&metadata));
         if added.is_empty() && removed.is_empty() && metadata.is_none() {
@@ -167,7 +170,8 @@ fn remove(row: &FileRow<'_>) -> Change {
 }
 
 fn add(row: &FileRow<'_>) -> Value {
-    let (file, partition) = (OldFile::of(row), row.partition_values().map(owned));
+    let file = OldFile::of(row);
+    let partition = row.partition_values().map(owned);
     let mut add = json!({
         "path": file.path,
         "partitionValues": partition.collect::<Partition>(),

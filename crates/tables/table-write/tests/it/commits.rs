@@ -42,7 +42,8 @@ fn import(is_append: bool) -> (Import, TempDir) {
 
 fn import_with(mode: Mode) -> (Import, TempDir) {
     let folder = tempfile::tempdir().unwrap();
-    let (input, scratch) = (folder.path().join("a.csv"), folder.path().join("scratch"));
+    let input = folder.path().join("a.csv");
+    let scratch = folder.path().join("scratch");
     std::fs::write(&input, "n,p\n1,a\n2,b\n").unwrap();
     std::fs::create_dir(&scratch).unwrap();
     let options = ImportOptions {
@@ -121,7 +122,8 @@ async fn a_delta_overwrite_removes_each_file_with_its_deletion_vector() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_only_table_is_not_overwritten() {
-    let (lake, properties) = (Lake::new(), json!({"delta.appendOnly": "true"}));
+    let lake = Lake::new();
+    let properties = json!({"delta.appendOnly": "true"});
     let first = [protocol(), metadata_with(&["p"], properties), add("old", "a", 0, 9)];
     lake.commit(0, &first);
     let (import, _folder) = import_with(Mode::Overwrite);
@@ -226,7 +228,8 @@ impl Table {
                     let key = entry.file.partition().unwrap();
                     let values: Vec<&[u8]> = key.values().unwrap().into_iter().flatten().collect();
                     let partition = String::from_utf8(values.concat()).unwrap();
-                    let (path, row_id) = (entry.file.path, entry.file.first_row_id.unwrap_or(-1));
+                    let path = entry.file.path;
+                    let row_id = entry.file.first_row_id.unwrap_or(-1);
                     files.push(format!("{path} {partition} {} {row_id}", entry.sequence_number));
                 }
             }
@@ -401,7 +404,8 @@ fn new_files_stay_inside_the_table() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_correction_gives_way_to_a_concurrent_commit() {
     for mode in [Mode::Convert, Mode::Undo] {
-        let (lake, table) = (Lake::new(), Table::new(2, false));
+        let lake = Lake::new();
+        let table = Table::new(2, false);
         lake.commit(0, &[protocol(), metadata_with(&[], json!({}))]);
         let (append, _folder) = import(true);
         append.into_delta("t", &lake.table, lake.store.clone()).await.unwrap();
@@ -442,7 +446,8 @@ async fn a_removed_delta_table_leaves_a_table_in_its_folder_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conditional_removal_loses_a_race_with_a_commit_and_needs_no_write() {
     for (fault, expected, n_left) in [(Fault::Raced, "stale", 1), (Fault::Denied, "committed", 0)] {
-        let (lake, (import, _folder)) = (Lake::new(), import(false));
+        let lake = Lake::new();
+        let (import, _folder) = import(false);
         import.into_delta("t", &lake.table, lake.store.clone()).await.unwrap();
         let store = Arc::new(Faulty::new(&lake.store, fault));
         let removed = remove_delta("t", &lake.table, store, &SystemClock::new(), Some("0")).await;

@@ -174,7 +174,8 @@ async fn each_version_takes_over_the_files_of_the_last() {
         let snapshot = lake.reader.open(&lake.table, at).await;
         ConvertedTable::of(&snapshot.unwrap()).unwrap()
     };
-    let (before, after) = (converted(At::Version(0)).await, converted(At::Latest).await);
+    let before = converted(At::Version(0)).await;
+    let after = converted(At::Latest).await;
     assert!(after.follows(&before.name()) && before.name() < after.name());
     let wider = json!([field("n", "long"), field("p", "string"), field("x", "date")]);
     lake.commit(2, &[table(&wider, &["p"], json!({}))]);

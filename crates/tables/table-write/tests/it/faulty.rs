@@ -88,7 +88,8 @@ impl TableStore for Faulty {
         if let Some(stored) = stored {
             self.store.write(bucket, key, stored.into(), mode).await?;
         }
-        let (key, what) = (key.to_owned(), format!("{:?}", self.fault));
+        let key = key.to_owned();
+        let what = format!("{:?}", self.fault);
         Err(match self.fault {
             Fault::Silent | Fault::Lost => StoreError::OutcomeUnknown { what },
             Fault::Late | Fault::Closed | Fault::Raced => StoreError::Exists { key },

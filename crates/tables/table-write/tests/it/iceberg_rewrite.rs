@@ -82,8 +82,8 @@ async fn rewrite(name: &str, bytes_max: u64, columns: &[&str]) -> (usize, Rows) 
     }
     let mut new = Vec::new();
     for (n, files) in partitions.into_values().enumerate() {
-        let (options, folder) =
-            (options(&location, &format!("new-{n}"), bytes_max), folder(&location));
+        let options = options(&location, &format!("new-{n}"), bytes_max);
+        let folder = folder(&location);
         let store = Arc::new(FileIo::new(lake.store.clone()));
         let written = rewrite_files(&lake.reader, &folder, &survey, files.clone(), options, store);
         let written = written.await.unwrap();
@@ -158,7 +158,8 @@ async fn rows_are_sorted_through_temporary_files() {
                 sort_bytes_max,
                 ..options(&location, &format!("new-{sort_bytes_max}"), u64::MAX)
             };
-            let (folder, store) = (folder(&location), Arc::new(FileIo::new(lake.store.clone())));
+            let folder = folder(&location);
+            let store = Arc::new(FileIo::new(lake.store.clone()));
             let all = (0..20).collect();
             let written = rewrite_files(&lake.reader, &folder, &survey, all, options, store);
             let written = written.await.unwrap();
@@ -182,7 +183,8 @@ async fn rows_are_sorted_through_temporary_files() {
 /// Has all files of the table `added` written again together.
 async fn together(lake: &Lake, survey: &Arc<Survey>, bytes_max: u64) -> Rewritten {
     let location = lake.story("added").last().location;
-    let (options, folder) = (options(&location, "new", bytes_max), folder(&location));
+    let options = options(&location, "new", bytes_max);
+    let folder = folder(&location);
     let store = Arc::new(FileIo::new(lake.store.clone()));
     let wanted = (0..survey.files.len()).collect();
     let written = rewrite_files(&lake.reader, &folder, survey, wanted, options, store);

@@ -151,7 +151,8 @@ pub(super) fn followed_id(user: &User) -> &[u8] {
 
 /// The name of the row that an entry has, or will get.
 pub(super) fn name_of(view: &ControlView, found: &LdapUser) -> Result<String, LdapError> {
-    let (name, id) = (ldap_name(&found.dn), found.entry_id.as_slice());
+    let name = ldap_name(&found.dn);
+    let id = found.entry_id.as_slice();
     let holder = view.user(&name)?;
     if id.is_empty() || holder.iter().any(|user| followed_id(user) == id) {
         return Ok(name);

@@ -102,7 +102,8 @@ impl Directory {
         ca_file: Option<&Path>,
         now: TimestampMs,
     ) -> Result<Connection, LdapError> {
-        let (servers, first) = (&self.config.servers, self.preferred.load(Ordering::Relaxed));
+        let servers = &self.config.servers;
+        let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
         for at in (first..servers.len()).chain(0..first) {
             let opening = self.open(self.config.url(&servers[at])?, self.settings(ca_file)?, now);
@@ -227,7 +228,8 @@ impl Connection {
         attributes: Vec<String>,
     ) -> Result<Option<Vec<Entry>>, LdapError> {
         let search = async {
-            let (mut ldap, mut entries) = (self.ldap.clone(), Vec::new());
+            let mut ldap = self.ldap.clone();
+            let mut entries = Vec::new();
             let stream = ldap.streaming_search(base, scope, filter, attributes).await;
             let mut stream = stream.map_err(connection_error)?;
             while let Some(item) = stream.next().await.map_err(connection_error)? {
@@ -285,7 +287,8 @@ impl Connection {
 
     /// Fails if the first few users hide their status. The lookup account may read its own.
     pub(super) async fn check_status_is_shown(&self) -> Result<(), LdapError> {
-        let (filter, attributes) = (self.config.any_user_filter(), [&IDS[..], &STATUS].concat());
+        let filter = self.config.any_user_filter();
+        let attributes = [&IDS[..], &STATUS].concat();
         // Groups have a `sAMAccountName` too, and no status.
         let filter = format!("(&(objectClass=person)(!(objectClass=computer)){filter})");
         for base in &self.config.user_base_dns {
@@ -308,7 +311,8 @@ impl Connection {
     }
 
     pub(super) async fn entry_named(&self, name: &str) -> Result<Option<Entry>, LdapError> {
-        let (filter, mut found) = (fill(&self.config.user_filter, name, ""), BTreeMap::new());
+        let filter = fill(&self.config.user_filter, name, "");
+        let mut found = BTreeMap::new();
         for base in &self.config.user_base_dns {
             for entry in self.search_entries(base, Scope::Subtree, &filter).await? {
                 // Bases may overlap.

@@ -138,7 +138,8 @@ impl LdapConfig {
 
 /// Puts escaped values into a filter. A placeholder inside a value stays text.
 pub(super) fn fill(filter: &str, name: &str, dn: &str) -> String {
-    let (name, dn) = (ldap_escape(name), ldap_escape(dn));
+    let name = ldap_escape(name);
+    let dn = ldap_escape(dn);
     let pieces: Vec<String> = filter.split("%s").map(|piece| piece.replace("%d", &dn)).collect();
     pieces.join(&*name)
 }

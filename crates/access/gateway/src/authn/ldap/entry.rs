@@ -43,7 +43,8 @@ impl Entry {
             let name = String::from_utf8(parts.next()?.expect_primitive()?).ok()?;
             Some((name, parts.next()?.expect_constructed()?))
         };
-        let ((dn, list), mut attributes) = (pair(tag)?, BTreeMap::new());
+        let (dn, list) = pair(tag)?;
+        let mut attributes = BTreeMap::new();
         for attribute in list {
             let (name, values) = pair(attribute)?;
             let value = values.into_iter().filter_map(StructureTag::expect_primitive).min();
@@ -128,7 +129,9 @@ pub(super) fn id_filter(id: &[u8]) -> String {
 fn has_passed(time: &str, now: TimestampMs) -> bool {
     let now = OffsetDateTime::from_unix_timestamp_nanos(i128::from(now.0) * 1_000_000);
     now.is_ok_and(|now| {
-        let (year, month, day) = (now.year(), u8::from(now.month()), now.day());
+        let year = now.year();
+        let month = u8::from(now.month());
+        let day = now.day();
         let (hour, minute, second) = now.to_hms();
         let digits = format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}");
         time.trim_end_matches('Z') <= digits.as_str()

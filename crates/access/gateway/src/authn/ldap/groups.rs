@@ -119,7 +119,8 @@ impl Connection {
         else {
             return Ok(Vec::new());
         };
-        let (filter, mut groups) = (&self.config.group_filter, Vec::new());
+        let filter = &self.config.group_filter;
+        let mut groups = Vec::new();
         if filter.contains(IN_CHAIN) {
             groups = self.search_groups(&fill(filter, &user.username, &primary.dn), among).await?;
         }

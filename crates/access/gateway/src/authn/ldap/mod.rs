@@ -165,7 +165,8 @@ impl Gateway {
         view: &'a ControlView,
     ) -> BoxFuture<'a, Result<Vec<(Group, LdapGroup)>, LdapError>> {
         Box::pin(async move {
-            let (connection, mut found) = (self.connect_to_ldap(view).await?, Vec::new());
+            let connection = self.connect_to_ldap(view).await?;
+            let mut found = Vec::new();
             for group in groups::mapped_groups(view)? {
                 let entry = connection.follow_group(&group).await?;
                 found.push((group, entry));
@@ -186,10 +187,10 @@ impl Gateway {
         with_groups: bool,
     ) -> BoxFuture<'a, Result<Vec<Lookup>, LdapError>> {
         Box::pin(async move {
-            let (connection, mapped) =
-                (self.connect_to_ldap(view).await?, groups::mapped_groups(view)?);
-            let (mapped, mut found) =
-                (with_groups.then_some(mapped.as_slice()), Vec::with_capacity(users.len()));
+            let connection = self.connect_to_ldap(view).await?;
+            let mapped = groups::mapped_groups(view)?;
+            let mapped = with_groups.then_some(mapped.as_slice());
+            let mut found = Vec::with_capacity(users.len());
             // Before and after, or a lookup account that lost its rights would make every user look removed.
             connection.check_user_bases().await?;
             for users in users.chunks(if with_groups { GROUP_SEARCHES_MAX } else { SEARCHES_MAX }) {

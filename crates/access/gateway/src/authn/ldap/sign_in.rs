@@ -77,7 +77,8 @@ impl Gateway {
             if user.is_disabled {
                 return Err(LdapError::InvalidCredentials);
             }
-            let (name, mapped) = (name_of(&view, &user)?, mapped_groups(&view)?);
+            let name = name_of(&view, &user)?;
+            let mapped = mapped_groups(&view)?;
             connection.add_groups((&view, &mapped), &name, &mut user).await?;
             // So the rows don't grow with people who have no use for this store.
             if view.user(&name)?.is_none() && user.groups.is_empty() {

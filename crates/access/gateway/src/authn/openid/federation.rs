@@ -75,7 +75,8 @@ impl Gateway {
     /// The issuer of these policies whose keys have signed a JWT. Any provider can declare another's name as its
     /// `access_token_issuer`, so a signature counts only for the signer's own policies.
     async fn signer<'t>(&self, jwt: &Jwt<'_>, tokens: &'t [Token]) -> Result<&'t str, AuthError> {
-        let (mut tried, mut refusal) = (Vec::new(), None);
+        let mut tried = Vec::new();
+        let mut refusal = None;
         for issuer in
             tokens.iter().flat_map(|token| &token.federation).map(|policy| policy.issuer.as_str())
         {

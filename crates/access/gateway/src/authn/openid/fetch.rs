@@ -87,7 +87,8 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// Finds the discovery document below an issuer's URL, or else at the URL itself. Returns its URL, issuer and keys.
     pub(super) async fn locate(&self, text: &str) -> Result<(String, String, KeySet), FetchError> {
-        let (mut url, exact) = (config_url(text)?, String::from(parse_url(text.trim())?));
+        let mut url = config_url(text)?;
+        let exact = String::from(parse_url(text.trim())?);
         let mut found = self.ask(&url).await;
         let is_absent = |found: &Result<(String, KeySet), FetchError>, at: &str| matches!(found, Err(FetchError::Status { url, .. } | FetchError::Document { url, .. }) if url.as_str() == at);
         if url != exact && is_absent(&found, &url) {

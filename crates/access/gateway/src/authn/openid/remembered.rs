@@ -162,8 +162,10 @@ impl ProviderKeys {
 
     /// Asks a provider, on a task of its own.
     fn ask(&self, provider: KeySource<'_>, known: Arc<Mutex<Known>>) -> Question {
-        let (fetcher, clock) = (self.fetcher.clone(), Arc::clone(&self.clock));
-        let (config_url, issuer) = (provider.config_url.to_owned(), provider.issuer.to_owned());
+        let fetcher = self.fetcher.clone();
+        let clock = Arc::clone(&self.clock);
+        let config_url = provider.config_url.to_owned();
+        let issuer = provider.issuer.to_owned();
         let task = tokio::spawn(async move {
             let answer = fetcher.keys(&config_url, &issuer).await;
             let result = if answer.is_ok() { "ok" } else { "failed" };

@@ -29,7 +29,8 @@ struct Claims {
 
 impl Claims {
     fn bytes(self) -> Vec<u8> {
-        let (key, expires) = (self.signing_key.to_be_bytes(), self.expires.0.to_be_bytes());
+        let key = self.signing_key.to_be_bytes();
+        let expires = self.expires.0.to_be_bytes();
         [&[VERSION][..], &key, self.token.as_bytes(), &expires].concat()
     }
 

@@ -44,7 +44,8 @@ impl Gateway {
     }
 
     async fn scan_tokens(self: Arc<Self>, job: Job) {
-        let (mut logged, mut logged_since) = (HashSet::new(), Instant::now());
+        let mut logged = HashSet::new();
+        let mut logged_since = Instant::now();
         let mut scanned: Option<((u64, u64), Instant)> = None;
         let mut rest = Duration::ZERO;
         loop {
@@ -58,7 +59,8 @@ impl Gateway {
                     (logged, logged_since) = (HashSet::new(), Instant::now());
                 }
                 scanned = Some((revisions, Instant::now()));
-                let (now, mut known) = (view.now(self.clock.wall()), std::mem::take(&mut logged));
+                let now = view.now(self.clock.wall());
+                let mut known = std::mem::take(&mut logged);
                 let task = tokio::task::spawn_blocking(move || {
                     let started = Instant::now();
                     (scan(&view, now, &mut known), known, started.elapsed())
@@ -77,7 +79,8 @@ impl Gateway {
 }
 
 fn scan(view: &ControlView, now: TimestampMs, logged: &mut HashSet<Uuid>) -> Result<(), ReadError> {
-    let (mut expiring, mut after) = (0_u32, None);
+    let mut expiring = 0_u32;
+    let mut after = None;
     loop {
         let page = view.tokens(after, PAGE)?;
         for token in page.iter().filter(|token| expires_soon(view, token, now)) {

@@ -38,7 +38,8 @@ impl TokenUses {
 
 impl Gateway {
     pub(crate) fn note_use(&self, token: Uuid, address: IpAddr) {
-        let (at, address) = (self.clock.wall(), address.to_canonical());
+        let at = self.clock.wall();
+        let address = address.to_canonical();
         let mut pending = self.token_uses.0.lock();
         if pending.len() < PENDING_MAX || pending.contains_key(&token) {
             pending.insert(token, LastUse { at, address });

@@ -122,7 +122,9 @@ pub fn parse_header(headers: &HeaderMap) -> Result<SignatureClaim, AuthError> {
     let text = single(headers, "authorization")?;
     let fields =
         text.strip_prefix(ALGORITHM).ok_or(AuthError::Malformed("unknown authorization scheme"))?;
-    let (mut credential, mut signed, mut signature) = (None, None, None);
+    let mut credential = None;
+    let mut signed = None;
+    let mut signature = None;
     for field in fields.split(',') {
         match field.trim().split_once('=') {
             Some(("Credential", v)) if credential.is_none() => credential = Some(v),
@@ -160,7 +162,11 @@ fn build_claim(
     let mut next = || {
         parts.next().ok_or(AuthError::Malformed("the credential must be ACCESS_KEY/DATE/REGION/SERVICE/aws4_request, with the date of the request"))
     };
-    let (end, service, region, date, access_key) = (next()?, next()?, next()?, next()?, next()?);
+    let end = next()?;
+    let service = next()?;
+    let region = next()?;
+    let date = next()?;
+    let access_key = next()?;
     let is_scope = end == "aws4_request"
         && !access_key.is_empty()
         && amz_date.get(..8) == Some(date)

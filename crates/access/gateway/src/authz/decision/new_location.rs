@@ -59,7 +59,8 @@ impl Request<'_> {
         let Some(warehouse) = warehouse_at(view, bucket)? else {
             return Ok(None);
         };
-        let (path, now) = (format!("s3://{bucket}/{key}"), TimestampMs(self.context.now_ms));
+        let path = format!("s3://{bucket}/{key}");
+        let now = TimestampMs(self.context.now_ms);
         if view.table_replaced_at(warehouse, &path, now)? != Some(table) {
             return Ok(None);
         }
@@ -125,8 +126,8 @@ impl Gateway {
             ..request.context.clone()
         };
         let table = Resource::Table { warehouse: bucket.clone(), uuid };
-        let (warehouse, files) =
-            (Resource::Warehouse(bucket.clone()), Resource::folder(bucket, folder));
+        let warehouse = Resource::Warehouse(bucket.clone());
+        let files = Resource::folder(bucket, folder);
         // What the commit will need.
         for (action, resource, check) in [
             (Action::UpdateTable, &table, Check::Allow),

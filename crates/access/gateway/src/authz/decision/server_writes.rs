@@ -42,7 +42,8 @@ impl Gateway {
         let Some(access) = self.bucket_access(bucket, Freshness::Confirmed).await? else {
             return Ok(());
         };
-        let (action, context) = (request.action.as_str(), request.context.of(request.principal));
+        let action = request.action.as_str();
+        let context = request.context.of(request.principal);
         match access.policy.denies_server(action, &request.resource.arn(), &context) {
             Some(sid) => Err(Denied::because(&format!("statement {sid}"))),
             None => Ok(()),

@@ -130,7 +130,8 @@ pub(super) fn evaluate_policies(
         Holder::NotConsulted | Holder::Nobody => return Ok(Ruling::By(plain)),
         Holder::Table(table) => table,
     };
-    let (arn, of_table) = (table.resource.arn(), table.context(who, context));
+    let arn = table.resource.arn();
+    let of_table = table.context(who, context);
     let to_table = |right: Action| evaluate(policies(), right.as_str(), &arn, &of_table);
     if let Some(table_decision) = on_table.map(to_table) {
         let decides = matches!(
@@ -185,7 +186,8 @@ impl Location {
         let Some(id) = warehouse_at(view, bucket)? else {
             return Ok(Self::Elsewhere);
         };
-        let (warehouse, path) = (bucket.to_owned(), format!("s3://{bucket}/{key}"));
+        let warehouse = bucket.to_owned();
+        let path = format!("s3://{bucket}/{key}");
         let Some(entry) = view.entry_at(id, &path)? else {
             return Ok(Self::Free { warehouse });
         };

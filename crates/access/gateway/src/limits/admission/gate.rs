@@ -214,7 +214,8 @@ impl Gate {
         let own = self.tenants.get(&tenant).copied().unwrap_or_default();
         let n_tenants = self.tenants.len() + usize::from(own.pending == 0);
         let has_share_of = |total: usize| own.pending * n_tenants >= total;
-        let (light_load, max_delay) = (config.light_load(), config.max_delay);
+        let light_load = config.light_load();
+        let max_delay = config.max_delay;
 
         let is_congested = self.link_delay() > max_delay && self.pending > light_load;
         let fills_links = is_congested && has_share_of(self.pending);
@@ -222,7 +223,8 @@ impl Gate {
             return Err(Overload::Network);
         }
 
-        let (limit, running) = (self.limit(now), self.slots.len());
+        let limit = self.limit(now);
+        let running = self.slots.len();
         // Slots can't be taken back, so a tenant below its share borrows one.
         let may_borrow = own.queued == 0 && !has_share_of(limit) && running < 2 * limit;
         let is_next = running < limit && self.next_queued(now).is_none();
@@ -311,7 +313,8 @@ impl Gate {
 
     /// The number of requests in each state, with its label in metrics.
     pub(super) fn counts(&self) -> [(&'static str, usize); 4] {
-        let (queued, running) = (self.queue.len(), self.slots.len());
+        let queued = self.queue.len();
+        let running = self.slots.len();
         [
             ("queued", queued),
             ("running", running),
@@ -386,7 +389,8 @@ impl Gate {
         let Some((tenant_id, state)) = self.requests.get_mut(&id) else {
             return;
         };
-        let (tenant_id, old) = (*tenant_id, std::mem::replace(state, new));
+        let tenant_id = *tenant_id;
+        let old = std::mem::replace(state, new);
         let tenant = self.tenants.entry(tenant_id).or_default();
         match old {
             State::Queued(bytes) => {

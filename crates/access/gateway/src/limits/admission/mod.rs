@@ -143,7 +143,8 @@ impl Admission {
         arrival: Arrival,
     ) -> Option<Ticket> {
         let refuse = |why| class.refusals(why).increment(1);
-        let (gate, arrived) = (Arc::clone(self.gate(class)), Instant::now());
+        let gate = Arc::clone(self.gate(class));
+        let arrived = Instant::now();
         let decided = gate.lock().arrive(tenant, arrival, arrived);
         let (id, turn) = decided.map_err(refuse).ok()?;
         let mut ticket = Ticket {
@@ -180,10 +181,13 @@ impl Admission {
     }
 
     fn tick(&self, class: RequestClass, config: Option<Config>, link_delay: Duration) {
-        let (mut gate, now) = (self.gate(class).lock(), Instant::now());
+        let mut gate = self.gate(class).lock();
+        let now = Instant::now();
         gate.tick(config, link_delay, now);
-        let (limit, counts) = (config.map_or(0, |_| gate.limit(now)), gate.counts());
-        let (link_delay, class) = (gate.link_delay(), class.label());
+        let limit = config.map_or(0, |_| gate.limit(now));
+        let counts = gate.counts();
+        let link_delay = gate.link_delay();
+        let class = class.label();
         drop(gate);
         metrics::gauge!("lakeport_admission_limit", "class" => class).set(limit as f64);
         metrics::gauge!("lakeport_admission_network_delay_seconds", "class" => class)

@@ -87,7 +87,9 @@ impl Conversion {
         let folder = location.join(&format!("{GENERATED_FOLDER}/{version}"))?;
         let written = std::mem::take(&mut *written.0.lock());
         let name = move || {
-            let (mut files, mut data_files, bucket) = (HashMap::new(), Vec::new(), folder.bucket());
+            let mut files = HashMap::new();
+            let mut data_files = Vec::new();
+            let bucket = folder.bucket();
             let find = |uri: &str| {
                 let found = key_in(bucket, uri).and_then(|key| written.get(key));
                 found
@@ -103,7 +105,8 @@ impl Conversion {
             let list = find(snapshot["manifest-list"].as_str().unwrap_or_default())?;
             let mut all = read_listed_manifests(&*list, MANIFESTS_MAX)?;
             for listed in &mut all {
-                let (bytes, manifest) = (find(&listed.manifest.path)?, listed.manifest.clone());
+                let bytes = find(&listed.manifest.path)?;
+                let manifest = listed.manifest.clone();
                 let mut reader = ManifestReader::open(&*bytes, &manifest)?;
                 while let Some(entry) = reader.next_entry()? {
                     data_files.extend(key_in(bucket, entry.file.path).map(name_of));

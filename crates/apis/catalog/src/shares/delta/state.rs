@@ -66,7 +66,8 @@ impl State {
         table: &DeltaTable,
         shared: &SharedTable,
     ) -> Result<Self, Error> {
-        let (location, start_version) = (table.converted_folder()?, shared.start_version);
+        let location = table.converted_folder()?;
+        let start_version = shared.start_version;
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
         let source = source.map_err(|error| unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
@@ -217,7 +218,8 @@ impl State {
         };
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         // A cached conversion must not be served after the log's encryption key was revoked.
-        let (store, commit) = (api.reader.table_store(), self.commit_key(version));
+        let store = api.reader.table_store();
+        let commit = self.commit_key(version);
         let probed = store.read(&self.table.bucket, &commit, Some(0..1)).await;
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
             return Err(unreadable(&error.into()));
@@ -257,7 +259,8 @@ impl State {
     }
 
     fn name_of(&self, api: &CatalogApi) -> NameOfFile {
-        let (names, table) = (Arc::clone(api.gateway.file_names()), self.table.clone());
+        let names = Arc::clone(api.gateway.file_names());
+        let table = self.table.clone();
         Arc::new(move |key: &str| {
             let name = names.name_of(&table.bucket, &table.location, key)?;
             Some(format!("s3://{}/{name}", table.bucket))
@@ -273,7 +276,8 @@ impl State {
         }
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
-        let (store, earlier) = (FileIo::new(Arc::new(store)), self.earlier(api, &bucket).await?);
+        let store = FileIo::new(Arc::new(store));
+        let earlier = self.earlier(api, &bucket).await?;
         let earlier_mapping = earlier.as_ref().and_then(Record::name_mapping).map(str::to_owned);
         let earlier = earlier.as_ref().and_then(Record::manifest_list).map(str::to_owned);
         // The manifests inherit the encryption of their sources: the log and the earlier manifests.

@@ -92,7 +92,8 @@ pub(super) async fn forecast(
     locations: &[Location],
 ) -> Result<Option<String>, Error> {
     const LATER: &str = "locked files of the table are deleted when their locks end";
-    let (mut n_locked, mut n_pages) = (0, 0);
+    let mut n_locked = 0;
+    let mut n_pages = 0;
     for location in locations.iter().filter(|_| bucket.settings.object_lock.is_some()) {
         let mut next = Some(Default::default());
         while let Some((key_marker, version_marker)) = next {

@@ -85,7 +85,8 @@ pub(super) async fn erase(
         None => None,
     };
     let table = loaded.as_ref().map(|loaded| &loaded.metadata);
-    let (folders, mut areas) = (Folders::new(&locations, table), Vec::new());
+    let folders = Folders::new(&locations, table);
+    let mut areas = Vec::new();
     for (recorded, location) in recorded.iter().zip(&locations) {
         let own = recorded.first_commit_order..=purge.last_commit_order;
         let site = Site { location, ..site };
@@ -114,7 +115,8 @@ pub(super) async fn erase(
             Error::new(Kind::NotNow, format!("retained files may remain: {error}"))
         })?;
     }
-    let (files, location) = (erasure.n_spared.into_inner(), &purge.location);
+    let files = erasure.n_spared.into_inner();
+    let location = &purge.location;
     if files > 0 {
         tracing::warn!(files, location, "the purge kept files that another table may use");
     }
@@ -149,7 +151,8 @@ impl Erasure<'_> {
     /// Collects the files that the metadata references. If the data files don't fit in memory, they
     /// are deleted in batches along the way, and their number is returned.
     async fn collect(&self, table: &TableMetadata, named: &mut Named) -> Result<u64, Error> {
-        let (site, mut n_deleted) = (self.site, 0);
+        let site = self.site;
+        let mut n_deleted = 0;
         let print = |path: &str| key_print(site.location, path);
         let earlier = table.metadata_log().iter();
         named.lists.extend(earlier.filter_map(|e| print(&e.file)));

@@ -154,16 +154,19 @@ async fn build_record(
     once: &OnceKey,
     is_retained: bool,
 ) -> Result<Option<NewFile>, Error> {
-    let (api, location) = (&req.api, location_of(table)?);
+    let api = &req.api;
+    let location = location_of(table)?;
     let loaded = api.table(warehouse, table).await?;
     if is_gc_disabled(&loaded.metadata) {
         let table = &table.name;
         tracing::info!(table, "a dropped table keeps its files: gc.enabled is false");
         return Ok(None);
     }
-    let (bucket, id) = (api.bucket(warehouse).await?, id_of("entry", &table.uuid)?);
+    let bucket = api.bucket(warehouse).await?;
+    let id = id_of("entry", &table.uuid)?;
     let arrivals = api.arrivals(&bucket, &location, id).await?;
-    let (mut previous, mut is_registered) = (Vec::new(), false);
+    let mut previous = Vec::new();
+    let mut is_registered = false;
     for owned in owned_locations(table)? {
         is_registered |= api.was_registered(&bucket, &owned, id).await?;
         if owned != location {
@@ -229,7 +232,8 @@ pub(super) async fn begin(
     warehouse: &Warehouse,
     record: &Location,
 ) -> Option<String> {
-    let (api, warehouse) = (Arc::clone(&req.api), warehouse.clone());
+    let api = Arc::clone(&req.api);
+    let warehouse = warehouse.clone();
     let opened = record::open(&api, &warehouse, record.key()).await;
     let (purge, record) = opened
         .inspect_err(|error| tracing::warn!(%error, "a purge failed; maintenance will retry it"))
@@ -255,7 +259,8 @@ pub(super) async fn begin(
 /// Maintenance does this too, but a large table may occupy it until the catalog has forgotten the
 /// request.
 pub(super) fn begin_later(req: &CatalogRequest, warehouse: &Warehouse) {
-    let (api, warehouse) = (Arc::clone(&req.api), warehouse.clone());
+    let api = Arc::clone(&req.api);
+    let warehouse = warehouse.clone();
     tokio::spawn(async move {
         tokio::time::sleep(record::LEFT_ALONE * 2).await;
         if let Err(error) = finish_purges(&api, &warehouse).await {

@@ -101,7 +101,8 @@ pub(super) async fn remove(
     bucket: &BucketHandle,
     record: &Location,
 ) -> Result<(), Error> {
-    let (engine, owner) = (&api.engine, warehouse.row.owner.as_str());
+    let engine = &api.engine;
+    let owner = warehouse.row.owner.as_str();
     let failed = |error: lakeport_object::Error| Error::of_file(&error, &record.url());
     let eraser = Eraser { engine, bucket, owner };
     let n_deleted = eraser.file(record.key(), 0..=u64::MAX).await.map_err(failed)?;
@@ -189,7 +190,8 @@ pub async fn delayed_purges(
     n_max: usize,
 ) -> Result<Vec<DelayedPurge>, Error> {
     let bucket = api.bucket(warehouse).await?;
-    let (mut delayed, mut seen) = (Vec::new(), HashSet::new());
+    let mut delayed = Vec::new();
+    let mut seen = HashSet::new();
     for object in records(api, &bucket).await? {
         if delayed.len() < n_max
             && let Some((mut purge, _)) = read(api, warehouse, &bucket, &object.key).await
@@ -210,7 +212,8 @@ pub async fn delayed_purges(
 }
 
 async fn records(api: &CatalogApi, bucket: &BucketHandle) -> Result<Vec<ObjectInfo>, Error> {
-    let (mut request, mut records) = (list(bucket, RECORDS), Vec::new());
+    let mut request = list(bucket, RECORDS);
+    let mut records = Vec::new();
     loop {
         let page = api.engine.list_objects(&request).await;
         let page = page.map_err(|error| Error::of_file(&error, RECORDS))?;

@@ -26,7 +26,8 @@ impl Read<'_> {
         &self,
         request: &ChangesRequest,
     ) -> Result<(SourceTable, (u64, u64)), Error> {
-        let (api, table) = (self.api, &self.found.table);
+        let api = self.api;
+        let table = &self.found.table;
         api.check_same_table(self.found, request.start).await?;
         // In this order: what is found for a time is never behind the last version.
         let start = match request.start {
@@ -54,7 +55,8 @@ impl Read<'_> {
         };
         self.check_known(&latest, (start, known)).await?;
         if start > latest.version() {
-            let (version, latest) = (start, latest.version());
+            let version = start;
+            let latest = latest.version();
             return self.nothing_yet(TableError::NoSuchVersion { version, latest }).await;
         }
         if end < start {
@@ -140,7 +142,8 @@ impl Read<'_> {
             client: self.client,
         }));
         let view = view.await.map_err(|error| self.found.explain(error))?;
-        let ((protocol, needed), head) = (view.requirements(), view.snapshot());
+        let (protocol, needed) = view.requirements();
+        let head = view.snapshot();
         if request.wanted == ChangesOf::Rows {
             check_column_names(head)?;
         }

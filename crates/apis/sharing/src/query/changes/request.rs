@@ -66,7 +66,8 @@ impl ChangesRequest {
             At::Timestamp(timestamp) => json!({ "timestamp": timestamp }),
         };
         let is_feed = self.wanted == ChangesOf::Rows;
-        let (start, end) = (bound(self.start), bound(self.end));
+        let start = bound(self.start);
+        let end = bound(self.end);
         json!([is_feed, start, end, self.with_metadata, self.with_protocols])
     }
 }

@@ -120,7 +120,8 @@ pub struct Decision {
 /// Decides what to give up and what to readmit. This runs the move planner for each outage that
 /// passes all other checks.
 pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
-    let (map, mut decision) = (facts.map, Decision::default());
+    let map = facts.map;
+    let mut decision = Decision::default();
     let steady = rules.delay.unwrap_or(READMIT_AFTER).min(READMIT_AFTER);
     let returned = facts.timers.returned().filter(|(_, time)| *time >= steady);
     decision.steps = returned.map(|(drive, _)| Step::Readmit(drive)).collect();
@@ -128,7 +129,8 @@ pub fn decide(rules: &Rules, facts: &Facts<'_>) -> Decision {
     let Some(delay) = rules.delay.filter(|_| !is_idle) else {
         return decision;
     };
-    let (outages, rebuilding) = (outages(facts), rebuilding(map));
+    let outages = outages(facts);
+    let rebuilding = rebuilding(map);
     for (&target, &(node, down_for)) in &outages {
         let name = target.name(map);
         let check = || {
@@ -190,7 +192,8 @@ fn drives_of(position: &Position) -> impl Iterator<Item = DriveId> {
 /// Returns the targets that are down and hold shards, each with its node and the shortest downtime
 /// among its drives.
 fn outages(facts: &Facts<'_>) -> BTreeMap<Target, (NodeId, Duration)> {
-    let (map, mut outages) = (facts.map, BTreeMap::new());
+    let map = facts.map;
+    let mut outages = BTreeMap::new();
     let positions = map.placement_groups.values().flat_map(|g| &g.positions);
     let used: BTreeSet<DriveId> = positions.flat_map(drives_of).collect();
     for (id, down_for) in facts.timers.down().filter(|(id, _)| used.contains(id)) {

@@ -103,7 +103,8 @@ fn check_space(facts: &Facts<'_>, all: &[Move], own: &[&Move]) -> Result<(), Ref
     for planned_move in all {
         *incoming.entry(planned_move.to).or_default() += 1;
     }
-    let (mut used, mut n_filled) = (0u128, 0u128);
+    let mut used = 0u128;
+    let mut n_filled = 0u128;
     for space in facts.responding {
         used += u128::from(space.used_bytes);
         n_filled += filled.get(&space.drive).copied().unwrap_or(0) as u128;

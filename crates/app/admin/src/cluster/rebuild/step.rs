@@ -101,7 +101,8 @@ impl Step {
                 format!("{} drive={id} ({name})", self.as_str())
             }
         };
-        let (request_id, time_ms) = (gateway.random().next_u64(), gateway.clock().wall().0);
+        let request_id = gateway.random().next_u64();
+        let time_ms = gateway.clock().wall().0;
         let event = |status: Option<u16>| Event {
             request_id,
             api: Api::Admin,

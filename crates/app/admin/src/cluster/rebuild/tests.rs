@@ -56,7 +56,8 @@ impl Store {
             unbegun_groups: BTreeMap::new(),
             retired_groups: BTreeMap::new(),
         };
-        let (id, name) = (PoolId(1), String::new());
+        let id = PoolId(1);
+        let name = String::new();
         map.pools.insert(id, Pool { id, name });
         for (node_id, zone) in (1..).zip(zones) {
             let row = NodeRow {
@@ -124,7 +125,9 @@ impl Store {
 
     /// Observes the cluster for this many minutes and then decides.
     fn after(&mut self, minutes: u32) -> Decision {
-        let (map, probes, responding) = (&self.map, &self.probes, self.responding());
+        let map = &self.map;
+        let probes = &self.probes;
+        let responding = self.responding();
         self.timers.observe(map, &responding, probes, Duration::ZERO);
         for _ in 0..minutes * 2 {
             self.timers.observe(map, &responding, probes, MINUTE / 2);
@@ -179,7 +182,8 @@ fn add_groups(map: &mut ClusterMap) {
         zone: map.zone_of(drive.node),
         capacity_bytes: 100,
     });
-    let (locations, geometry) = (locations.collect::<Vec<_>>(), Geometry::new(2, 2).unwrap());
+    let locations = locations.collect::<Vec<_>>();
+    let geometry = Geometry::new(2, 2).unwrap();
     let groups = build_groups(&locations, geometry, 1, 24).unwrap();
     for (id, drives) in (0..).map(PlacementGroupId).zip(groups) {
         let previous = None;
@@ -226,7 +230,8 @@ fn nothing_shortens_the_delay() {
     store.set_node(2, NodeState::NodeDown);
     store.waits(20, &[Wait::Delay]);
     // The time during which the leader was suspended counts as one short step.
-    let (responding, hours) = (store.responding(), 600 * MINUTE);
+    let responding = store.responding();
+    let hours = 600 * MINUTE;
     store.timers.observe(&store.map, &responding, &store.probes, hours);
     store.waits(9, &[Wait::Delay]);
     store.takes(1, give_up_node(2));

@@ -47,7 +47,8 @@ impl Timers {
     ) {
         let responding: BTreeSet<DriveId> = responding.iter().map(|space| space.drive).collect();
         let timer = |drive: &Drive| {
-            let (node, responds) = (map.nodes.get(&drive.node)?, responding.contains(&drive.id));
+            let node = map.nodes.get(&drive.node)?;
+            let responds = responding.contains(&drive.id);
             let is_down = match drive.state {
                 _ if drive.is_given_up_automatically() => {
                     (responds && node.is_up()).then_some(false)?

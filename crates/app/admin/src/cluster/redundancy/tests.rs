@@ -49,7 +49,8 @@ fn store(n_nodes: usize, n_drives: u16) -> (ClusterMap, Vec<NodeId>) {
         retired_groups: BTreeMap::new(),
     };
     let chosen = default_geometry(&vec![n_drives; n_nodes]).unwrap();
-    let (geometry, n_voters) = (chosen.geometry, n_voters(n_nodes));
+    let geometry = chosen.geometry;
+    let n_voters = n_voters(n_nodes);
     let all = vec![n_drives.into(); n_nodes];
     let copies = metadata_copies(geometry.parity, chosen.most_per_node.into(), &all, n_voters);
     for n in 0..n_nodes {
@@ -133,7 +134,8 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
             && shards.iter().all(|(k, at)| at.iter().filter(serves).count() >= *k)
     };
     // All sets have the same size. Each is paired with the lowest device that may be added to it.
-    let (mut sets, mut size) = (vec![(0u64, 0)], 0u8);
+    let mut sets = vec![(0u64, 0)];
+    let mut size = 0u8;
     while sets.iter().all(|(set, _)| survives(*set)) {
         let larger =
             |(set, from): (u64, usize)| (from..n_devices).map(move |n| (set | 1 << n, n + 1));
@@ -146,7 +148,8 @@ fn brute_force(map: &ClusterMap, control: &[NodeId]) -> Option<u8> {
 fn change(map: &mut ClusterMap, random: &SeededRandom) {
     let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
     let drive = drive_id(below(map.drives.len()));
-    let (node, state) = (map.drives[&drive].node, map.drives[&drive].state);
+    let node = map.drives[&drive].node;
+    let state = map.drives[&drive].state;
     let mut copies = map.nodes[&node].metadata_copies.clone().unwrap();
     let mut set_state = |state| map.drives.get_mut(&drive).unwrap().state = state;
     match below(7) {

@@ -101,7 +101,8 @@ fn the_report_equals_stopping_each_zone() {
     let mut seen = BTreeSet::new();
     for seed in 0..400 {
         let (map, voters) = random_store(seed);
-        let (mut reads, mut writes) = (true, true);
+        let mut reads = true;
+        let mut writes = true;
         for nodes in map.zones().values() {
             let mut left = map.clone();
             for node in nodes {
@@ -163,7 +164,8 @@ fn reasons_say_what_would_help() {
             assert_eq!(reported, expected, "{report:?}");
             assert!(report.reasons.concat().contains(words), "{report:?}");
         };
-    let (no, yes) = ((false, false), (true, true));
+    let no = (false, false);
+    let yes = (true, true);
     check(&["a", "b", "c"], false, "", yes, "");
     check(&["a", "b", "c"], false, "12+4", no, "expand` changes to 9+6");
     check(&["a", "b", "c", "d"], false, "12+4", (true, false), "changes to 11+5");

@@ -202,13 +202,15 @@ impl Round<'_> {
         &mut self,
         candidates: &mut Candidates,
     ) -> Result<BTreeSet<String>, AdminError> {
-        let (view, share) = (self.view, self.share.id);
+        let view = self.view;
+        let share = self.share.id;
         let volumes = view.volumes_of_schema(share, self.schema, None, usize::MAX)?;
         let mut taken: BTreeSet<String> = volumes.iter().map(|v| fold_name(&v.name)).collect();
         let mut tables = view.tables_of_schema(share, self.schema, None, usize::MAX)?;
         // A table that was added by name is not shared a second time, which could bypass its filters.
         tables.sort_by_key(|table| table.discovered);
-        let (mut leaving, mut bytes) = (Vec::new(), 0);
+        let mut leaving = Vec::new();
+        let mut bytes = 0;
         for table in tables {
             if table.options.view.is_some() {
                 taken.insert(fold_name(&table.name));
@@ -252,7 +254,8 @@ impl Round<'_> {
                         bytes += table.options.encoded_len();
                         self.rows.add(row_of(view, &table, false)?);
                     }
-                    let (schema, table) = (table.schema, table.name);
+                    let schema = table.schema;
+                    let table = table.name;
                     self.command.remove_tables.push(TableName { schema, table });
                     continue;
                 }

@@ -284,8 +284,10 @@ impl ShareDiscovery {
         let Some(share) = view.share_by_id(share)? else {
             return Ok(true);
         };
-        let (mut command, mut is_done) = (UpdateShare::default(), true);
-        let (began, mut failure) = (Instant::now(), None);
+        let mut command = UpdateShare::default();
+        let mut is_done = true;
+        let began = Instant::now();
+        let mut failure = None;
         let tables = view.tables(share.id, None, usize::MAX)?;
         for table in tables.iter().filter(|table| !is_pinned(table)) {
             let n_replaced = command.remove_tables.len();
@@ -354,7 +356,8 @@ impl ShareDiscovery {
             }
             command.add_tables.push(self.row_of(view, table, successor, retained.as_ref()).await?);
         }
-        let (schema, table) = (table.schema.clone(), table.name.clone());
+        let schema = table.schema.clone();
+        let table = table.name.clone();
         command.remove_tables.push(TableName { schema, table });
         Ok(())
     }
@@ -400,7 +403,8 @@ impl ShareDiscovery {
         retained: Option<&Arc<Head>>,
     ) -> Result<NewTable, AdminError> {
         let PendingSuccessor { table_id: id, version, .. } = found;
-        let (mut terms, mut lineage) = (Terms::of_table(table), lineage::inherited(view, table)?);
+        let mut terms = Terms::of_table(table);
+        let mut lineage = lineage::inherited(view, table)?;
         let options = &mut terms.options;
         if table.restrictions().withholds_columns_or_rows() {
             // A table that returns is bound as it was before.
@@ -432,6 +436,7 @@ impl ShareDiscovery {
 }
 
 fn unreadable(table: &SharedTable, error: &TableError) -> AdminError {
-    let (schema, name) = (&table.schema, &table.name);
+    let schema = &table.schema;
+    let name = &table.name;
     AdminError::unavailable(format!("table '{schema}.{name}' can't be read now: {error}"))
 }

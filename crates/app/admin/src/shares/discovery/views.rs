@@ -121,7 +121,8 @@ impl ShareDiscovery {
         if watched.catalog_revision == revision {
             return Ok(());
         }
-        let (mut is_done, mut failure) = (true, None);
+        let mut is_done = true;
+        let mut failure = None;
         for (share, (_, views)) in &watched.shares {
             if views.iter().all(|one| matches!(changed_entry(&control, &one.0, &one.1), Ok(None))) {
                 continue;
@@ -138,12 +139,14 @@ impl ShareDiscovery {
     /// Updates the views of a share that have changed. `false` if another round has more to do.
     pub(crate) async fn follow_views(&self, share: Uuid) -> Result<bool, AdminError> {
         let control = crate::request::control(&self.gateway, Freshness::Linearizable).await?;
-        let (mut is_done, mut failure) = (true, None);
+        let mut is_done = true;
+        let mut failure = None;
         for table in control.tables(share, None, usize::MAX)? {
             if control.view_state(&table)? != ViewState::Outdated {
                 continue;
             }
-            let (schema, name) = (&table.schema, &table.name);
+            let schema = &table.schema;
+            let name = &table.name;
             // A failure must not hold up the other views.
             match Box::pin(self.follow_view(share, schema, name)).await {
                 Ok(is_committed) => is_done &= is_committed,
@@ -206,7 +209,8 @@ impl ShareDiscovery {
             TableSource::Delta { .. } => None,
         };
         if shared.is_none_or(|(_, shared)| shared.uuid != base.uuid) {
-            let (namespace, name) = (base.levels.join("."), base.name);
+            let namespace = base.levels.join(".");
+            let name = base.name;
             return Err(AdminError::invalid(format!("it reads another table, {namespace}.{name}")));
         }
         let mut view = compare::narrowed(old, view).map_err(AdminError::invalid)?;

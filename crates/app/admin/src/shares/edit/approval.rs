@@ -22,7 +22,8 @@ impl Edit<'_> {
         (table, reviewed): (&SharedTable, Option<u64>),
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
-        let (name, old) = (format!("{}.{}", table.schema, table.name), Terms::of_table(table));
+        let name = format!("{}.{}", table.schema, table.name);
+        let old = Terms::of_table(table);
         if table.options.view.is_none() {
             return Err(AdminError::invalid(format!("'{name}' is not a view")));
         }

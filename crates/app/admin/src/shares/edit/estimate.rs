@@ -35,9 +35,10 @@ impl Edit<'_> {
         if !rewrites_files(options) {
             return;
         }
-        let (copies, began) = (&mut self.copies, Instant::now());
-        let (n_before, left) =
-            (copies.estimate.n_files, ESTIMATING_MAX.saturating_sub(copies.spent));
+        let copies = &mut self.copies;
+        let began = Instant::now();
+        let n_before = copies.estimate.n_files;
+        let left = ESTIMATING_MAX.saturating_sub(copies.spent);
         let count = self.admin.rewriter.estimate_copies(table, options, &mut copies.estimate);
         let counted = timeout(left, count).await;
         copies.is_incomplete |= !matches!(counted, Ok(Ok(())));

@@ -38,8 +38,8 @@ impl Edit<'_> {
                 bound.map_err(|error| explain_rule(source.unreadable(&error), terms))?;
         }
         let check = source.check(rewriter, &self.name, &mut terms.options).await?;
-        let (about, latest) =
-            (format!("table '{}'", check.table), published.unwrap_or(check.version));
+        let about = format!("table '{}'", check.table);
+        let latest = published.unwrap_or(check.version);
         match change.start_version {
             Some(StartVersion::Current) => terms.start_version = latest,
             Some(StartVersion::Number(start)) if start > latest => {
@@ -92,8 +92,8 @@ impl Edit<'_> {
         &self,
         after: &ControlView,
     ) -> Result<(), AdminError> {
-        let (rewriter, before) =
-            (&self.admin.rewriter, self.view.tables(self.id, None, usize::MAX)?);
+        let rewriter = &self.admin.rewriter;
+        let before = self.view.tables(self.id, None, usize::MAX)?;
         for new in after.tables(self.id, None, usize::MAX)? {
             if let Err(error @ TableError::InvalidView { .. }) =
                 rewriter.check_published(after, &new).await
@@ -138,8 +138,8 @@ impl Edit<'_> {
         {
             modes.push(was);
         }
-        let (table, mut found) =
-            (old.cloned().unwrap_or_else(|| self.unsaved(source, terms)), Vec::new());
+        let table = old.cloned().unwrap_or_else(|| self.unsaved(source, terms));
+        let mut found = Vec::new();
         for publishing in modes {
             let table = SharedTable { publishing, ..table.clone() };
             match self.admin.rewriter.head(self.view, &table).await {

@@ -59,7 +59,8 @@ impl Edit<'_> {
         (old, new): (&Terms, &mut Terms),
         (change, addressed): (&TableOptionsView, Addressed),
     ) -> Result<bool, AdminError> {
-        let (rewriter, binding) = (&self.admin.rewriter, &old.options.schema_binding);
+        let rewriter = &self.admin.rewriter;
+        let binding = &old.options.schema_binding;
         if binding.is_empty() || (addressed == Addressed::Itself && !sets_filters(change)) {
             return Ok(false);
         }
@@ -107,7 +108,8 @@ impl Edit<'_> {
             bindings.extend(table.iter().flat_map(lineage::to_remember));
         }
         for schema in self.view.schemas(self.id, None, usize::MAX)? {
-            let (folded, old) = (fold_name(&schema.name), schema.source);
+            let folded = fold_name(&schema.name);
+            let old = schema.source;
             if self.command.remove_schemas.iter().any(|name| fold_name(name) == folded) {
                 continue;
             }

@@ -279,7 +279,8 @@ impl Edit<'_> {
     }
 
     async fn create_mask_key(&self) -> Result<(), AdminError> {
-        let (gateway, mut key) = (&self.admin.gateway, [0; 32]);
+        let gateway = &self.admin.gateway;
+        let mut key = [0; 32];
         gateway.random().fill(&mut key);
         let put = command::Kind::PutSealedSecret(PutSealedSecret {
             name: MASK_KEY.to_owned(),

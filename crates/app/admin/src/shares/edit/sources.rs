@@ -98,8 +98,9 @@ impl Edit<'_> {
         (old, mut new): (&SchemaSource, SchemaSource),
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
-        let (name, was, no_source) =
-            (format!("{schema}.*"), Terms::of_source(old), OwnOptions::default());
+        let name = format!("{schema}.*");
+        let was = Terms::of_source(old);
+        let no_source = OwnOptions::default();
         let mut terms = self.changed_terms(
             (&name, &was),
             (change, Addressed::Itself),
@@ -122,7 +123,9 @@ impl Edit<'_> {
             .await?;
             self.expose(format!("{schema}.*"), &terms);
         }
-        let (mut n_altered, mut refusal, mut unfit) = (0, None, Vec::new());
+        let mut n_altered = 0;
+        let mut refusal = None;
+        let mut unfit = Vec::new();
         let addressed = Addressed::through(old, &new, change);
         if addressed == Addressed::Confirmed {
             self.confirmed.insert(fold_name(schema));

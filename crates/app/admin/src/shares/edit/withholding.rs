@@ -70,8 +70,8 @@ impl Edit<'_> {
         let Some(state) = self.preview()? else {
             return Ok(());
         };
-        let (after, mut rows) =
-            (sources::of_share(&state, self.id)?, Rows::of(self.view, self.id)?);
+        let after = sources::of_share(&state, self.id)?;
+        let mut rows = Rows::of(self.view, self.id)?;
         for row in std::mem::take(&mut self.withheld) {
             if self.is_needed(&state, &after, &row)? {
                 rows.add(row);

@@ -78,7 +78,8 @@ fn base_table(
     warehouse: &str,
     query: &ViewQuery,
 ) -> Result<EntryRow, AdminError> {
-    let (mut names, mut found) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut found = Vec::new();
     for (namespace, name) in &query.tables() {
         let table = named(warehouse, namespace, name);
         if control.iceberg_view(warehouse, namespace, name)?.is_some() {

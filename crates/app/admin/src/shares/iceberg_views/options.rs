@@ -10,7 +10,8 @@ pub(crate) const NAMES_REMEDY: &str =
 
 /// The terms of a table that was added by name, under the same rule and another view.
 pub(crate) fn with_view(mut terms: Terms, view: Option<SharedView>) -> Result<Terms, AdminError> {
-    let (base, rule) = (OwnOptions::default(), terms.options.inherited.clone().unwrap_or_default());
+    let base = OwnOptions::default();
+    let rule = terms.options.inherited.clone().unwrap_or_default();
     terms.own(&base);
     terms.options.view = view;
     terms.derived(&base, &rule)
@@ -38,7 +39,8 @@ pub(crate) fn validate(options: &TableOptions) -> Result<(), AdminError> {
     let hidden = options.masks.keys().chain(&options.excluded_columns);
     let hidden: Vec<String> = hidden.map(|name| name.to_lowercase()).collect();
     for column in &view.columns {
-        let (source, alias) = (column.source.to_lowercase(), column.name.to_lowercase());
+        let source = column.source.to_lowercase();
+        let alias = column.name.to_lowercase();
         // Recipients would read clear values under a name that the owner has masked.
         let is_missed = |field: &str| {
             (field.is_empty() || field.starts_with('.'))
@@ -46,7 +48,8 @@ pub(crate) fn validate(options: &TableOptions) -> Result<(), AdminError> {
                 && !hidden.contains(&format!("{source}{field}"))
         };
         if hidden.iter().filter_map(|name| name.strip_prefix(alias.as_str())).any(is_missed) {
-            let (source, alias) = (&column.source, &column.name);
+            let source = &column.source;
+            let alias = &column.name;
             return Err(AdminError::invalid(format!(
                 "a mask or exclusion names '{alias}', which is the view's name for column '{source}'"
             ))

@@ -113,7 +113,8 @@ pub(crate) fn warnings(
             diagnostics.push(diagnostic);
         }
         if let Some(base) = discovered.get(&own_id(table)) {
-            let (schema, table) = (base.schema.as_str(), base.name.as_str());
+            let schema = base.schema.as_str();
+            let table = base.name.as_str();
             let code = Code::UnrestrictedCopy { schema, table };
             all.push(format!(
                 "{name}: its base table is also shared, as {schema}.{table}. To withhold that, {}",
@@ -153,7 +154,8 @@ pub(crate) fn list_omitted(
             !is_excluded(&source, &view.name) && !shared.iter().any(|all| all.contains(&view.uuid))
         });
         for view in views.into_iter().take(OMITTED_MAX) {
-            let (name, namespace) = (view.name, view.levels.join("."));
+            let name = view.name;
+            let namespace = view.levels.join(".");
             let spec =
                 format!("{}:{name}:iceberg:{}:{namespace}:{name}", schema.name, source.bucket);
             let reason = format!(

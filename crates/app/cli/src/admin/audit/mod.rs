@@ -139,7 +139,8 @@ pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), Client
         Verb::Webhook(WebhookVerb::Set { alias, url, token_file }) => {
             let token = token_file.as_deref().map(read_input).transpose()?;
             let token = token.map(|token| token.trim().to_owned());
-            let (api, webhook) = (context.api(&alias)?, AuditWebhook { url, token });
+            let api = context.api(&alias)?;
+            let webhook = AuditWebhook { url, token };
             api.call(&api::PUT_AUDIT_WEBHOOK, [], &webhook).await?;
             let text = format!(
                 "The webhook is set. `lakeport admin audit status {alias}` shows whether it takes the records."

@@ -31,7 +31,8 @@ pub(super) async fn print_records(
     fetch: impl AsyncFn(u32, Option<String>) -> Result<AuditPage, ClientError>,
 ) -> Result<(), ClientError> {
     let mut left = if limit == 0 { u64::MAX } else { limit };
-    let (mut token, mut warnings) = (None, Vec::new());
+    let mut token = None;
+    let mut warnings = Vec::new();
     loop {
         let size = u32::try_from(left).map_or(AUDIT_PAGE_MAX, |left| left.min(AUDIT_PAGE_MAX));
         let page = fetch(size, token).await?;
@@ -86,7 +87,8 @@ fn change_text(change: &AccessChange) -> String {
         Some(Value::String(text)) => text.clone(),
         Some(other) => other.to_string(),
     };
-    let (old, new) = (fields(&change.before), fields(&change.after));
+    let old = fields(&change.before);
+    let new = fields(&change.after);
     let sign = match (&change.before, &change.after) {
         (None, _) => '+',
         (_, None) => '-',

@@ -93,7 +93,8 @@ impl Opened {
 #[async_trait]
 impl Files for ThroughStore {
     async fn read(&self, id: &BackupId, part: Option<u64>) -> Result<Option<Bytes>, Error> {
-        let (id, number) = (id.to_string(), part.map(|number| number.to_string()));
+        let id = id.to_string();
+        let number = part.map(|number| number.to_string());
         let file = match &number {
             None => self.api.get(&api::GET_BACKUP_MANIFEST, [&id]).await,
             Some(number) => self.api.get(&api::GET_BACKUP_PART, [&id, number]).await,
@@ -131,7 +132,8 @@ pub(super) async fn list(source: Source, context: &Context) -> Result<(), Client
 }
 
 pub(super) async fn verify(args: VerifyArgs, context: &Context) -> Result<(), ClientError> {
-    let (key, source) = (args.key.read()?, args.source.open(context)?);
+    let key = args.key.read()?;
+    let source = args.source.open(context)?;
     let id = match args.id {
         Some(id) => Some(id),
         None => source.list().await?.pop().map(|newest| newest.id),
@@ -144,7 +146,8 @@ pub(super) async fn verify(args: VerifyArgs, context: &Context) -> Result<(), Cl
             verified.map_err(|error| store.failure.lock().take().unwrap_or_else(|| error.into()))?
         }
     };
-    let (objects, size) = (summary.objects, human_bytes(summary.bytes));
+    let objects = summary.objects;
+    let size = human_bytes(summary.bytes);
     let text = format!("Backup {id} is complete and authentic: {objects} object versions, {size}.");
     let summary = Ok(summary);
     context.out.done("BackupVerified", &api::Backup::from(&Listed { id, summary }), &text)

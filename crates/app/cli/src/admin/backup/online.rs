@@ -39,7 +39,8 @@ pub(super) struct ConfigureArgs {
 
 pub(super) async fn configure(args: ConfigureArgs, context: &Context) -> Result<(), ClientError> {
     let api = context.api(&args.alias)?;
-    let (key, s3) = (args.key.read()?, args.s3.read()?);
+    let key = args.key.read()?;
+    let s3 = args.s3.read()?;
     let spec = api::BackupSpec {
         location: args.location,
         recipient: key.recipient().encode().expose().clone(),
@@ -104,12 +105,15 @@ fn status_text(status: &api::BackupStatus) -> String {
     ] {
         let Some(run) = run else { continue };
         let error = run.error.as_ref().map(|error| format!(": {error}"));
-        let (id, node, error) = (&run.id, run.node, error.unwrap_or_default());
+        let id = &run.id;
+        let node = run.node;
+        let error = error.unwrap_or_default();
         lines.push(format!("{label}: {id} on node {node}{error}"));
     }
     lines.extend(coverage_lines(status));
     lines.extend(status.pending_restore.iter().map(|restore| {
-        let (backup, at) = (&restore.backup, local(&restore.restored_at));
+        let backup = &restore.backup;
+        let at = local(&restore.restored_at);
         format!("! Restored from {backup} at {at}. No space is reclaimed and no backup is scheduled until `backup confirm`.")
     }));
     lines.join("\n")
@@ -151,8 +155,14 @@ pub(super) async fn create(api: &Api, context: &Context) -> Result<(), ClientErr
 }
 
 pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientError> {
-    let (mut checked, mut degraded, mut lost, mut unavailable) = (0, 0, 0u64, 0u64);
-    let (mut without_key, mut tables, mut invalid, mut unchecked) = (0u64, 0, 0, 0);
+    let mut checked = 0;
+    let mut degraded = 0;
+    let mut lost = 0u64;
+    let mut unavailable = 0u64;
+    let mut without_key = 0u64;
+    let mut tables = 0;
+    let mut invalid = 0;
+    let mut unchecked = 0;
     let mut request = api::ObjectCheck::default();
     let tables_complete = loop {
         let page = api.call(&api::CHECK_OBJECTS, [], &request).await?;
@@ -165,13 +175,15 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
                 false => (&mut unavailable, "unavailable"),
             };
             *count += 1;
-            let (bucket, version) = (&object.bucket, &object.version_id);
+            let bucket = &object.bucket;
+            let version = &object.version_id;
             let text =
                 || format!("{word}: {bucket}/{} (version {version})", object.key.escape_debug());
             context.out.result("UnreadableObject", object, text)?;
         }
         for object in &page.unreadable_retained {
-            let (bucket, key) = (&object.bucket, object.key.escape_debug());
+            let bucket = &object.bucket;
+            let key = object.key.escape_debug();
             context.out.warning(&format!("a retained version of {bucket}/{key} can't be read"));
         }
         tables += page.tables;

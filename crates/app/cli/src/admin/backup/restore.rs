@@ -159,7 +159,8 @@ fn read_survey(path: &Path) -> Result<Survey, ClientError> {
 }
 
 fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: bool) -> String {
-    let (backup, found) = (&report.backup, &report.findings);
+    let backup = &report.backup;
+    let found = &report.findings;
     let mut lines = vec![
         format!("Backup: {} of {}", backup.id, print_time(TimestampMs(backup.created_ms))),
         format!(

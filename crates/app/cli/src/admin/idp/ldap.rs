@@ -156,12 +156,14 @@ fn parameters(params: &[String]) -> Result<BTreeMap<String, String>, ClientError
 }
 
 async fn add(args: &ChangeArgs, context: &Context) -> Result<(), ClientError> {
-    let (api, parameters) = (context.api(&args.store)?, parameters(&args.params)?);
+    let api = context.api(&args.store)?;
+    let parameters = parameters(&args.params)?;
     put(&api, &LdapSpec { parameters }, Basis::Absent, "added", context).await
 }
 
 async fn update(args: &ChangeArgs, done: &str, context: &Context) -> Result<(), ClientError> {
-    let (api, changed) = (context.api(&args.store)?, parameters(&args.params)?);
+    let api = context.api(&args.store)?;
+    let changed = parameters(&args.params)?;
     let LdapDirectory { mut parameters, revision, .. } = api.get(&api::GET_LDAP, []).await?;
     parameters.extend(changed);
     put(&api, &LdapSpec { parameters }, Basis::of(revision), done, context).await
@@ -186,7 +188,8 @@ async fn change_policies(verb: PolicyVerb, context: &Context) -> Result<(), Clie
         PolicyVerb::Attach(args) => (args.policies.clone(), Vec::new(), args),
         PolicyVerb::Detach(args) => (Vec::new(), args.policies.clone(), args),
     };
-    let (user, group) = (args.user.unwrap_or_default(), args.group.unwrap_or_default());
+    let user = args.user.unwrap_or_default();
+    let group = args.group.unwrap_or_default();
     let change = api::LdapPolicyChange { user, group, attach, detach };
     let held = context.api(&args.alias)?.call(&api::CHANGE_LDAP_POLICIES, [], &change).await?;
     let text = match held.policies.is_empty() {

@@ -59,7 +59,8 @@ fn losses(report: &api::RebuildReport) -> String {
 
 /// Returns once the rebuild has ended, or has an error.
 async fn follow(client: &Api, context: &Context) -> Result<api::ReplicationStatus, ClientError> {
-    let (bar, mut n_failed) = (context.out.bar("{spinner} {human_pos} versions copied", 0), 0);
+    let bar = context.out.bar("{spinner} {human_pos} versions copied", 0);
+    let mut n_failed = 0;
     loop {
         tokio::time::sleep(POLL_EVERY).await;
         let status = match client.get(&api::GET_REPLICATION, []).await {

@@ -108,7 +108,8 @@ impl DiscardArgs {
         if !self.dry_run && !self.discard_changes {
             return Ok(());
         }
-        let (client, mut n_changes) = (replica.api(context)?, 0);
+        let client = replica.api(context)?;
+        let mut n_changes = 0;
         let mut query =
             api::DiscardQuery { replica: new, cursor: None, stop_writes: !self.dry_run };
         loop {
@@ -195,9 +196,11 @@ async fn add(args: AddArgs, context: &Context) -> Result<(), ClientError> {
 }
 
 async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), ClientError> {
-    let (client, mut check) = (replica.api(context)?, api::ReplicaCheck { cursor: None, data });
-    let (bar, mut versions, mut differences) =
-        (context.out.bar("{spinner} {human_pos} versions compared", 0), 0, 0);
+    let client = replica.api(context)?;
+    let mut check = api::ReplicaCheck { cursor: None, data };
+    let bar = context.out.bar("{spinner} {human_pos} versions compared", 0);
+    let mut versions = 0;
+    let mut differences = 0;
     loop {
         let page = client.call(&api::VERIFY_REPLICA, [&replica.name], &check).await?;
         (versions, differences, check.cursor) =
@@ -242,7 +245,8 @@ async fn switch_over(
     yes: bool,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let (client, name) = (replica.api(context)?, parse_alias(&replica.alias)?);
+    let client = replica.api(context)?;
+    let name = parse_alias(&replica.alias)?;
     let spec = api::SwitchoverSpec { endpoint: endpoint.unwrap_or(alias_of(&name)?.url), name };
     if !yes {
         confirm(

@@ -32,10 +32,8 @@ impl Board {
         key: &str,
         time: Duration,
     ) -> Result<T, ClientError> {
-        let (get, deadline) = (
-            Request::new(reqwest::Method::GET, &format!("{}/{key}", self.bucket)),
-            Instant::now() + time,
-        );
+        let get = Request::new(reqwest::Method::GET, &format!("{}/{key}", self.bucket));
+        let deadline = Instant::now() + time;
         loop {
             match self.s3.send(&get).await {
                 Err(error) if error.code() == "NoSuchKey" && Instant::now() < deadline => {

@@ -85,26 +85,30 @@ fn link_bytes_per_second() -> Option<f64> {
 
 impl Work {
     pub(super) async fn run(&self, nodes: &Nodes) -> Outcome {
-        let (operation, size, repeats) =
-            (self.operation, self.size, self.operation == Operation::LaterSharedReads);
+        let operation = self.operation;
+        let size = self.size;
+        let repeats = self.operation == Operation::LaterSharedReads;
         let mut body =
             vec![
                 0;
                 if operation == Operation::Put { usize::try_from(size).unwrap_or(0) } else { 0 }
             ];
         SystemRandom.fill(&mut body);
-        let (body, mut running, mut outcome) =
-            (Bytes::from(body), JoinSet::new(), Outcome::default());
+        let body = Bytes::from(body);
+        let mut running = JoinSet::new();
+        let mut outcome = Outcome::default();
         let mut tasks =
             self.tasks.iter().cycle().take(if repeats { REQUESTS_MAX } else { self.tasks.len() });
-        let (began, cpu_before) = (Instant::now(), cpu_time());
+        let began = Instant::now();
+        let cpu_before = cpu_time();
         loop {
             while running.len() < self.concurrency.into()
                 && began.elapsed() < self.duration
                 && let Some(task) = tasks.next().cloned()
             {
-                let (store, body, deadline) =
-                    (nodes.store_of(task.node), body.clone(), began + self.duration + GRACE);
+                let store = nodes.store_of(task.node);
+                let body = body.clone();
+                let deadline = began + self.duration + GRACE;
                 running.spawn(async move {
                     let sent_at = Instant::now();
                     let done =
@@ -130,10 +134,8 @@ impl Work {
                 }
             }
         }
-        let (seconds, n_cpus) = (
-            began.elapsed().as_secs_f64().max(1e-6),
-            std::thread::available_parallelism().map_or(1, usize::from),
-        );
+        let seconds = began.elapsed().as_secs_f64().max(1e-6);
+        let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let rate = outcome.requests.len() as f64 * size as f64 / seconds;
         let cpu_share = (cpu_time() - cpu_before).as_secs_f64() / seconds / n_cpus as f64;
         Outcome {

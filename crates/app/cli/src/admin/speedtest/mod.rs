@@ -118,8 +118,8 @@ async fn until_signal<T>(
     work: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let listen = |kind| signal(kind).map_err(|error| ClientError::local("signals", error));
-    let (mut terminated, mut hung_up) =
-        (listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
+    let mut terminated = listen(SignalKind::terminate())?;
+    let mut hung_up = listen(SignalKind::hangup())?;
     tokio::select! {
         done = work => return done,
         _ = tokio::signal::ctrl_c() => {}
@@ -131,7 +131,8 @@ async fn until_signal<T>(
 
 impl Test<'_> {
     async fn measure(&self, nodes: &Nodes, n_objects: u64) -> Result<Report, ClientError> {
-        let (args, bucket) = (self.args, self.board.bucket.as_str());
+        let args = self.args;
+        let bucket = self.board.bucket.as_str();
         self.board.s3.create_bucket(bucket).await?;
         // Otherwise it would get the default window of shared buckets, and keep the objects.
         self.api
@@ -142,7 +143,8 @@ impl Test<'_> {
         let tasks = (0..n_objects)
             .zip(ids)
             .map(|(n, node)| Task { node, url: format!("/{bucket}/t/{n}.parquet") });
-        let (mut phases, first) = (Vec::new(), nodes.sample().await);
+        let mut phases = Vec::new();
+        let first = nodes.sample().await;
         let mut run = async |operation: Operation, tasks: Vec<Task>| {
             self.context.out.note(&format!("Measuring: {operation}"));
             let work = Work {
@@ -177,7 +179,8 @@ impl Test<'_> {
 
     /// Shares objects as the files of a Delta table, and returns their URLs with their holders.
     async fn share(&self, objects: &[Task]) -> Result<Vec<Task>, ClientError> {
-        let (Board { s3, bucket }, size) = (&self.board, self.args.size);
+        let Board { s3, bucket } = &self.board;
+        let size = self.args.size;
         let schema = json!({ "type": "struct", "fields": [{ "name": "n", "type": "long", "nullable": true, "metadata": {} }] });
         let metadata = json!({ "id": bucket, "format": { "provider": "parquet", "options": {} }, "schemaString": schema.to_string(),
                                "partitionColumns": [], "configuration": {} });
@@ -215,7 +218,8 @@ impl Test<'_> {
             )
             .await?
             .token;
-        let (store, url) = (s3.store(), s3.store().url());
+        let store = s3.store();
+        let url = s3.store().url();
         let query = store
             .client()
             .post(format!("{url}_delta-sharing/v1/shares/{bucket}/schemas/s/tables/t/query"));

@@ -84,7 +84,8 @@ impl Nodes {
             if metrics(&direct).await.is_some() {
                 return Ok(Node { id: node.id, store: direct, is_direct: true });
             }
-            let (id, url) = (node.id, direct.url());
+            let id = node.id;
+            let url = direct.url();
             context.out.warning(&format!("can't read the metrics of node {id} at {url}: it is used through the alias, and its CPU and drives are not measured"));
             Ok(Node { id, store: at(&own.alias().url)?, is_direct: false })
         });

@@ -90,8 +90,9 @@ impl Phase {
         let most = |of: fn(&Outcome) -> f64| outcomes.iter().map(of).fold(0.0, f64::max);
         let mut times: Vec<f64> = requests().map(|(_, ms)| ms).collect();
         times.sort_by(f64::total_cmp);
-        let (bytes, seconds, client_cpu_share) =
-            (times.len() as f64 * work.size as f64, most(|of| of.seconds), most(|of| of.cpu_share));
+        let bytes = times.len() as f64 * work.size as f64;
+        let seconds = most(|of| of.seconds);
+        let client_cpu_share = most(|of| of.cpu_share);
         // More than its link can carry has gone over loopback.
         let fills_link =
             outcomes.iter().any(|of| (CLIENT_SHARE_MAX..=1.0).contains(&of.link_share));
@@ -166,8 +167,8 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let headings =
             ["PHASE", "MB/S", "OBJECTS/S", "P50 MS", "P99 MS", "CPU S/GB", "FAILED", "LIMIT"];
-        let (size, at_once) =
-            (human_bytes(self.object_bytes), u32::from(self.clients) * u32::from(self.concurrency));
+        let size = human_bytes(self.object_bytes);
+        let at_once = u32::from(self.clients) * u32::from(self.concurrency);
         let mut lines = vec![
             format!(
                 "Objects of {size}, {at_once} at a time, stored as {}\n",

@@ -307,7 +307,8 @@ fn parse_properties(pairs: &[String]) -> Result<(Properties, HeaderMap), ClientE
         let remedy = format!("write KEY=VALUE with one of header.NAME, {}", PROPERTIES.join(", "));
         ClientError::usage(format!("--source-property: {what}"), remedy)
     };
-    let (mut properties, mut headers) = (Properties::new(), HeaderMap::new());
+    let mut properties = Properties::new();
+    let mut headers = HeaderMap::new();
     for pair in pairs {
         let (key, value) = pair.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE"))?;
         let invalid = || wrong(&format!("'{key}' has an invalid character"));

@@ -135,8 +135,8 @@ impl Target {
     }
 
     pub(crate) async fn load(&self, item: &Item) -> Result<Option<Value>, ClientError> {
-        let (namespace, list) =
-            (item.levels.join(&self.separator), format!("{}s", item.kind.noun()));
+        let namespace = item.levels.join(&self.separator);
+        let list = format!("{}s", item.kind.noun());
         let mut path = vec![self.warehouse.as_str(), "namespaces", &namespace];
         path.extend(item.name.iter().flat_map(|name| [list.as_str(), name]));
         match self.catalog.get(&path, item.load_query()).await {
@@ -147,7 +147,8 @@ impl Target {
 
     /// The access key, secret key and session token that the catalog vends for a table, if it does.
     pub(crate) async fn vended_credentials(&self, item: &Item) -> Option<[String; 3]> {
-        let (namespace, name) = (item.levels.join(&self.separator), item.name.as_deref()?);
+        let namespace = item.levels.join(&self.separator);
+        let name = item.name.as_deref()?;
         let path =
             [self.warehouse.as_str(), "namespaces", &namespace, "tables", name, "credentials"];
         let vended: Value = self.catalog.get(&path, &[]).await.ok()?;
@@ -196,7 +197,8 @@ impl Target {
 
     /// An existing namespace gets the properties that it lacks, and keeps its own.
     async fn plan_namespace(&self, source: &Source, step: &mut Step) -> Result<(), ClientError> {
-        let (theirs, ours) = (source.load(&step.item).await?, self.load(&step.item).await?);
+        let theirs = source.load(&step.item).await?;
+        let ours = self.load(&step.item).await?;
         let mut properties = Map::new();
         for (name, value) in theirs["properties"].as_object().into_iter().flatten() {
             let own = ours.as_ref().and_then(|ours| ours["properties"].get(name));
@@ -223,7 +225,8 @@ impl Target {
     }
 
     async fn plan_entry(&self, source: &Source, step: &mut Step) -> Result<(), ClientError> {
-        let (kind, theirs) = (step.item.kind, source.load(&step.item).await?);
+        let kind = step.item.kind;
+        let theirs = source.load(&step.item).await?;
         let pointer = &*step.pointer.insert(Pointer::of(&theirs, kind)?);
         if !self.holds(&pointer.file) {
             let message =
@@ -269,7 +272,8 @@ impl Target {
         request: &Value,
         pointer: &Pointer,
     ) -> Result<Option<String>, ClientError> {
-        let (mut page, mut warning) = (String::new(), None);
+        let mut page = String::new();
+        let mut warning = None;
         loop {
             let found = self.dry_run(item, request, &page).await?;
             if pointer.has_other_uuid(found["uuid"].as_str())
@@ -341,7 +345,8 @@ pub(crate) fn refuse_overlaps(steps: &mut [Step]) {
     }
     // Outer folders first.
     pointers.sort_by_key(|(_, pointer)| pointer.location.len());
-    let (mut owners, mut pairs) = (HashMap::new(), Vec::new());
+    let mut owners = HashMap::new();
+    let mut pairs = Vec::new();
     for (at, Pointer { location, uuid, .. }) in pointers {
         let own = [Some(location.as_str()), uuid.as_deref()].into_iter().flatten();
         let outer = location.match_indices('/').map(|(end, _)| &location[..end]);

@@ -112,7 +112,8 @@ impl Source {
         selection: &Selection,
         context: &Context,
     ) -> Result<Vec<Item>, ClientError> {
-        let (mut items, mut pending) = (BTreeSet::new(), vec![Vec::new()]);
+        let mut items = BTreeSet::new();
+        let mut pending = vec![Vec::new()];
         let mut unsupported = BTreeSet::new();
         while let Some(levels) = pending.pop() {
             for kind in [Kind::Namespace, Kind::Table, Kind::View] {
@@ -182,7 +183,9 @@ impl Source {
         parent: Option<(&str, &str)>,
         field: &str,
     ) -> Result<Vec<Value>, ClientError> {
-        let (mut all, mut token, mut seen) = (Vec::new(), String::new(), HashSet::new());
+        let mut all = Vec::new();
+        let mut token = String::new();
+        let mut seen = HashSet::new();
         loop {
             let paging = (!token.is_empty()).then_some(("pageToken", token.as_str()));
             let query: Vec<_> = paging.into_iter().chain(parent).collect();

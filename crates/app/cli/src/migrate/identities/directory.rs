@@ -22,7 +22,8 @@ pub(in crate::migrate) struct Directory {
 
 impl Directory {
     pub(in crate::migrate) async fn plan(run: &Migration) -> Result<Self, ClientError> {
-        let (iam, report) = (&run.source.iam, &run.report);
+        let iam = &run.source.iam;
+        let report = &run.report;
         let users = iam.user_policies.keys().chain(iam.external_policies.keys());
         let owners = iam.service_accounts.values().map(|account| &account.parent);
         let mut names = users.chain(owners).chain(iam.group_policies.keys());

@@ -36,7 +36,8 @@ impl Identities {
         target: &Contents,
         directory: Directory,
     ) -> Self {
-        let (iam, report) = (&run.source.iam, &run.report);
+        let iam = &run.source.iam;
+        let report = &run.report;
         let mut planner = Planner {
             run,
             iam,

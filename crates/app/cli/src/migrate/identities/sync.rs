@@ -69,7 +69,8 @@ pub(in crate::migrate) async fn apply(
     run: &Migration,
     plan: &Identities,
 ) -> Result<(), ClientError> {
-    let (api, target) = (&run.target.api, run.target.contents().await?);
+    let api = &run.target.api;
+    let target = run.target.contents().await?;
     let changes = Changes::between(plan, &target);
     for id in &changes.stale_keys {
         optional(api.call(&api::DELETE_ACCESS_KEY, [id], &()).await)?;
@@ -157,7 +158,8 @@ async fn accepts_secret(run: &Migration, id: &str, key: &Key) -> bool {
 }
 
 async fn put_key(run: &Migration, id: &str, key: &Key) -> Result<(), ClientError> {
-    let (api, now) = (&run.target.api, run.target.s3.store().now());
+    let api = &run.target.api;
+    let now = run.target.s3.store().now();
     let spec = api::AccessKeySpec {
         access_key: Some(id.to_owned()),
         secret_key: Some(key.secret.clone()),

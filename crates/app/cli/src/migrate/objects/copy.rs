@@ -47,7 +47,8 @@ async fn copy_bucket(
         if listing.obstacle(&history).is_some() {
             return Ok(());
         }
-        let (path, (stale, missing)) = (listing.path(&history.key), history.changes());
+        let path = listing.path(&history.key);
+        let (stale, missing) = history.changes();
         let result = Box::pin(copier.replace(&path, &stale, missing)).await;
         settle(run, &path, "copying", result).await
     };
@@ -144,7 +145,8 @@ impl<'a> Copier<'a> {
     async fn copy_in_parts(&self, object: Object<'_>) -> Result<(), ClientError> {
         let attributes = Attributes::read(&self.run.source.s3, object).await?;
         let complete = import_request(Method::POST, object)?;
-        let (get, create) = (object.read(Method::GET)?, attributes.add_to(complete.clone())?);
+        let get = object.read(Method::GET)?;
+        let create = attributes.add_to(complete.clone())?;
         let parts =
             Multipart { get, size: object.version.size, path: object.path, create, complete };
         self.transfer.in_parts(parts, &|bytes| self.count(bytes)).await

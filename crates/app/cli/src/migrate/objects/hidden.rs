@@ -90,7 +90,8 @@ impl<'a> Search<'a> {
         }
         self.check_method().await?;
         let outside: Vec<&str> = self.before.as_deref().into_iter().chain(after).collect();
-        let (mut open, mut running) = (vec![&self.batch[..]], FuturesUnordered::new());
+        let mut open = vec![&self.batch[..]];
+        let mut running = FuturesUnordered::new();
         loop {
             while running.len() < REQUESTS_AT_ONCE
                 && let Some(keys) = open.pop()
@@ -181,7 +182,8 @@ impl<'a> Search<'a> {
 }
 
 fn common_prefix(keys: &[Listed]) -> &str {
-    let (first, last) = (&keys[0].key, &keys[keys.len() - 1].key);
+    let first = &keys[0].key;
+    let last = &keys[keys.len() - 1].key;
     let same = first.bytes().zip(last.bytes()).take_while(|(a, b)| a == b).count();
     &first[..first.floor_char_boundary(same)]
 }
@@ -221,7 +223,8 @@ mod tests {
     fn globs(keys: &str, bytes: u64, outside: &[&str]) -> Vec<String> {
         let keys: Vec<_> =
             keys.split(' ').map(|key| Listed { key: key.to_owned(), bytes }).collect();
-        let (mut open, mut globs) = (vec![&keys[..]], Vec::new());
+        let mut open = vec![&keys[..]];
+        let mut globs = Vec::new();
         while let Some(keys) = open.pop() {
             match glob_below(keys, outside) {
                 Some(glob) => globs.insert(0, glob.replace("/*?**/xl.meta", "")),

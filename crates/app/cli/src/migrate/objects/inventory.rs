@@ -144,7 +144,8 @@ pub(in crate::migrate) async fn is_all_imported(
     run: &Migration,
     listing: &Listing,
 ) -> Result<bool, ClientError> {
-    let (mut histories, mut has_versions) = (listing.histories(run), false);
+    let mut histories = listing.histories(run);
+    let mut has_versions = false;
     while let Some(history) = histories.try_next().await? {
         if check_imported(listing, &history).is_err() {
             return Ok(false);

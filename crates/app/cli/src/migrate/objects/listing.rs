@@ -120,7 +120,8 @@ impl History {
     /// The target's versions to remove, and the source's to copy after that. A copy always becomes the newest version,
     /// so what follows a gap is copied again.
     pub(super) fn changes(&self) -> (Vec<&Version>, &[Version]) {
-        let (mut stale, mut n_kept) = (Vec::new(), 0);
+        let mut stale = Vec::new();
+        let mut n_kept = 0;
         for version in &self.target {
             match self.source.get(n_kept) {
                 Some(wanted) if identity(wanted) == identity(version) => n_kept += 1,

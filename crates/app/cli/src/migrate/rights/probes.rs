@@ -129,7 +129,8 @@ impl Probes {
             let prefix = pattern.split(['*', '?']).next().unwrap_or_default();
             let list =
                 || get().query("prefix", prefix).query("delimiter", "/").query("max-keys", "1");
-            let (folder, path) = (format!("{name}/{prefix}"), format!("{name}/{key}"));
+            let folder = format!("{name}/{prefix}");
+            let path = format!("{name}/{key}");
             probes.push(probe("ListObjects", &folder, list().query("list-type", "2")));
             probes.push(probe(LIST_VERSIONS, &folder, list().query("versions", "")));
             probes.extend(reads(&path, NO_VERSION));
@@ -141,7 +142,8 @@ impl Probes {
     }
 
     fn writes(&self, path: &str) -> Result<Vec<Probe>, ClientError> {
-        let (put, delete) = (write(Method::PUT, path)?, write(Method::DELETE, path)?);
+        let put = write(Method::PUT, path)?;
+        let delete = write(Method::DELETE, path)?;
         let part = put.clone().query("partNumber", "1").query("uploadId", INVALID);
         let of_version = |part| put.clone().query(part, "").query("versionId", INVALID);
         let mut requests = vec![

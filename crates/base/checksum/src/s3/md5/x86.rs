@@ -96,7 +96,9 @@ unsafe fn transposed(lanes: &[&[Block]; LANES], block: usize, at: usize) -> [__m
         for (row, lane) in rows.iter_mut().zip(lanes) {
             *row = _mm256_loadu_si256(lane[block][at..at + 32].as_ptr().cast());
         }
-        let (mut pairs, mut quads, mut words) = (rows, rows, rows);
+        let mut pairs = rows;
+        let mut quads = rows;
+        let mut words = rows;
         for i in [0, 2, 4, 6] {
             pairs[i] = _mm256_unpacklo_epi32(rows[i], rows[i + 1]);
             pairs[i + 1] = _mm256_unpackhi_epi32(rows[i], rows[i + 1]);

@@ -251,7 +251,8 @@ fn writers_never_notice_copies_that_come_and_go() {
     let stop = std::sync::atomic::AtomicBool::new(false);
     let written: Vec<u32> = std::thread::scope(|scope| {
         let write = |thread: u8| {
-            let (kv, stop) = (&kv, &stop);
+            let kv = &kv;
+            let stop = &stop;
             move || {
                 let mut n = 0_u32;
                 while !stop.load(std::sync::atomic::Ordering::Relaxed) || n < 50 {

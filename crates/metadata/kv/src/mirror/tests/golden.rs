@@ -35,7 +35,8 @@ fn rows() {
 
 #[test]
 fn touched_row() {
-    let (raft, index) = (Family("raft-log"), Family("index"));
+    let raft = Family("raft-log");
+    let index = Family("index");
     let mut batch = WriteBatch::new();
     batch.put(raft, "entry 1", "value");
     batch.delete(index, "object");

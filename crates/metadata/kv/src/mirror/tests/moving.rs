@@ -21,7 +21,8 @@ fn write(kv: &MirroredKv, n: u8) -> Result<(), Error> {
 
 /// Moves the only copy from disk 0 to disks 1 and 2, and counts the writes acknowledged on the way.
 fn move_away(world: &World, acked: &mut u8) -> Result<(), Error> {
-    let (kv, locations) = (open(world, 1)?, world.locations());
+    let kv = open(world, 1)?;
+    let locations = world.locations();
     for (location, is_wanted) in [(0, true), (1, true), (0, false), (2, true)] {
         kv.set_location(locations[location].clone(), is_wanted)?;
         kv.maintain()?;
@@ -55,7 +56,8 @@ fn a_move_loses_nothing_wherever_the_power_is_cut() {
 #[test]
 fn the_last_copy_is_never_retired() {
     let world = World::new(2, None);
-    let (kv, locations) = (open(&world, 2).unwrap(), world.locations());
+    let kv = open(&world, 2).unwrap();
+    let locations = world.locations();
     for location in locations {
         kv.set_location(location, false).unwrap();
     }
@@ -65,7 +67,8 @@ fn the_last_copy_is_never_retired() {
 
 #[test]
 fn a_copy_of_another_store_is_not_deleted() {
-    let (world, other) = (World::new(2, None), World::new(1, None));
+    let world = World::new(2, None);
+    let other = World::new(1, None);
     drop(open(&other, 1).unwrap());
     world.disks[1].take_from(&other.disks[0]);
     let kv = open(&world, 1).unwrap();

@@ -59,7 +59,8 @@ impl Node {
             random: Arc::new(SeededRandom::new(OPENS.fetch_add(1, Ordering::Relaxed))),
             ..MirrorOptions::default()
         };
-        let (locations, witnesses) = (self.world.locations(), self.world.witnesses());
+        let locations = self.world.locations();
+        let witnesses = self.world.witnesses();
         let (kv, _) = MirroredKv::open_locations(locations, witnesses, &[F, G], options)?;
         self.kv = Some(kv);
         self.note_live();

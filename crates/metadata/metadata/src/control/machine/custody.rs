@@ -77,7 +77,8 @@ pub(super) fn rejoin_node(change: &mut Change<'_>, command: RejoinNode) -> Appli
         };
         hand_over(change, drive, new.node_id, state)?;
     }
-    let (node_id, revision) = (new.node_id, new.revision);
+    let node_id = new.node_id;
+    let revision = new.revision;
     Ok(OutcomeKind::NodeAdded(NodeAdded { node_id, revision }))
 }
 

@@ -83,7 +83,8 @@ fn resume(
     now: DeltaVersionRow,
 ) -> (u64, Option<u64>, Vec<DeltaVersionRow>) {
     let mut versions = dropped.versions;
-    let (next, last) = (dropped.delta_version + 1, versions.last().cloned().unwrap_or_default());
+    let next = dropped.delta_version + 1;
+    let last = versions.last().cloned().unwrap_or_default();
     let has_snapshot =
         |row: &DeltaVersionRow| last.snapshot_id.is_none() || row.snapshot_id == last.snapshot_id;
     let has_schema = |row: &DeltaVersionRow| row.schema_id >= last.schema_id;

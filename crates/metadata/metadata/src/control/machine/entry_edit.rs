@@ -130,7 +130,8 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
     fn recover(&mut self, named: EntryRow, recover: RecoverEntry) -> Result<EntryRow, Stop> {
         let was = recover.entry.filter(|was| was.kind == named.kind);
         let was = was.ok_or_else(|| check::invalid("the table or view to recover is missing"))?;
-        let (uuid, facts) = (was.uuid.clone(), was.facts.clone());
+        let uuid = was.uuid.clone();
+        let facts = was.facts.clone();
         self.recreate(named, was, CreateEntry { uuid, facts, history: recover.history })
     }
 

@@ -22,7 +22,8 @@ struct Difference<'a> {
 }
 
 pub(super) fn of(before: &dyn Rows, changes: &Changes) -> Result<Vec<ControlEvent>, ReadError> {
-    let (rows, mut events) = (Difference { before, changes }, Vec::new());
+    let rows = Difference { before, changes };
+    let mut events = Vec::new();
     // By warehouse and UUID, which joins the two rows of a rename.
     let mut entries: BTreeMap<_, Pair<EntryRow>> = BTreeMap::new();
     for (row_key, _) in changes {

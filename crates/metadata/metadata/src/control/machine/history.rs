@@ -117,7 +117,8 @@ pub(super) fn is_promised(
     entry: Uuid,
     (version, superseded_ms): (u64, u64),
 ) -> Result<bool, Stop> {
-    let (links, now_ms) = (key::uuid(key::SHARED_ENTRY, entry), change.now_ms());
+    let links = key::uuid(key::SHARED_ENTRY, entry);
+    let now_ms = change.now_ms();
     for id in scan_uuids(change.rows(), "shared entry", &links, None, usize::MAX)? {
         let Some((_, table)) = find(change, id)? else {
             continue;

@@ -37,7 +37,8 @@ pub(super) fn add(change: &mut Change<'_>, command: AddIndexGroups) -> Applied {
 /// Opens an index group for new buckets, or closes it. One that is forming may also be abandoned: it never held anything.
 pub(super) fn set_state(change: &mut Change<'_>, command: &SetIndexGroupState) -> Applied {
     use IndexGroupState::{IndexGroupAbandoned, IndexGroupForming, Unspecified};
-    let (id, missing) = (command.index_group, Reason::NoSuchIndexGroup);
+    let id = command.index_group;
+    let missing = Reason::NoSuchIndexGroup;
     let key = key::number32(key::INDEX_GROUP, id);
     let mut group: IndexGroupRow = change.get("index group", &key, missing, id)?;
     let basis = command.based_on.as_ref();

@@ -29,7 +29,8 @@ pub(super) fn add_node(change: &mut Change<'_>, command: AddNode) -> Applied {
         drive.node_id = row.node_id;
         super::drives::put_new_drive(change, drive, DriveState::DriveOk)?;
     }
-    let (node_id, revision) = (row.node_id, row.revision);
+    let node_id = row.node_id;
+    let revision = row.revision;
     Ok(OutcomeKind::NodeAdded(NodeAdded { node_id, revision }))
 }
 

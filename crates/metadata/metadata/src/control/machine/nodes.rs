@@ -63,7 +63,8 @@ pub(super) fn start_incarnation(change: &mut Change<'_>, command: StartIncarnati
 pub(super) fn set_node_state(change: &mut Change<'_>, command: &SetNodeState) -> Applied {
     let mut row = get_node(change, command.node_id)?;
     check_basis(command.based_on.as_ref(), Some(row.revision), "the node")?;
-    let (from, to) = (row.state(), command.state());
+    let from = row.state();
+    let to = command.state();
     if to == NodeState::Unspecified {
         return Err(check::invalid("the new state is missing"));
     }

@@ -23,7 +23,9 @@ pub(super) fn record(
     counters: &Counters,
     changes: &mut Changes,
 ) -> Result<(), ReadError> {
-    let (now_ms, mut added, mut bytes) = (counters.last_stamp_ms, Changes::new(), 0);
+    let now_ms = counters.last_stamp_ms;
+    let mut added = Changes::new();
+    let mut bytes = 0;
     for (n, (row_key, new)) in (0u32..).zip(changes.iter()) {
         if !matches!(row_key[0], key::WAREHOUSE | key::NAMESPACE | key::ENTRY) {
             continue;
@@ -52,7 +54,8 @@ pub(super) fn record(
 }
 
 fn make_room(before: &dyn Rows, bytes: u64, changes: &mut Changes) -> Result<(), ReadError> {
-    let (log_key, mut after) = (key::single(key::PAST_CATALOG), Bytes::new());
+    let log_key = key::single(key::PAST_CATALOG);
+    let mut after = Bytes::new();
     let mut log: CatalogHistoryRow =
         lookup(before, "catalog history", &log_key)?.unwrap_or_default();
     while log.bytes > 0 && log.bytes + bytes > BYTES_MAX {

@@ -78,7 +78,9 @@ fn begin(
         let detail = format!("bucket {} is being created or deleted", bucket.name);
         return Err(refuse(Reason::BucketBusy, detail));
     }
-    let (start, end, target) = (wanted.start, wanted.end, IndexGroupId(wanted.target));
+    let start = wanted.start;
+    let end = wanted.end;
+    let target = IndexGroupId(wanted.target);
     for bound in [&start, &end] {
         if bound.len() > MAX_KEY_BYTES || bound.contains('\0') {
             return Err(check::invalid("a range starts and ends at an object key"));

@@ -53,8 +53,10 @@ fn keys(row: &RemovedTokenRow, number: u64) -> [Vec<u8>; 3] {
 }
 
 fn next_number(change: &Change<'_>) -> Result<u64, ReadError> {
-    let (first, last) = (order_key(0), order_key(u64::MAX));
-    let (from, to) = (Bound::Included(&first[..]), Bound::Included(&last[..]));
+    let first = order_key(0);
+    let last = order_key(u64::MAX);
+    let from = Bound::Included(&first[..]);
+    let to = Bound::Included(&last[..]);
     let newest = change.rows().scan(from, to, Direction::Reverse).next();
     let Some((key, _)) = newest.transpose()? else {
         return Ok(0);

@@ -15,9 +15,13 @@ use uuid::Uuid;
 const LOST_LOG: &str = "restored";
 
 pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(), Stop> {
-    let (id, schema, name) = (check::id("share", &resume.share_id)?, &resume.schema, &resume.name);
-    let (share_key, schema_key) = (key::uuid(key::SHARE, id), key::schema(id, schema));
-    let (table_key, volume_key) = (key::table(id, schema, name), key::volume(id, schema, name));
+    let id = check::id("share", &resume.share_id)?;
+    let schema = &resume.schema;
+    let name = &resume.name;
+    let share_key = key::uuid(key::SHARE, id);
+    let schema_key = key::schema(id, schema);
+    let table_key = key::table(id, schema, name);
+    let volume_key = key::volume(id, schema, name);
     // What has been removed meanwhile stays removed.
     let Some(mut share) = change.lookup::<ShareRow>("share", &share_key)? else {
         return Ok(());

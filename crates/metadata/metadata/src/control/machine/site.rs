@@ -116,7 +116,8 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
     }
     // A timeline may have advanced since the proposer read the row.
     for lane in [Lane::Access, Lane::Catalog] {
-        let (stored, wanted) = (timeline_of(site, lane).take(), timeline_of(&mut wanted, lane));
+        let stored = timeline_of(site, lane).take();
+        let wanted = timeline_of(&mut wanted, lane);
         if version_of(stored.as_ref()) >= version_of(wanted.as_ref()) {
             *wanted = stored;
         }
@@ -167,7 +168,8 @@ fn staged_prefix(lane: Lane) -> [u8; 2] {
 
 /// Removes staged rows and returns them, with whether that was all.
 fn take_staged(change: &mut Change<'_>, lane: Lane) -> Result<(Vec<ReplicatedRow>, bool), Stop> {
-    let (mut rows, mut bytes) = (Vec::<ReplicatedRow>::new(), 0);
+    let mut rows = Vec::<ReplicatedRow>::new();
+    let mut bytes = 0;
     loop {
         let after = rows.last().map(|row| &row.key[..]);
         let page = scan(change.rows(), &staged_prefix(lane), after, STAGED_PAGE)?;
@@ -186,7 +188,8 @@ fn take_staged(change: &mut Change<'_>, lane: Lane) -> Result<(Vec<ReplicatedRow
 }
 
 fn replicate(change: &mut Change<'_>, site: &mut SiteRow, c: ReplicateRows) -> Result<u64, Stop> {
-    let (lane, wanted) = (c.lane(), c.state.unwrap_or_default());
+    let lane = c.lane();
+    let wanted = c.state.unwrap_or_default();
     let state = in_session(site, lane, wanted.session)?;
     sealing::check_key(change, &c.sealing_key)?;
     if c.rows.iter().any(|row| lane_of(&row.key) != Some(lane)) {
@@ -209,7 +212,8 @@ fn replicate(change: &mut Change<'_>, site: &mut SiteRow, c: ReplicateRows) -> R
         }
     }
     take_counters(&mut change.counters, &primary, lane);
-    let (now_ms, revision) = (change.now_ms(), change.revise_no_area());
+    let now_ms = change.now_ms();
+    let revision = change.revise_no_area();
     let standby = change.counters.standby.get_or_insert_default();
     match lane {
         Lane::Access => standby.heard_ms = if is_all { now_ms } else { 0 },

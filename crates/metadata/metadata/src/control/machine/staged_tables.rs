@@ -16,7 +16,8 @@ pub(super) fn stage(change: &mut Change<'_>, command: &StageTable) -> Applied {
         return Err(check::invalid("the location is too long"));
     }
     let own_key = key::staged_table(warehouse, &command.location);
-    let (mut kept, mut abandoned) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut abandoned = Vec::new();
     for (row_key, value) in scan(change.rows(), &[key::STAGED_TABLE], None, usize::MAX)? {
         let row: StagedTableRow = decode("staged table", &row_key, value)?;
         if row.staged_ms.saturating_add(STAGED_TABLE_KEPT_MS) <= super::clock::trusted_ms(change) {
@@ -31,7 +32,8 @@ pub(super) fn stage(change: &mut Change<'_>, command: &StageTable) -> Applied {
         }
         kept.push((row.staged_ms, row_key));
     }
-    let (revision, staged_ms) = (change.revise_no_area(), change.now_ms());
+    let revision = change.revise_no_area();
+    let staged_ms = change.now_ms();
     for row_key in &abandoned {
         change.delete(row_key);
     }

@@ -44,8 +44,10 @@ impl ControlView {
 
     /// The first table or view of any warehouse whose position is at least `from`, with its position.
     pub fn entry_from(&self, from: &[u8]) -> Result<Option<(Vec<u8>, EntryRow)>, ReadError> {
-        let (from, to) = ([&[key::ENTRY][..], from].concat(), [key::ENTRY + 1]);
-        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let from = [&[key::ENTRY][..], from].concat();
+        let to = [key::ENTRY + 1];
+        let from = Bound::Included(&from[..]);
+        let to = Bound::Excluded(&to[..]);
         let first = self.rows().scan(from, to, Direction::Forward).next().transpose()?;
         first.map(|(key, value)| Ok((key[1..].to_vec(), decode("entry", &key, value)?))).transpose()
     }

@@ -88,12 +88,13 @@ impl ControlView {
 
     /// The first `max` promises, by version, that have neither run out nor lost their reader.
     fn reads<'a>(&self, table: &'a SharedTable, max: usize) -> Result<Vec<&'a Promise>, ReadError> {
-        let (now_ms, window_ms) = (self.clock().running_time().0, self.history_window_ms());
+        let now_ms = self.clock().running_time().0;
+        let window_ms = self.history_window_ms();
         let is_due = |read: &&Promise| {
             has_ranges(table) && read.renewed_ms + window_ms + window_ms / PROMISE_RENEWALS > now_ms
         };
-        let (mut due, mut found) =
-            (Vec::from_iter(table.timeline.promises.iter().filter(is_due)), Vec::new());
+        let mut due = Vec::from_iter(table.timeline.promises.iter().filter(is_due));
+        let mut found = Vec::new();
         due.sort_by_key(|read| read.first_version);
         if !due.is_empty()
             && let Some(shared) = self.table_by_id(table.id)?
@@ -138,7 +139,8 @@ impl ControlView {
 
     /// The published and pending versions of a pinned or delayed table, and optionally the recently superseded ones.
     pub fn held(&self, table: &SharedTable, with_superseded: bool) -> Promised {
-        let (now_ms, window_ms) = (self.clock().running_time().0, self.history_window_ms());
+        let now_ms = self.clock().running_time().0;
+        let window_ms = self.history_window_ms();
         let grace_ms = match (with_superseded, table.history) {
             (false, _) => 0,
             (true, true) => window_ms.min(PUBLISHED_CHANGES_MS),
@@ -178,7 +180,8 @@ impl ControlView {
     ) -> Result<Publications, ReadError> {
         let prefix = key::publications(table.id.as_bytes(), table.timeline.epoch);
         let end = table.timeline.next_version.min(versions.end().saturating_add(1));
-        let (mut rows, mut next) = (Vec::<PublicationRow>::new(), *versions.start());
+        let mut rows = Vec::<PublicationRow>::new();
+        let mut next = *versions.start();
         while next < end {
             let after = next.checked_sub(1).map(u64::to_be_bytes);
             let after = after.as_ref().map(<[u8; 8]>::as_slice);

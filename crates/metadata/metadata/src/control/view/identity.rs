@@ -56,7 +56,8 @@ impl ControlView {
         after: Option<&str>,
         max: usize,
     ) -> Result<Vec<AccessKey>, ReadError> {
-        let (prefix, after) = (key::single(key::ACCESS_KEY), after.map(str::as_bytes));
+        let prefix = key::single(key::ACCESS_KEY);
+        let after = after.map(str::as_bytes);
         self.list::<AccessKeyRow, _>("access key", &prefix, after, max)
     }
 
@@ -97,7 +98,8 @@ impl ControlView {
     /// in name order. A policy or group that is named and not there is [`ReadError::Corrupt`]: a
     /// deny in it must not be lost.
     pub fn policies_of(&self, user: &User) -> Result<Vec<PolicyDocument>, ReadError> {
-        let (mut names, mut denying) = (user.policies.clone(), Vec::new());
+        let mut names = user.policies.clone();
+        let mut denying = Vec::new();
         for name in &user.groups {
             let group = self.group(name)?;
             let group =
@@ -147,7 +149,8 @@ impl ControlView {
 
     /// The identity providers in name order, enabled or not.
     pub fn identity_providers(&self) -> Result<Vec<IdentityProvider>, ReadError> {
-        let (what, prefix) = ("identity provider", key::single(key::IDENTITY_PROVIDER));
+        let what = "identity provider";
+        let prefix = key::single(key::IDENTITY_PROVIDER);
         self.list::<IdentityProviderRow, _>(what, &prefix, None, IDENTITY_PROVIDERS_MAX)
     }
 

@@ -72,7 +72,8 @@ impl ControlView {
             Lane::Access => ([key::SETTING], [key::WAREHOUSE]),
             Lane::Catalog => ([key::WAREHOUSE], [key::CHANGE]),
         };
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         if after >= &end[..] {
             return Ok(found);
         }

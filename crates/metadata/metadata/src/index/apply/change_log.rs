@@ -121,7 +121,8 @@ pub(super) fn record_removal(
     let Some(change) = describe(tx, bucket, key, version) else {
         return Removal::Final;
     };
-    let (order, is_retained) = (tx.next_order(), log(tx).scope() == LogScope::All);
+    let order = tx.next_order();
+    let is_retained = log(tx).scope() == LogScope::All;
     append(tx, order, Change { is_retained, ..change });
     if !is_retained {
         return Removal::Final;
@@ -175,7 +176,8 @@ fn describe(
     key: &str,
     version: &ObjectVersion,
 ) -> Option<Change> {
-    let (kind, log) = (tx.cause.kind, log(tx));
+    let kind = tx.cause.kind;
+    let log = log(tx);
     let rules = bucket.notifications.iter().filter(|rule| {
         rule.matches(kind, key) || (tx.source.is_some() && rule.matches_as_pattern(kind, key))
     });
@@ -215,12 +217,14 @@ fn is_in_scope(scope: LogScope, kind: ChangeKind, key: &str) -> bool {
 
 fn append(tx: &mut Tx<'_, '_>, order: u64, change: Change) {
     log_mut(tx).last += 1;
-    let (number, stamp_ms) = (log(tx).last, tx.stamp_ms);
+    let number = log(tx).last;
+    let stamp_ms = tx.stamp_ms;
     tx.put(keys::change(number), &Change { number, order, stamp_ms, ..change });
 }
 
 pub(super) fn apply(tx: &mut Tx<'_, '_>, c: ChangeLogCommand) -> Step<Outcome> {
-    let (mut cursors, now) = (rows::cursors(tx.rows())?, log(tx));
+    let mut cursors = rows::cursors(tx.rows())?;
+    let now = log(tx);
     match c.kind.ok_or_else(|| Stop::invalid("an empty change log command"))? {
         Kind::Put(mut cursor) => {
             cursors.retain(|known| known.name != cursor.name);

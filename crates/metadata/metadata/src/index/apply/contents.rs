@@ -28,7 +28,8 @@ pub(super) fn of_new(
     let Some(before) = predecessor(tx, bucket, key, current)? else {
         return Ok(Vec::new());
     };
-    let (old, new) = (content_of(&before), content_of(object));
+    let old = content_of(&before);
+    let new = content_of(object);
     let mut contents = if before.contents.is_empty() { vec![old] } else { before.contents };
     let is_same = match old.crc64nvme.zip(new.crc64nvme) {
         Some((old, new)) => old == new,

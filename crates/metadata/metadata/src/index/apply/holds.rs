@@ -160,7 +160,8 @@ pub(super) fn acquire(tx: &mut Tx<'_, '_>, c: AcquireHolds) -> Step<Holds> {
             tx.put_raw(keys::hold(c.holder, c.hold_id, &write.write_id), Bytes::new());
         }
     }
-    let (home, mut gone) = (tx.home.0, Vec::new());
+    let home = tx.home.0;
+    let mut gone = Vec::new();
     for id in c.ids {
         let key = keys::hold(c.holder, c.hold_id, &id);
         if !is_held(tx, &id)? {

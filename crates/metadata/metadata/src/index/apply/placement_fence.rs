@@ -23,7 +23,8 @@ pub(super) fn close(tx: &mut Tx<'_, '_>, c: &PlacementGroups) -> Step<Outcome> {
 }
 
 pub(super) fn raise(tx: &mut Tx<'_, '_>, c: &FencePlacement) -> Step<Outcome> {
-    let (key, row) = (keys::placement_fence(c.placement_group), fence_of(tx, c.placement_group)?);
+    let key = keys::placement_fence(c.placement_group);
+    let row = fence_of(tx, c.placement_group)?;
     if row.group_epoch == CLOSED {
         tx.put(key, &PlacementFence { revision: row.revision + 1, ..row });
     } else if c.group_epoch > row.group_epoch {
@@ -46,7 +47,8 @@ pub(super) fn reopen(tx: &mut Tx<'_, '_>, c: &PlacementFences) -> Step<Outcome> 
 
 /// Refuses a new write that was last checked against a map older than the fence.
 pub(super) fn check(tx: &Tx<'_, '_>, write: &Striped) -> Step<()> {
-    let (group, epoch) = (write.placement_group, write.group_epoch);
+    let group = write.placement_group;
+    let epoch = write.group_epoch;
     let fence = fence_of(tx, group)?.group_epoch;
     if fence == CLOSED {
         let detail =

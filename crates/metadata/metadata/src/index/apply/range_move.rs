@@ -11,7 +11,8 @@ use lakeport_proto::index::{
 };
 
 pub(super) fn step(tx: &mut Tx<'_, '_>, c: MoveStep) -> Step<()> {
-    let (bucket_id, move_id) = (c.bucket_id, c.move_id);
+    let bucket_id = c.bucket_id;
+    let move_id = c.move_id;
     let hosted = match c.kind() {
         MoveStepKind::BeginExport => begin(tx, c, Exporting)?,
         MoveStepKind::BeginImport => begin(tx, c, Importing)?,

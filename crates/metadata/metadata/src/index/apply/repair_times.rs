@@ -47,7 +47,8 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: &RepairTimes) -> Step<Outcome> {
     };
     let mut repair =
         Repair { now: TimestampMs(time.now_ms), found: Repaired::default(), changes: Vec::new() };
-    let (mut n_rows, mut bytes) = (0, 0);
+    let mut n_rows = 0;
+    let mut bytes = 0;
     'tables: for table in TABLES {
         let head = [table];
         if c.from.first().is_some_and(|first| *first > table) {

@@ -48,7 +48,8 @@ pub(super) fn enter_session(tx: &mut Tx<'_, '_>, session: u64) -> Step<()> {
 pub(super) fn bucket(tx: &mut Tx<'_, '_>, c: ReplicateBucket) -> Step<Outcome> {
     enter_session(tx, c.session)?;
     let mut wanted = c.bucket.unwrap_or_default();
-    let (bucket_id, mut settings) = (wanted.bucket_id, wanted.settings.take().unwrap_or_default());
+    let bucket_id = wanted.bucket_id;
+    let mut settings = wanted.settings.take().unwrap_or_default();
     settings.is_counted = true;
     buckets::check_details(&settings)?;
     let mut there = rows::bucket_head(tx.rows(), bucket_id)?;
@@ -127,7 +128,8 @@ pub(super) fn put(
     key: &str,
     mut object: ObjectVersion,
 ) -> Step<Committed> {
-    let (order, committed) = (object.commit_order, versions::committed(bucket, &object));
+    let order = object.commit_order;
+    let committed = versions::committed(bucket, &object);
     tx.group.last_order = tx.group.last_order.max(order);
     if object.removed_ms != 0 {
         retained::put_replica(tx, bucket, key, object)?;
@@ -150,7 +152,8 @@ pub(super) fn put(
                 ..object.clone()
             };
             if slot == VersionSlot::Current {
-                let (before, after) = (row.raw(), VersionRow::encode(there.clone()));
+                let before = row.raw();
+                let after = VersionRow::encode(there.clone());
                 let row_key = keys::current(bucket.id, key);
                 contents::update_index(tx, &row_key, Some(&before), Some(&after))?;
             }

@@ -106,7 +106,8 @@ pub(super) fn replace(
     row_key: &[u8],
     version: Option<ObjectVersion>,
 ) -> Step<Option<ObjectVersion>> {
-    let (before, after) = (tx.value(row_key)?, version.map(VersionRow::encode));
+    let before = tx.value(row_key)?;
+    let after = version.map(VersionRow::encode);
     count(tx, row_key, before.as_ref(), after.as_ref())?;
     contents::update_index(tx, row_key, before.as_ref(), after.as_ref())?;
     match after {

@@ -91,8 +91,8 @@ pub(super) fn put(
         }
     }
     if let Some(row) = current.as_ref().filter(|row| tx.keeps_time && !row.is_delete_marker()) {
-        let (old, content) =
-            (row.full()?, |one: &ObjectVersion| (one.size, one.has_crc64nvme, one.crc64nvme));
+        let old = row.full()?;
+        let content = |one: &ObjectVersion| (one.size, one.has_crc64nvme, one.crc64nvme);
         if old.has_crc64nvme && content(&old) == content(&object) {
             object.modified_ms = old.modified_ms;
         }

@@ -141,7 +141,8 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: WindowCommand) -> Step<Outcome> {
     let mut head = buckets::existing(tx, c.bucket_id)?;
     let hosted = hosted::read(tx.rows(), c.bucket_id)?;
     let is_moving = hosted.as_ref().is_some_and(|hosted| hosted.transfer.is_some());
-    let (period_ms, is_closing) = (head.recovery_period_ms(), head.sealed && !head.is_deleted());
+    let period_ms = head.recovery_period_ms();
+    let is_closing = head.sealed && !head.is_deleted();
     let window = head.window.get_or_insert_default();
     match c.kind.ok_or_else(|| Stop::invalid("an empty window command"))? {
         // Only outside a move does the group own all the rows that it has.
@@ -184,7 +185,8 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: WindowCommand) -> Step<Outcome> {
 }
 
 fn trim(tx: &mut Tx<'_, '_>, bucket_id: u64, through_ms: u64) -> Step<Outcome> {
-    let (mut due, mut next) = (Vec::new(), Bytes::new());
+    let mut due = Vec::new();
+    let mut next = Bytes::new();
     for row in scan_prefix(tx.rows(), &keys::of_bucket(table::REMOVAL, bucket_id)) {
         let (key, _) = row?;
         let (row_key, removed_ms) =
@@ -204,7 +206,8 @@ fn trim(tx: &mut Tx<'_, '_>, bucket_id: u64, through_ms: u64) -> Step<Outcome> {
 fn erase(tx: &mut Tx<'_, '_>, bucket_id: u64, c: &EraseRemoved) -> Step<Outcome> {
     let mut prefix = keys::of_bucket(table::RECOVERABLE, bucket_id);
     prefix.extend(c.prefix.bytes().chain(c.is_key.then_some(0)));
-    let (mut due, mut next) = (Vec::new(), Bytes::new());
+    let mut due = Vec::new();
+    let mut next = Bytes::new();
     let from = std::cmp::max(&c.from[..], &prefix[..]);
     for (n_read, row) in scan_from(tx.rows(), from, &prefix).enumerate() {
         let (key, value) = row?;

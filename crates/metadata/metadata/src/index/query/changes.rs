@@ -20,8 +20,10 @@ use prost::Message;
 pub(super) fn read(rows: &dyn Rows, q: ReadChanges) -> Result<AnswerKind, ApplyError> {
     let group = load_group(rows)?;
     let log = group.log.unwrap_or_default();
-    let (after, mut changes) = (q.after.max(log.trimmed), Vec::new());
-    let (mut queued, mut bytes) = (Vec::new(), 0);
+    let after = q.after.max(log.trimmed);
+    let mut changes = Vec::new();
+    let mut queued = Vec::new();
+    let mut bytes = 0;
     if let Some(from) = q.queue {
         queued = queues::read(rows, &from, MAX_PAGE.min(q.max as usize))?;
     } else if after < log.last && q.max > 0 {
@@ -113,7 +115,8 @@ pub(super) fn scan(rows: &dyn Rows, q: &ScanVersions) -> Result<AnswerKind, Appl
     let mut page =
         ScannedVersions { versions: Vec::new(), next: (!end.is_empty()).then(|| name(&end, 0)) };
     let has_older = rows::any_with_prefix(rows, &keys::of_bucket(table::OLDER, q.bucket_id))?;
-    let (mut n_rows, mut bytes) = (0, 0);
+    let mut n_rows = 0;
+    let mut bytes = 0;
     'keys: for row in scan_from(
         rows,
         &keys::current(q.bucket_id, &from.key),

@@ -84,7 +84,8 @@ impl<'q> Page<'q> {
             return Ok(self.page);
         }
         let from = self.grouping.first_after(self.query.after.as_bytes());
-        let (bucket, prefix) = (self.query.bucket_id, self.grouping.prefix);
+        let bucket = self.query.bucket_id;
+        let prefix = self.grouping.prefix;
         let mut cursor = Keys::open(rows, bucket, prefix, &from, self.query.view)?;
         while let Some((key, row)) = cursor.next()? {
             // In a view the versions of the first key alone may spend the budget.

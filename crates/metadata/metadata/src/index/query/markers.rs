@@ -28,7 +28,9 @@ pub(super) struct Markers<'r> {
 
 impl<'r> Markers<'r> {
     pub(super) fn new(rows: &'r dyn Rows, cache: &'r DeletedRanges, bucket_id: u64) -> Self {
-        let (first, last, skipped_to) = (Bytes::new(), Bytes::new(), Vec::new());
+        let first = Bytes::new();
+        let last = Bytes::new();
+        let skipped_to = Vec::new();
         Self {
             rows,
             cache,

@@ -23,7 +23,9 @@ pub(super) fn run(rows: &dyn Rows, q: MeasureRange) -> Result<AnswerKind, ApplyE
         return Ok(missing(Reason::StaleRange));
     }
     let mut size = RangeSize::default();
-    let (mut before, mut stride, mut n_bytes) = (String::new(), 1, 0);
+    let mut before = String::new();
+    let mut stride = 1;
+    let mut n_bytes = 0;
     let head = keys::of_bucket(table::CURRENT, q.bucket_id);
     for (n, row) in scan_from(rows, &keys::current(q.bucket_id, &span.start), &head).enumerate() {
         let (row_key, value) = row?;

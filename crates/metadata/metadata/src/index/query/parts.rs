@@ -163,7 +163,8 @@ fn numbered(rows: &dyn Rows, id: &UploadId, number: u32) -> Result<PartPage, App
     };
     // A row with a smaller number lies before the one wanted, and so does everything up to it. It
     // ends behind `middle`: where it ends at it, the seek has passed it.
-    let (mut low, mut high) = (0, u64::MAX);
+    let mut low = 0;
+    let mut high = u64::MAX;
     while low < high {
         let middle = low + (high - low) / 2;
         match first_from(middle)? {

@@ -127,7 +127,8 @@ impl Rows for Clipped<'_> {
             return self.rows.scan(from, to, dir);
         };
         let head = first.get(..BUCKET_HEAD_LEN).unwrap_or(first);
-        let (start, end) = ([head, self.start].concat(), [head, self.end].concat());
+        let start = [head, self.start].concat();
+        let end = [head, self.end].concat();
         let to = match to {
             _ if self.end.is_empty() => to,
             Bound::Included(last) | Bound::Excluded(last) if last < &end[..] => to,

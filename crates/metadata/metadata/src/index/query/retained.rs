@@ -33,7 +33,8 @@ fn page_of(rows: &dyn Rows, table: u8, q: &ListRetained) -> Result<AnswerKind, A
     let next = (!end.is_empty() && end.starts_with(&q.prefix)).then(|| start_of(&end));
     let mut page = RetainedPage { versions: Vec::new(), next };
     let first = keys::retained(q.bucket_id, &from.key, from.commit_order.wrapping_sub(1));
-    let (prefix, first) = (q.prefix.as_bytes(), &first[BUCKET_HEAD_LEN..]);
+    let prefix = q.prefix.as_bytes();
+    let first = &first[BUCKET_HEAD_LEN..];
     let mut cursor = Cursor::open(rows, table, q.bucket_id, prefix, first)?;
     while let Some((rest, raw)) = cursor.next()? {
         let corrupt = || ApplyError::corrupt_row("version row", &rest);

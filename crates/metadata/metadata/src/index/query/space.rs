@@ -69,7 +69,8 @@ pub(super) fn measure(rows: &dyn Rows, max: usize) -> Result<AnswerKind, ApplyEr
         )?;
         space.backlog_since_ms = Some(first.map_or(0, |change| change.stamp_ms));
     }
-    let (mut sampled, mut in_both) = (0, 0);
+    let mut sampled = 0;
+    let mut in_both = 0;
     for row in scan_prefix(rows, &[table::RETAINED]).take(max) {
         let (key, value) = row?;
         let size = VersionRow::parse(value, &key)?.summary()?.size;
@@ -78,7 +79,8 @@ pub(super) fn measure(rows: &dyn Rows, max: usize) -> Result<AnswerKind, ApplyEr
     }
     space.window_bytes =
         space.window_bytes.saturating_sub(extrapolate(in_both, sampled, space.retained_bytes));
-    let (mut n_sampled, mut bytes) = (0, 0);
+    let mut n_sampled = 0;
+    let mut bytes = 0;
     for row in scan_prefix(rows, &[table::GARBAGE]).take(max) {
         let (key, _) = row?;
         let (queued_ms, id) = keys::parse_garbage(&key)

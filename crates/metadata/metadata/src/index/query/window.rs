@@ -17,7 +17,8 @@ pub(super) fn measure(rows: &dyn Rows, q: MeasureWindows) -> Result<AnswerKind, 
         EVERY_BUCKET => vec![table::BUCKET],
         id => keys::of_bucket(table::RECOVERABLE_USAGE, id),
     };
-    let (n_oldest, mut usage) = (MAX_PAGE.min(q.n_oldest as usize), WindowUsage::default());
+    let n_oldest = MAX_PAGE.min(q.n_oldest as usize);
+    let mut usage = WindowUsage::default();
     for row in scan_prefix(rows, &prefix) {
         let (key, value) = row?;
         let bucket_id = u64::from_be_bytes(*key.last_chunk::<8>().ok_or_else(|| corrupt(&key))?);

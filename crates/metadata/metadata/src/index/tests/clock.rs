@@ -43,7 +43,8 @@ fn dates(group: &Group, key: &str, version: &str) -> (u64, u64) {
 }
 
 fn repair(group: &mut Group, dry_run: bool) -> Vec<Repaired> {
-    let (mut pages, mut from) = (Vec::new(), Bytes::new());
+    let mut pages = Vec::new();
+    let mut from = Bytes::new();
     loop {
         let Outcome::Repaired(page) = group.ok(Command::RepairTimes(RepairTimes { from, dry_run }))
         else {
@@ -60,7 +61,8 @@ fn repair(group: &mut Group, dry_run: bool) -> Vec<Repaired> {
 #[test]
 fn retention_ends_by_the_cluster_time() {
     let mut group = locked_for_a_day();
-    let (start, version) = (group.now_ms, group.put("k", "1").0.version_id);
+    let start = group.now_ms;
+    let version = group.put("k", "1").0.version_id;
     set_time(&mut group, start + 400 * DAY_MS, start);
     expect_locked(&mut group, "k", &version);
     set_time(&mut group, start + 2 * DAY_MS, start + 2 * DAY_MS);
@@ -89,7 +91,8 @@ fn stamps_return_from_the_future_only_with_a_cluster_time() {
 #[test]
 fn a_repair_restarts_a_default_retention_and_shortens_no_other() {
     let mut group = locked_for_a_day();
-    let (start, future) = (group.now_ms, group.now_ms + 400 * DAY_MS);
+    let start = group.now_ms;
+    let future = group.now_ms + 400 * DAY_MS;
     let past = group.put("k", "0").0.version_id;
     group.now_ms = future;
     let default = group.put("k", "1").0.version_id;

@@ -91,8 +91,10 @@ fn the_table_has_exactly_the_current_and_retained_versions_that_changed() {
         let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
         let mut group = Group::new();
         for _ in 0..80 {
-            let (key, retain) = (KEYS[below(2)], below(2) == 0);
-            let (all, retained) = (group.versions(BUCKET, 1_000), group.retained());
+            let key = KEYS[below(2)];
+            let retain = below(2) == 0;
+            let all = group.versions(BUCKET, 1_000);
+            let retained = group.retained();
             match below(12) {
                 0 if seed % 2 == 0 => group
                     .set_versioning(BUCKET, [Versioning::Enabled, Versioning::Suspended][below(2)]),
@@ -131,8 +133,8 @@ fn a_replica_takes_the_contents_of_its_primary_also_in_a_repair() {
         let mut put = group.put_command("k", "etag", &write);
         put.origin = Some(Origin { session: 1, replaces_version: true, ..Origin::default() });
         put.precondition.get_or_insert_default().records_contents = true;
-        let (object, contents) =
-            (put.object.as_mut().unwrap(), vec![Content::default(); n_contents]);
+        let object = put.object.as_mut().unwrap();
+        let contents = vec![Content::default(); n_contents];
         (object.commit_order, object.is_null_version) = (5, true);
         object.contents.clone_from(&contents);
         group.ok(Command::CommitVersion(put));

@@ -37,7 +37,8 @@ fn queues_count_each_row_once_and_need_a_cursor() {
         row(1, "c", ""),
         row(2, "c", "1"),
     ];
-    let (mut group, edit) = (Group::new(), Log::EditQueues(EditQueues { rows }));
+    let mut group = Group::new();
+    let edit = Log::EditQueues(EditQueues { rows });
     let command = command::Kind::ChangeLog(ChangeLogCommand { kind: Some(edit) });
     group.refused(command.clone(), Reason::InvalidCommand);
     group.change_log(Log::Put(cursor("hook", LogScope::Rules, 0)));

@@ -50,7 +50,8 @@ fn the_fence_is_the_lowest_epoch_in_flight() {
 #[test]
 fn below_the_fence_nothing_is_committed() {
     let mut g = Group::new();
-    let (late, never) = (g.write(), g.write());
+    let late = g.write();
+    let never = g.write();
     let ahead = g.write_of_epoch(99);
     assert_eq!(g.state(&late), WriteState::InFlight);
     renew(&mut g, 1, u64::MAX);

@@ -89,7 +89,8 @@ fn a_bypass_lifts_governance_retention_but_no_legal_hold() {
     let hold = |hold: LegalHold| {
         set_lock(&version, ObjectLock { legal_hold: hold.into(), ..ObjectLock::default() })
     };
-    let (plain, bypass) = (delete(&mut group, &version, false), delete(&mut group, &version, true));
+    let plain = delete(&mut group, &version, false);
+    let bypass = delete(&mut group, &version, true);
     group.ok(hold(LegalHold::On));
     group.refused(bypass.clone(), Reason::ObjectLocked);
     group.ok(hold(LegalHold::Off));
@@ -149,13 +150,15 @@ fn the_first_key_for_a_master_key_stays_and_can_be_rewrapped() {
 #[test]
 fn an_expiry_misses_an_object_that_was_replaced_by_the_same_bytes() {
     let mut group = Group::new();
-    let (seen, newer) = (group.put("k", "1").0, group.put("k", "1").0);
+    let seen = group.put("k", "1").0;
+    let newer = group.put("k", "1").0;
     let mut expire = |commit_order| {
         let precondition =
             Some(Precondition { if_commit_order: commit_order, ..Precondition::default() });
         Command::DeleteObject(DeleteObject { precondition, ..group.delete_command("k", "") })
     };
-    let (stale, fresh) = (expire(seen.commit_order), expire(newer.commit_order));
+    let stale = expire(seen.commit_order);
+    let fresh = expire(newer.commit_order);
     group.refused(stale, Reason::PreconditionFailed);
     assert!(group.deleted(fresh).existed);
 }

@@ -277,7 +277,8 @@ impl Group {
         page: u32,
         with_pending: bool,
     ) -> Vec<StoredBody> {
-        let (mut all, mut after) = (Vec::new(), Bytes::new());
+        let mut all = Vec::new();
+        let mut after = Bytes::new();
         loop {
             match self.query(Query::ListBodies(ListBodies {
                 bucket_id,
@@ -301,7 +302,9 @@ impl Group {
 
     /// All versions of a bucket, in pages of `page` items.
     pub(super) fn versions(&self, bucket_id: u64, page: u32) -> Vec<ListedObject> {
-        let (mut all, mut key, mut version) = (Vec::new(), String::new(), String::new());
+        let mut all = Vec::new();
+        let mut key = String::new();
+        let mut version = String::new();
         loop {
             match self.query(Query::ListVersions(ListVersions {
                 bucket_id,

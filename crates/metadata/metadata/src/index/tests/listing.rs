@@ -126,7 +126,9 @@ view: None,
             }
             expected.push(item);
         }
-        let (mut found, mut key_marker, mut version_id_marker) = (vec![], String::new(), String::new());
+        let mut found = vec![];
+        let mut key_marker = String::new();
+        let mut version_id_marker = String::new();
         loop {
             let q = ListVersions {
                 bucket_id: BUCKET, prefix: prefix.clone(), delimiter: delimiter.into(),
@@ -169,7 +171,8 @@ view: None,
         expected.sort_by(|a, b| (a.0.text().as_bytes(), &a.1).cmp(&(b.0.text().as_bytes(), &b.1)));
         expected.dedup_by(|a, b| a == b && matches!(a.0, Item::Prefix(_)));
         let mut found = Vec::new();
-        let (mut key_marker, mut upload_id_marker) = (String::new(), Bytes::new());
+        let mut key_marker = String::new();
+        let mut upload_id_marker = Bytes::new();
         loop {
             let q = ListUploads {
                 bucket_id: BUCKET, prefix: prefix.clone(), delimiter: delimiter.into(),

@@ -35,7 +35,8 @@ fn a_version_keeps_all_but_its_bytes() {
     let orders: Vec<u64> = found.iter().map(|body| body.commit_order).collect();
     assert_eq!(orders, [newest.commit_order, first.commit_order]);
 
-    let (body, write) = (&found[1], g.write());
+    let body = &found[1];
+    let write = g.write();
     let command = move_command(BUCKET, body, write.clone());
     g.ok(command.clone());
     let striped = Some(body::Kind::Striped(write.clone()));
@@ -126,7 +127,9 @@ fn a_part_of_an_upload_moves_unless_it_was_replaced_or_completed() {
     }
     assert!(g.bodies(BUCKET, 1).is_empty());
     let found = g.list_bodies(BUCKET, 1, true);
-    let [moved, replacement, late] = [g.write(), g.write(), g.write()];
+    let moved = g.write();
+    let replacement = g.write();
+    let late = g.write();
     g.ok(move_command(BUCKET, &found[0], moved.clone()));
     assert_eq!(g.state(&former[0]), WriteState::Garbage);
     g.ok(commit(1, striped_part(2, "e", &replacement)));

@@ -97,7 +97,8 @@ impl Group {
         else {
             panic!()
         };
-        let (usage, all) = (row.usage.unwrap(), self.versions(BUCKET, 1_000));
+        let usage = row.usage.unwrap();
+        let all = self.versions(BUCKET, 1_000);
         let objects: Vec<_> = all
             .iter()
             .flat_map(|listed| &listed.object)
@@ -121,11 +122,13 @@ fn a_replica_ends_up_equal_in_any_order_and_with_repeats() {
     for seed in 0..100 {
         let random = SeededRandom::new(seed);
         let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
-        let (mut primary, mut replica) = (Group::primary(), Group::new());
+        let mut primary = Group::primary();
+        let mut replica = Group::new();
         replica.configure(counting());
         replica.set_read_only(1, true);
         for step in 0..60 {
-            let (key, all) = (["a", "b"][below(2)], primary.versions(BUCKET, 1_000));
+            let key = ["a", "b"][below(2)];
+            let all = primary.versions(BUCKET, 1_000);
             primary.now_ms += 1;
             match below(12) {
                 _ if step == seed % 30 => {
@@ -329,7 +332,8 @@ fn the_body_of_an_unreplicated_version_moves() {
     };
     let mut expected = find(&g);
     assert!(expected.removed_order > 0 && g.bodies(BUCKET, 9).is_empty());
-    let (found, write) = (g.list_bodies(BUCKET, 1, true), g.write());
+    let found = g.list_bodies(BUCKET, 1, true);
+    let write = g.write();
     g.ok(move_command(BUCKET, &found[0], write.clone()));
     assert_eq!(g.state(&former), WriteState::Garbage);
     expected.object.as_mut().unwrap().body = Some(Body { kind: Some(body::Kind::Striped(write)) });

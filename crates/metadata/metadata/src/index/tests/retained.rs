@@ -47,7 +47,8 @@ impl Group {
 
     /// All retained versions, whose sum is the usage.
     pub(super) fn retained(&self) -> Vec<(String, ObjectVersion)> {
-        let (mut all, mut from) = (Vec::new(), Some(VersionName::default()));
+        let mut all = Vec::new();
+        let mut from = Some(VersionName::default());
         while from.is_some() {
             let ask = ListRetained { bucket_id: BUCKET, prefix: String::new(), from };
             let Answer::RetainedPage(page) = self.query(Query::ListRetained(ask)) else { panic!() };
@@ -100,10 +101,13 @@ fn every_past_state_can_be_read_and_clients_see_no_difference() {
     for seed in 0..40 {
         let random = SeededRandom::new(seed);
         let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
-        let (mut group, mut plain) = (Group::new(), Group::new());
-        let (mut states, mut written) = (Vec::new(), Vec::new());
+        let mut group = Group::new();
+        let mut plain = Group::new();
+        let mut states = Vec::new();
+        let mut written = Vec::new();
         for step in 0..60 {
-            let (key, all) = (KEYS[below(KEYS.len())], plain.versions(BUCKET, 1_000));
+            let key = KEYS[below(KEYS.len())];
+            let all = plain.versions(BUCKET, 1_000);
             group.now_ms += 1;
             plain.now_ms += 1;
             match below(12) {

@@ -146,7 +146,8 @@ fn deletes_and_copies_are_recognised_too() {
             retry: token("i2", b""),
         })
     };
-    let (first, again) = (copy(&mut g), copy(&mut g));
+    let first = copy(&mut g);
+    let again = copy(&mut g);
     let told = g.committed(first);
     let retold = g.committed(again);
     assert_eq!(retold.version_id, told.version_id);

@@ -175,7 +175,8 @@ fn version_ids_displayed() {
 fn one_entry_makes_two_versions() {
     let mut g = Group::new();
     g.set_versioning(BUCKET, Versioning::Enabled);
-    let (a, b) = (g.write(), g.write());
+    let a = g.write();
+    let b = g.write();
     let commands = [("a", &a), ("b", &b)]
         .map(|(etag, write)| Command::CommitVersion(g.put_command("k", etag, write)));
     g.batch(commands.into());

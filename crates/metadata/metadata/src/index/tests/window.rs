@@ -81,10 +81,13 @@ fn each_state_is_exact_until_it_is_trimmed_and_only_recovery_sees_it() {
     for seed in 0..40 {
         let random = SeededRandom::new(seed);
         let below = |n: usize| usize::try_from(random.next_u64() % n as u64).unwrap();
-        let (mut groups, mut states) = ([Group::with_window(), Group::new()], Vec::new());
+        let mut groups = [Group::with_window(), Group::new()];
+        let mut states = Vec::new();
         for step in 0..60 {
-            let (key, all) = (KEYS[below(KEYS.len())], groups[1].versions(BUCKET, 1_000));
-            let (action, one) = (below(24), all.get(below(all.len() + 1)));
+            let key = KEYS[below(KEYS.len())];
+            let all = groups[1].versions(BUCKET, 1_000);
+            let action = below(24);
+            let one = all.get(below(all.len() + 1));
             for group in &mut groups {
                 group.now_ms += 1;
                 match (action, one) {
@@ -173,7 +176,8 @@ fn a_deleted_bucket_takes_no_writes_but_its_bytes_can_move() {
         group.delete_retaining("k", "");
         group.ok(Command::CloseBucket(CloseBucket { bucket_id: BUCKET }));
         (0..2).for_each(|_| group.window(Kind::Hide(Done {})));
-        let (bodies, write) = (group.bodies(BUCKET, 9), group.write());
+        let bodies = group.bodies(BUCKET, 9);
+        let write = group.write();
         assert!(bodies.len() == 1 && bodies[0].is_recoverable);
         let put = group.put_command("k", "new", &write);
         group.refused(Command::CommitVersion(put), Reason::NoSuchBucket);

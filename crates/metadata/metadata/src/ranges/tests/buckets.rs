@@ -29,7 +29,8 @@ fn a_copy_that_missed_a_setting_refuses_those_who_know_of_it() {
 #[test]
 fn a_quota_counts_all_ranges() {
     let world = split();
-    let (client, map) = (&*world.metadata, world.map());
+    let client = &*world.metadata;
+    let map = world.map();
     world.set(Change::QuotaBytes(2 * SIZE));
     assert!(now(ranges::usage(client, &map)).unwrap().unwrap().is_complete);
     let put = |key: &str| {

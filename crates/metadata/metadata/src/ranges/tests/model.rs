@@ -254,8 +254,8 @@ impl Run {
             self.world.propose(group, command::Kind::CopyVersion(copy))?
         } else {
             (object.body, object.size) = (source.body, source.size);
-            let (command, origin) =
-                (command::Kind::CommitVersion(commit), Origin::Copy(source_group));
+            let command = command::Kind::CommitVersion(commit);
+            let origin = Origin::Copy(source_group);
             accepted(
                 now(ranges::commit_shared(&*self.world.metadata, group, command, origin)).unwrap(),
             )?
@@ -287,7 +287,8 @@ impl Run {
                 self.add(key, outcome, writes);
             }
             _ => {
-                let (number, write) = (self.pick(&[1, 2, 3]), self.world.write(group));
+                let number = self.pick(&[1, 2, 3]);
+                let write = self.world.write(group);
                 self.world.propose(group, commit_part(key, &id, number, write.clone()))?;
                 self.uploads.entry(upload).or_default().insert(number, write.write_id);
                 return Ok(());
@@ -300,7 +301,8 @@ impl Run {
     /// Pages through objects, versions or uploads.
     fn list(&mut self) -> Result<(), Reason> {
         let kind = self.below(3);
-        let (prefix, delimiter) = (self.pick(&["", "", "b", "b/"]), self.pick(&["", "/"]));
+        let prefix = self.pick(&["", "", "b", "b/"]);
+        let delimiter = self.pick(&["", "/"]);
         let max = self.pick(&[1, 2, 3, 1_000]);
         let versions =
             self.objects.iter().flat_map(|(key, versions)| versions.iter().map(move |_| *key));
@@ -354,7 +356,8 @@ impl Run {
             }
             return;
         }
-        let (start, target) = (self.pick(&BOUNDS), self.pick(&GROUPS));
+        let start = self.pick(&BOUNDS);
+        let target = self.pick(&GROUPS);
         let range = map.range_of(start);
         let end = self.pick(&BOUNDS);
         let is_inside = end > start && (range.end.is_empty() || end < range.end.as_str());
@@ -399,7 +402,9 @@ impl Run {
 }
 
 fn first_page(kind: usize, prefix: &str, delimiter: &str, max: u32) -> query::Kind {
-    let (bucket_id, prefix, delimiter) = (BUCKET, prefix.to_owned(), delimiter.to_owned());
+    let bucket_id = BUCKET;
+    let prefix = prefix.to_owned();
+    let delimiter = delimiter.to_owned();
     match kind {
         0 => query::Kind::ListObjects(ListObjects {
             bucket_id,

@@ -163,7 +163,9 @@ fn a_scan_of_bodies_finds_each_version_once_while_ranges_move() {
             max,
             ..ListBodies::default()
         };
-        let (mut found, mut n_objects, mut map) = (Vec::new(), 0, world.map());
+        let mut found = Vec::new();
+        let mut n_objects = 0;
+        let mut map = world.map();
         loop {
             for _ in 0..steps_per_page {
                 if world.advance() == ranges::Progress::Idle

@@ -28,7 +28,8 @@ impl World {
                 // Others may do only some of it.
                 if rng.random_bool(0.8) {
                     self.start(begun);
-                    let (group, position) = (begun.group, begun.position);
+                    let group = begun.group;
+                    let position = begun.position;
                     assert!(!left.contains(&(group, position, begun.to)), "{begun:?} goes back");
                     assert!(left.insert((group, position, begun.from)));
                 }

@@ -13,7 +13,8 @@ fn largest() -> World {
         world.join(node as u64, &[TIB; DRIVES / NODES]);
     }
     let mut slots = (0..).map(|slot: usize| {
-        let (walk, at) = (slot / DRIVES, slot % DRIVES);
+        let walk = slot / DRIVES;
+        let at = slot % DRIVES;
         let node = at * STRIDES[walk % STRIDES.len()] % NODES;
         id(node * (DRIVES / NODES) + at / NODES)
     });

@@ -117,7 +117,8 @@ pub(super) fn schema() -> Value {
 /// The commit that adds the later columns to a table with this metadata; `None` unless one was never in it. A column
 /// that its owner has dropped stays dropped.
 pub(super) fn upgrade(metadata: &Value) -> Option<Value> {
-    let (schemas, current) = (metadata["schemas"].as_array()?, &metadata["current-schema-id"]);
+    let schemas = metadata["schemas"].as_array()?;
+    let current = &metadata["current-schema-id"];
     let fields = schemas.iter().filter_map(|schema| schema["fields"].as_array());
     let names: Vec<&Value> = fields.flatten().map(|field| &field["name"]).collect();
     let missing = LATER_COLUMNS

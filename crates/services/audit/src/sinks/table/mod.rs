@@ -96,10 +96,8 @@ impl TableSink {
 
     /// Commits one batch, and returns whether more records are ready.
     async fn append(&self, audit: &Audit, table: &AuditTable) -> Result<bool, String> {
-        let (journal, property) = (
-            &audit.0.journal,
-            format!("lakeport.audit.cursor.{}", audit.0.journal.state().first_node),
-        );
+        let journal = &audit.0.journal;
+        let property = format!("lakeport.audit.cursor.{}", audit.0.journal.state().first_node);
         let io = self.access.files();
         let mut earlier: Option<Prepared> = None;
         for n_tries in 0..COMMIT_TRIES {
@@ -191,7 +189,8 @@ impl TableSink {
 
     /// Removes the data files whose rows are all older than a time. If another writer comes first, the next round tries again.
     async fn expire(&mut self, table: &AuditTable, oldest_ms: u64) -> Result<(), String> {
-        let (metadata, io) = (self.access.load(table).await?, self.access.files());
+        let metadata = self.access.load(table).await?;
+        let io = self.access.files();
         let mut builder = self.builder(&metadata)?;
         for listed in current_manifests(&metadata, &io).await.map_err(failed)? {
             if !listed.manifest.has_deletes {

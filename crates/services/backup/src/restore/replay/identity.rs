@@ -50,7 +50,9 @@ impl Work<'_> {
         [policies, groups]: [&mut Vec<String>; 2],
         last: &Access,
     ) -> Result<Vec<String>, ApplyError> {
-        let (view, mut done, mut differing) = (self.view()?, Vec::new(), Statements::default());
+        let view = self.view()?;
+        let mut done = Vec::new();
+        let mut differing = Statements::default();
         for (object, held, last) in [
             (Object::Policy, &mut *policies, &last.policies),
             (Object::Group, groups, &last.groups),
@@ -81,7 +83,8 @@ impl Work<'_> {
         last: Option<&Access>,
         all: &[Subject],
     ) -> Step {
-        let (object, name) = (&subject.object, &subject.name);
+        let object = &subject.object;
+        let name = &subject.name;
         // The directory would admit a user whom the backup does not know, without a block or a Deny.
         let unknown = ldap_dn(name)
             .and(last)
@@ -133,7 +136,8 @@ impl Work<'_> {
         all: &[Subject],
     ) -> Step {
         // The directory would give an LDAP group its members, even if only one state has the group.
-        let (name, is_ldap) = (&subject.name, ldap_dn(&subject.name).is_some());
+        let name = &subject.name;
+        let is_ldap = ldap_dn(&subject.name).is_some();
         let ldap = self
             .newest
             .map(|newest| newest.group(name))

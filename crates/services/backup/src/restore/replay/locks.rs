@@ -49,7 +49,8 @@ impl Wanted {
         if let Some((mode, until_ms)) = self.retention.filter(is_stronger) {
             lock.set_mode(mode);
             lock.retain_until_ms = until_ms;
-            let (mode, until) = (mode.as_str_name(), print_time(TimestampMs(until_ms)));
+            let mode = mode.as_str_name();
+            let until = print_time(TimestampMs(until_ms));
             done.push(format!("retained until {until} in {mode} mode"));
         }
         done
@@ -88,7 +89,8 @@ impl LockReplay {
 
     /// Of a change with an unknown outcome, a hold counts, since it can be released; a retention and a release do not.
     fn note(&mut self, change: &AccessChange, is_uncertain: bool) -> Option<&mut Wanted> {
-        let (after, (_, key)) = (change.after.as_ref()?, change.name.split_once('/')?);
+        let after = change.after.as_ref()?;
+        let (_, key) = change.name.split_once('/')?;
         let keys = self.buckets.entry(after.source_id.as_ref()?.parse().ok()?).or_default();
         let versions = keys.entry(key.as_bytes().to_vec()).or_default();
         let version = change.id.as_deref().unwrap_or("unknown");

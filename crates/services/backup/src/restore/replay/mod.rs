@@ -101,7 +101,8 @@ impl Replay {
     pub fn new(backup: &Summary, surveys: &[Survey]) -> Self {
         let mut surveys: Vec<&Survey> = surveys.iter().collect();
         surveys.sort_by_key(|survey| survey.drives.first().map(|drive| drive.id));
-        let (mut entries, mut gaps) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut gaps = Vec::new();
         for survey in surveys {
             let Some(journal) = &survey.journal else {
                 gaps.push("a survey is of an earlier release, and has no audit journal".to_owned());

@@ -90,7 +90,8 @@ impl Work<'_> {
         {
             return Ok(());
         }
-        let (mut rule, mut change) = (share.rule.clone().unwrap_or_default(), "rule set again");
+        let mut rule = share.rule.clone().unwrap_or_default();
+        let mut change = "rule set again";
         rule.masks.extend(last.masks.clone());
         rule.excluded_columns.extend(except(&last.excluded_columns, &rule.excluded_columns));
         if [(&rule.row_filter, &last.row_filter), (&rule.partition_filter, &last.partition_filter)]
@@ -147,7 +148,8 @@ impl Work<'_> {
             settings.suspended = true;
             done.push("suspended".to_owned());
         }
-        let (old_ranges, ranges) = (&settings.allowed_addresses, &last.allowed_addresses);
+        let old_ranges = &settings.allowed_addresses;
+        let ranges = &last.allowed_addresses;
         if !ranges.is_empty() && (old_ranges.is_empty() || !except(old_ranges, ranges).is_empty()) {
             settings.allowed_addresses.clone_from(ranges);
             done.push(format!("limited to {}", ranges.join(", ")));
@@ -166,8 +168,8 @@ impl Work<'_> {
 
     pub(super) fn grant(&mut self, subject: &Subject, last: Option<&Access>) -> Step {
         let view = self.view()?;
-        let (share, recipient) =
-            (view.share(&subject.name)?, view.recipient_by_name(&subject.owner)?);
+        let share = view.share(&subject.name)?;
+        let recipient = view.recipient_by_name(&subject.owner)?;
         let (Some(share), Some(recipient), None) = (share, recipient, last) else {
             return Ok(());
         };

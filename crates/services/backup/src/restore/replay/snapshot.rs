@@ -68,7 +68,8 @@ impl Differences<'_> {
     }
 
     fn add_sharing(&mut self) -> Result<(), ApplyError> {
-        let (backup, newest) = (self.backup.clone(), self.newest);
+        let backup = self.backup.clone();
+        let newest = self.newest;
         for share in backup.shares(None, usize::MAX)? {
             let last = newest.share_by_id(share.id)?;
             self.add(
@@ -118,7 +119,8 @@ impl Differences<'_> {
     }
 
     fn add_identities(&mut self) -> Result<(), ApplyError> {
-        let (backup, newest) = (self.backup.clone(), self.newest);
+        let backup = self.backup.clone();
+        let newest = self.newest;
         for user in backup.users(None, usize::MAX)? {
             if newest.user(&user.name)?.is_none_or(|last| last.created != user.created) {
                 self.add(Object::User, (None, &user.name), None);
@@ -134,7 +136,8 @@ impl Differences<'_> {
                 }
             }
         }
-        let (old, last) = (backup.sealed_secret(LDAP_CONFIG)?, newest.sealed_secret(LDAP_CONFIG)?);
+        let old = backup.sealed_secret(LDAP_CONFIG)?;
+        let last = newest.sealed_secret(LDAP_CONFIG)?;
         if old.map(|row| row.revision) != last.as_ref().map(|row| row.revision) {
             let last = last
                 .map(|row| Access { document: digest_of(&row.sealed_secret), ..Access::default() });
@@ -199,7 +202,8 @@ impl Work<'_> {
 
     /// Takes away whatever else the snapshot does not permit.
     pub(super) fn intersect(&mut self, newest: &ControlView) -> intersect::Result<()> {
-        let (restored, mut differing) = (Restored(self.view()?), Overlay::new());
+        let restored = Restored(self.view()?);
+        let mut differing = Overlay::new();
         for (kind, _) in INTERSECTED {
             for (key, _) in [restored.0.raw_rows(&[kind])?, newest.raw_rows(&[kind])?].concat() {
                 let value = newest.raw_row(&key)?;
@@ -208,7 +212,8 @@ impl Work<'_> {
                 }
             }
         }
-        let (narrowed, mut counters) = (narrow(&differing, &restored)?, *restored.0.counters());
+        let narrowed = narrow(&differing, &restored)?;
+        let mut counters = *restored.0.counters();
         counters.n_policies += narrowed.n_extra_policies;
         for (key, value) in narrowed.rows {
             counters.n_settings +=

@@ -46,7 +46,8 @@ impl<'a> Last<'a> {
         history: (&mut bool, &mut u64),
         options: &mut TableOptions,
     ) -> Result<Vec<String>, &'static str> {
-        let (own, mut done) = (Restrictions::of(options).filters, Vec::new());
+        let own = Restrictions::of(options).filters;
+        let mut done = Vec::new();
         if self.is_closed && options.view.iter().any(|view| !view.closed) {
             return Err("removed, because its view was closed: share it again");
         }
@@ -189,7 +190,8 @@ impl Work<'_> {
 
     /// Removes a table if the share has it, and keeps every source from discovering it.
     fn withhold(&mut self, share: &Share, table: &SharedTable, change: &str) -> Step {
-        let (view, mut command) = (self.view()?, update(share));
+        let view = self.view()?;
+        let mut command = update(share);
         if view.table(share.id, &table.schema, &table.name)?.is_some() {
             command.remove_tables.push(table_name(&table.schema, &table.name));
         }
@@ -235,7 +237,8 @@ impl Work<'_> {
         last: &Last<'_>,
         is_listed: bool,
     ) -> Step {
-        let (view, mut table) = (self.view()?, old.clone());
+        let view = self.view()?;
+        let mut table = old.clone();
         let done =
             match last.impose((&mut table.history, &mut table.start_version), &mut table.options) {
                 Ok(done) => done.join(", "),
@@ -290,10 +293,8 @@ impl Work<'_> {
     ) -> Step {
         let mut options = source.options.take().unwrap_or_default();
         let imposed = last.ok_or("removed").and_then(|last| {
-            let (mut done, excluded) = (
-                last.impose((&mut source.history, &mut 0), &mut options)?,
-                except(last.restrictions.exclude, &source.exclude),
-            );
+            let mut done = last.impose((&mut source.history, &mut 0), &mut options)?;
+            let excluded = except(last.restrictions.exclude, &source.exclude);
             options.own.take_if(|_| !done.is_empty());
             done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
             source.exclude.extend(excluded);
@@ -471,9 +472,10 @@ impl Work<'_> {
     }
 
     fn follow_tables(&mut self, share: &Share, newest: &ControlView) -> Step {
-        let (mut later, all) =
-            (newest.withheld_tables(share.id)?, sources::of_share(&self.view()?, share.id)?);
-        let (mut matched, mut unmatched) = (BTreeSet::new(), Vec::new());
+        let mut later = newest.withheld_tables(share.id)?;
+        let all = sources::of_share(&self.view()?, share.id)?;
+        let mut matched = BTreeSet::new();
+        let mut unmatched = Vec::new();
         for table in self.view()?.tables(share.id, None, usize::MAX)? {
             let is_it = |last: &SharedTable| {
                 is_same_table(&table.source, &last.source)

@@ -72,9 +72,10 @@ fn bootstrapped() -> OfflineControl {
         }],
         ..Initialize::default()
     });
-    let (empty, mut control) = (MemKv::new().rows(Family("rows")), OfflineControl::default());
-    let (mut rows, context) =
-        (Overlay::new(&*empty), ApplyContext { index: 0, term: 0, stamp: TimestampMs(0) });
+    let empty = MemKv::new().rows(Family("rows"));
+    let mut control = OfflineControl::default();
+    let mut rows = Overlay::new(&*empty);
+    let context = ApplyContext { index: 0, term: 0, stamp: TimestampMs(0) };
     ControlMachine.apply(&mut rows, context, &ControlMachine::encode(command)).unwrap();
     for (key, value) in rows.into_changes() {
         control.change(key, value).unwrap();
@@ -164,8 +165,10 @@ fn restore(feature_level: u32, records: Vec<AuditRecord>) -> (ControlView, Vec<b
         journal: Some(Journal::new(vec![record], Vec::new())),
     };
     let surveys: Vec<Survey> = records.into_iter().rev().map(survey).collect();
-    let (replay, mut control) = (Replay::new(&backup, &surveys), backed_up());
-    let (locks, revision) = (replay.locks(), control.view().unwrap().revision());
+    let replay = Replay::new(&backup, &surveys);
+    let mut control = backed_up();
+    let locks = replay.locks();
+    let revision = control.view().unwrap().revision();
     let listed =
         replay.run(&mut control, (revision, Default::default()), locks).unwrap().restrictions;
     let repeated = listed.iter().map(|one| one.repeatable).collect();
@@ -280,7 +283,8 @@ fn records_of_an_earlier_release_are_read_by_their_path() {
 #[test]
 fn a_policy_is_tighter_only_if_it_evidently_gives_nothing_new() {
     let is_within = |new: &str, old: &str| Statements::of(new).is_within(&Statements::of(old));
-    let (all, get) = (("Allow", "s3:*"), ("Allow", "s3:GetObject"));
+    let all = ("Allow", "s3:*");
+    let get = ("Allow", "s3:GetObject");
     for (loose, tight) in [
         (policy(&[all]), policy(&[get])),
         (policy(&[all]), policy(&[all, ("Deny", "s3:PutObject")])),

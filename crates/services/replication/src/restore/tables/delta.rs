@@ -70,7 +70,8 @@ fn check_size(log: &Log) -> Result<()> {
 
 /// Whether this was the folder of a Delta table.
 pub(super) async fn has_log(run: &Run, bucket: &BucketRef, root: &str) -> Result<bool> {
-    let (prefix, mut cursor) = (format!("{root}{LOG}0"), Bytes::new());
+    let prefix = format!("{root}{LOG}0");
+    let mut cursor = Bytes::new();
     loop {
         let page = run.source.list(bucket, run.at_ms, &prefix, cursor).await?;
         if !page.items.is_empty() || page.next.is_empty() {
@@ -92,7 +93,8 @@ impl Tables<'_> {
         }
         let table =
             TableRef::new(&self.area.to.bucket, self.area.key_of(root).trim_end_matches('/'));
-        let (past, mut live) = (self.past_log(root).await?, self.live_log(&table).await?);
+        let past = self.past_log(root).await?;
+        let mut live = self.live_log(&table).await?;
         let version = past.keys().filter_map(|name| version_of(name)).max().unwrap_or(0);
         let state = self.replay(root, &past, &table).await?;
         let (step, rollback) = self.plan(&table, (&past, &live), state.as_ref()).await?;
@@ -141,7 +143,8 @@ impl Tables<'_> {
     /// version the latest, name missing files, or join the log of another table.
     pub(super) async fn check_fills_gap(&self, root: &str) -> Result<()> {
         let table = TableRef::new(&self.area.to.bucket, root.trim_end_matches('/'));
-        let (past, live) = (self.past_log(root).await?, self.live_log(&table).await?);
+        let past = self.past_log(root).await?;
+        let live = self.live_log(&table).await?;
         match past.keys().filter_map(|name| version_of(name)).max().map(commit_name) {
             Some(last) if past.get(&last).is_none_or(|etag| live.get(&last) != Some(etag)) => {
                 Err(Error::conflict(
@@ -204,7 +207,9 @@ impl Tables<'_> {
     }
 
     async fn past_log(&self, root: &str) -> Result<Log> {
-        let (prefix, mut log, mut cursor) = (format!("{root}{LOG}"), Log::new(), Bytes::new());
+        let prefix = format!("{root}{LOG}");
+        let mut log = Log::new();
+        let mut cursor = Bytes::new();
         loop {
             let page =
                 self.run.source.list(&self.area.source, self.run.at_ms, &prefix, cursor).await?;
@@ -226,7 +231,9 @@ impl Tables<'_> {
     }
 
     async fn live_log(&self, table: &TableRef) -> Result<Log> {
-        let (prefix, mut log, mut next) = (table.key(LOG), Log::new(), Some(String::new()));
+        let prefix = table.key(LOG);
+        let mut log = Log::new();
+        let mut next = Some(String::new());
         while let (Some(bucket), Some(after)) = (&self.area.target, next) {
             let request = ListObjects { after, ..ListObjects::new(bucket, prefix.clone(), 1_000) };
             let page = self.run.node.deps.engine.list_objects(&request).await?;
@@ -258,8 +265,8 @@ impl Tables<'_> {
             tokio::runtime::Handle::current(),
         )?;
         let mut wanted: Vec<_> = log.keys().filter(|name| name.starts_with("_sidecars/")).collect();
-        let (mut room, mut cause) =
-            (REPLAYED_BYTES_MAX, "it has no checkpoint and no first commit".to_owned());
+        let mut room = REPLAYED_BYTES_MAX;
+        let mut cause = "it has no checkpoint and no first commit".to_owned();
         let versions: Vec<_> = names.chunk_by(|a, b| version_of(a) == version_of(b)).collect();
         for files in versions {
             wanted.extend(files);
@@ -290,7 +297,8 @@ impl Tables<'_> {
 
     /// Moves a log to a folder that readers and vacuums ignore. The oldest files go first, so no earlier version shows.
     async fn set_aside(&self, table: &TableRef, log: &Log) -> Result<(), Failure> {
-        let (store, bucket) = (self.store(), &table.bucket);
+        let store = self.store();
+        let bucket = &table.bucket;
         let folder = table.key("_replaced_logs");
         self.run.note(format!(
             "The present log of '{bucket}/{}' is moved below '{folder}/'.",
@@ -299,7 +307,8 @@ impl Tables<'_> {
         if self.run.spec.dry_run {
             return Ok(());
         }
-        let (now_ms, mut keys) = (self.run.node.now_ms(), Vec::new());
+        let now_ms = self.run.node.now_ms();
+        let mut keys = Vec::new();
         for name in log.keys() {
             let key = table.key(&format!("{LOG}{name}"));
             let encryption = store.encryption(bucket, &key).await?;

@@ -37,7 +37,8 @@ impl Tables<'_> {
 
     /// `key` is that of the destination.
     async fn require_one(&self, key: String) -> Result<()> {
-        let (run, area) = (self.run, self.area);
+        let run = self.run;
+        let area = self.area;
         let mut live = None;
         if let Some(bucket) = &area.target {
             let page = run
@@ -88,12 +89,15 @@ impl PastFiles for Tables<'_> {
     }
 
     async fn metadata_before(&self, key: &str) -> Result<Option<(String, u64)>, Failure> {
-        let (run, folder) = (self.run, key.trim_end_matches(|c| c != '/'));
+        let run = self.run;
+        let folder = key.trim_end_matches(|c| c != '/');
         let number = |key: &str| {
             let name = key.strip_prefix(folder)?.strip_suffix(".metadata.json")?;
             name.split(['-', '.']).next()?.parse::<u64>().ok()
         };
-        let (mut found, mut nearest, mut next) = (None, COMMITS_PER_ROW, Some(Bytes::new()));
+        let mut found = None;
+        let mut nearest = COMMITS_PER_ROW;
+        let mut next = Some(Bytes::new());
         while let Some(cursor) = next {
             let page = run.source.list(&self.area.source, run.at_ms, folder, cursor).await?;
             if let Some((name, error)) = page.damaged.into_iter().next() {

@@ -37,14 +37,17 @@ pub(crate) struct SharedFolders(OnceCell<Openings>);
 
 fn add<T>(all: &mut Openings, run: &Run, path: &str, shared: &Shared<T>, kind: Kind) {
     if shared.since.at_ms > run.at_ms {
-        let (share, since) = (shared.share.name.clone(), shared.since.clone());
+        let share = shared.share.name.clone();
+        let since = shared.since.clone();
         all.entry(folder(path)).or_default().push(Opening { share, kind, since, is_known: false });
     }
 }
 
 async fn openings(run: &Run, area: &Area) -> Result<Openings> {
-    let (shares, mut all) = (Shares::of(run, area).await?, Openings::new());
-    let (view, bucket) = (run.node.view().await?, format!("s3://{}/", area.to.bucket));
+    let shares = Shares::of(run, area).await?;
+    let mut all = Openings::new();
+    let view = run.node.view().await?;
+    let bucket = format!("s3://{}/", area.to.bucket);
     let table = |has_history| Kind::Table { has_history };
     for one in shares.volumes.iter().filter(|one| !one.is_detached) {
         add(&mut all, run, &one.item.location, one, Kind::Volume);
@@ -64,8 +67,8 @@ async fn openings(run: &Run, area: &Area) -> Result<Openings> {
     {
         for entry in warehouse.entries {
             let past = &PastTable { row: entry.row, until_ms: entry.until_ms };
-            let (restored, path) =
-                (Restored::Iceberg { past, later: past }, iceberg::folder_of(&past.row));
+            let restored = Restored::Iceberg { past, later: past };
+            let path = iceberg::folder_of(&past.row);
             for one in shares.tables_of(restored) {
                 add(&mut all, run, &path, one, table(one.item.history));
             }

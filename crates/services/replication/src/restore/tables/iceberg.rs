@@ -15,7 +15,8 @@ pub(super) const IMMOVABLE: &str =
 
 /// The warehouse of this name in the source, as it was.
 pub(super) async fn warehouse(run: &Run, name: &str) -> Result<Option<PastWarehouse>> {
-    let (mut catalog, mut after) = (CatalogAsOf::new(name, run.at_ms), Bytes::new());
+    let mut catalog = CatalogAsOf::new(name, run.at_ms);
+    let mut after = Bytes::new();
     loop {
         let rows = run.source.catalog_rows(after).await?;
         let Some(last) = rows.last() else {
@@ -48,7 +49,8 @@ pub(super) fn folder_of(row: &EntryRow) -> String {
 
 impl Tables<'_> {
     pub(super) async fn restore_warehouse(&self) -> Result<()> {
-        let (run, from) = (self.run, &self.area.from);
+        let run = self.run;
+        let from = &self.area.from;
         let Some(mut past) = warehouse(run, &from.bucket).await? else {
             return Ok(());
         };
@@ -81,16 +83,20 @@ impl Tables<'_> {
 
     /// What exists keeps its properties.
     async fn create_namespaces(&self, past: &PastWarehouse) -> Result<()> {
-        let (node, row) = (&self.run.node, past.row.clone());
+        let node = &self.run.node;
+        let row = past.row.clone();
         let view = node.view().await?;
         let live = view.warehouse(&row.name)?;
         let warehouse_id = live.as_ref().unwrap_or(&row).warehouse_id.clone();
         if live.is_none() {
-            let (name, owner, properties) = (row.name, row.owner, row.properties);
+            let name = row.name;
+            let owner = row.owner;
+            let properties = row.properties;
             let id = warehouse_id.clone();
             let create = CreateWarehouse { warehouse_id: id, name, owner, properties, once: None };
             node.propose(Kind::CreateWarehouse(create)).await?;
-            let (warehouse_id, kms_key) = (warehouse_id.clone(), Some(row.kms_key));
+            let warehouse_id = warehouse_id.clone();
+            let kms_key = Some(row.kms_key);
             let update = UpdateWarehouse { warehouse_id, kms_key, ..UpdateWarehouse::default() };
             node.propose(Kind::UpdateWarehouse(update)).await?;
         }

@@ -58,7 +58,8 @@ impl<T> Shared<T> {
 
 impl Shares {
     pub(super) async fn of(run: &Run, area: &Area) -> Result<Self> {
-        let (view, bucket) = (run.node.view().await?, &area.to.bucket);
+        let view = run.node.view().await?;
+        let bucket = &area.to.bucket;
         let former_bucket_id = area.source.id.wrapping_add(view.site()?.bucket_offset);
         let live = view.bucket(bucket)?;
         let is_in_place = (&area.from.bucket, &area.from.prefix) == (bucket, &area.to.prefix);
@@ -70,7 +71,8 @@ impl Shares {
         };
         let mut all = Self { former_bucket_id, ..Self::default() };
         for share in view.shares(None, usize::MAX)? {
-            let (share, mut own) = (Arc::new(share), Self::default());
+            let share = Arc::new(share);
+            let mut own = Self::default();
             for table in view.tables(share.id, None, usize::MAX)? {
                 let bound = table.buckets.iter().find(|bound| bound.name == *bucket);
                 let state = is_detached(bound.map_or(0, |bound| bound.bucket_id), table.added.0);
@@ -108,7 +110,8 @@ impl Shares {
             self.tables.push(Shared { since, ..one });
         }
         for one in of_share.sources {
-            let (name, options) = (format!("{}.*", one.item.0), one.item.1.options.as_ref());
+            let name = format!("{}.*", one.item.0);
+            let options = one.item.1.options.as_ref();
             let since = widenings.last(&name, one.share.created.0, options);
             self.sources.push(Shared { since, ..one });
         }
@@ -214,7 +217,8 @@ impl Tables<'_> {
             Restored::Iceberg { past, .. } => &past.row,
         };
         // That number is only a lower bound, so the time of the start version decides.
-        let (view, name) = (self.run.node.view().await?, &self.area.to.bucket);
+        let view = self.run.node.view().await?;
+        let name = &self.area.to.bucket;
         let id = |bytes: &[u8]| Uuid::from_slice(bytes).unwrap_or_default();
         let warehouse = id(&view.warehouse(name)?.unwrap_or_default().warehouse_id);
         let dropped = view.last_drop(name, id(&row.uuid))?.unwrap_or_default();
@@ -363,7 +367,9 @@ impl Tables<'_> {
                         share.name
                     ));
                 }
-                let (share, schema, name) = (&share.name, &table.schema, &table.name);
+                let share = &share.name;
+                let schema = &table.schema;
+                let name = &table.name;
                 self.run.note(format!(
                     "Share '{share}' serves '{schema}.{name}' under its current rules."
                 ));
@@ -382,7 +388,8 @@ impl Tables<'_> {
 
     /// A namespace, a prefix or a volume opens whatever it holds, so it follows only a bucket that the restore has created.
     pub(super) async fn resume_folders(&self) -> Result<()> {
-        let (run, area) = (self.run, self.area);
+        let run = self.run;
+        let area = self.area;
         for Shared { share, item: (schema, _), is_detached, .. } in &self.shares.sources {
             if *is_detached && area.is_new {
                 self.resume(share, (schema, ""), true, None).await?;
@@ -398,8 +405,8 @@ impl Tables<'_> {
             }
         }
         for Shared { share, item: volume, is_detached, since } in &self.shares.volumes {
-            let (own, name) =
-                (folder(&volume.location), format!("{}.{}", volume.schema, volume.name));
+            let own = folder(&volume.location);
+            let name = format!("{}.{}", volume.schema, volume.name);
             if !own.starts_with(&area.to.prefix) && !area.to.prefix.starts_with(&own) {
                 continue;
             }

@@ -106,7 +106,9 @@ impl Archive {
     /// The chunks of each body.
     pub(super) fn chunks(&self, item: &mut Item) -> Vec<Vec<Chunk>> {
         let folder = if item.is_retained() && !item.shares_chunks { "retained" } else { "bodies" };
-        let (stem, content, has_tag) = (self.stem(item), content_of(item), item.has_chunk_tags);
+        let stem = self.stem(item);
+        let content = content_of(item);
+        let has_tag = item.has_chunk_tags;
         let chunks = |(body, size): (usize, u64)| {
             let chunk = |(number, start): (usize, u64)| Chunk {
                 name: format!("{folder}/{stem}.{body}.{number}"),

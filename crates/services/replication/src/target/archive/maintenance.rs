@@ -48,9 +48,11 @@ fn expired_through(view: &ControlView, window_ms: u64) -> u64 {
 impl Archive {
     /// Its failures are in the status, and don't hold up the rounds.
     pub(super) async fn maintain_copy(&self) -> Result<CopyStatus> {
-        let (view, mut state) = (self.view().await?, self.maintenance.lock().await);
+        let view = self.view().await?;
+        let mut state = self.maintenance.lock().await;
         let window_ms = super::window_of(&view)?;
-        let (through_ms, now) = (expired_through(&view, window_ms), Instant::now());
+        let through_ms = expired_through(&view, window_ms);
+        let now = Instant::now();
         let may_check = state.checked.is_none_or(|at| now >= at + CHECK_EVERY);
         let is_due = match state.error {
             Some(_) => may_check,
@@ -91,7 +93,8 @@ impl Archive {
         (window_ms, through_ms): (u64, u64),
         allowed: Duration,
     ) -> Result<()> {
-        let (_alone, began) = (self.releasing.lock().await, Instant::now());
+        let _alone = self.releasing.lock().await;
+        let began = Instant::now();
         loop {
             let entries = self.oldest_entries().await?;
             let n_due = entries.partition_point(|entry| entry.removed_ms <= through_ms);
@@ -124,8 +127,8 @@ impl Archive {
         }
         let began = Instant::now();
         while state.convert_at.is_some_and(|at| at <= Instant::now()) {
-            let (start, chunks) =
-                (Instant::now(), self.chunks_after(&state.conversion.after).await?);
+            let start = Instant::now();
+            let chunks = self.chunks_after(&state.conversion.after).await?;
             self.encrypt_page(&chunks, &mut state.failed).await?;
             let after = chunks.last().map(|(name, _)| name.clone());
             let next = Conversion { is_done: after.is_none(), after: after.unwrap_or_default() };

@@ -118,7 +118,8 @@ impl Source for Archive {
             ));
         };
         let bucket = all.swap_remove(at).bucket;
-        let (checkpoint, window) = (self.checkpoint().await?, self.window().await?);
+        let checkpoint = self.checkpoint().await?;
+        let window = self.window().await?;
         let whole =
             (window.complete_from_ms.max(lives[at].0), checkpoint.as_of_ms.min(lives[at].1));
         let spans = without(whole, checkpoint.gaps_of(&BucketRef::from(&bucket)));
@@ -144,7 +145,8 @@ impl Source for Archive {
         prefix: &str,
         cursor: Bytes,
     ) -> Result<Page> {
-        let (mut keys, mut ends) = (BTreeMap::<String, Versions>::new(), BTreeSet::new());
+        let mut keys = BTreeMap::<String, Versions>::new();
+        let mut ends = BTreeSet::new();
         for (at, folder) in folders(bucket).into_iter().enumerate() {
             // It sorts after all versions of the cursor's key.
             let after = format!("{folder}/{}.", String::from_utf8_lossy(&cursor));

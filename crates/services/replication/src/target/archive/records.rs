@@ -59,8 +59,10 @@ impl Archive {
 
     async fn put_version(&self, Loaded { mut item, bodies }: Loaded) -> Result<()> {
         let stem = self.stem(&item);
-        let (name, skipped) = (record_name(&stem, item.class()), item.resume_at.take());
-        let (is_repair, rewrites) = (item.action() == Action::Repair, item.rewrites);
+        let name = record_name(&stem, item.class());
+        let skipped = item.resume_at.take();
+        let is_repair = item.action() == Action::Repair;
+        let rewrites = item.rewrites;
         item.set_action(Action::Put);
         (item.rewrites, item.removed_ms) = (false, 0);
         item.has_chunk_tags = true;

@@ -31,7 +31,8 @@ pub(super) struct Entry {
 impl Entry {
     /// A folder for about every minute.
     fn name(&self) -> String {
-        let (minute, rest) = (self.removed_ms >> 16, self.removed_ms & 0xffff);
+        let minute = self.removed_ms >> 16;
+        let rest = self.removed_ms & 0xffff;
         format!("expiry/{minute:012x}/{rest:04x}.{}", self.subject.replace('/', "."))
     }
 
@@ -120,7 +121,8 @@ impl Archive {
     /// Returns whether there was anything to release.
     async fn give_way(&self, bytes: u64) -> Result<bool> {
         let _alone = self.releasing.lock().await;
-        let (mut chosen, mut freed) = (Vec::new(), 0);
+        let mut chosen = Vec::new();
+        let mut freed = 0;
         for entry in self.oldest_entries().await? {
             let record = if_intact(self.read_one::<Item>(&removed_name(&entry.subject)).await)?;
             let mut record = record.unwrap_or_default();
@@ -251,9 +253,11 @@ impl Archive {
 
     /// Erases one page, and returns where the next begins. Names are hashed, so a prefix takes all records of its bucket.
     pub(super) async fn erase(&self, erase: &Erase) -> Result<Bytes> {
-        let (row, cursor) = (&erase.row, String::from_utf8_lossy(&erase.cursor));
+        let row = &erase.row;
+        let cursor = String::from_utf8_lossy(&erase.cursor);
         for DeletedBucket { bucket, deleted_ms } in self.buckets_named(&row.bucket).await? {
-            let (id, was_live) = (bucket.row.bucket_id, bucket.row.bucket_id == row.live_bucket_id);
+            let id = bucket.row.bucket_id;
+            let was_live = bucket.row.bucket_id == row.live_bucket_id;
             if was_live && row.only_deleted || bucket.row.created_ms > row.at_ms {
                 continue;
             }

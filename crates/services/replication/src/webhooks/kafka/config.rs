@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn brokers_and_topics_are_validated() {
         let is_valid = |broker: &str, topic: &str| {
-            let (brokers, topic) = (vec![broker.to_owned()], topic.to_owned());
+            let brokers = vec![broker.to_owned()];
+            let topic = topic.to_owned();
             validate(&KafkaSpec { brokers, topic, tls: None, sasl: None }).is_ok()
         };
         for broker in ["localhost:9092", "127.0.0.1:80", "[::1]:9092"] {

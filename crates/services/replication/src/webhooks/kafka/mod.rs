@@ -152,7 +152,8 @@ impl<'a> Producer<'a> {
 
     /// Asks all brokers at once. The library would try them in turn, and stay at one that hangs.
     async fn connect(&self) -> Result<Session> {
-        let (mut attempts, mut errors) = (FuturesUnordered::new(), Vec::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
         for (broker, builder) in
             self.spec.brokers.iter().zip(config::builders(self.spec, self.ca_file)?)
         {
@@ -206,7 +207,8 @@ impl<'a> Producer<'a> {
 
     /// The library can learn of other brokers while it connects, so they are checked again before any record is sent.
     async fn open(&self, partition: &Partition) -> Result<PartitionClient> {
-        let (client, topic) = (&partition.cluster.client, self.spec.topic.clone());
+        let client = &partition.cluster.client;
+        let topic = self.spec.topic.clone();
         check_advertised_hosts(client).await?;
         let opened =
             client.partition_client(topic, partition.number, UnknownTopicHandling::Error).await;
@@ -281,7 +283,9 @@ impl<'a> Producer<'a> {
 
 impl Partition {
     fn take_batch(&self) -> Vec<Waiting> {
-        let (mut waiting, mut batch, mut n_bytes) = (self.waiting.lock(), Vec::new(), 0);
+        let mut waiting = self.waiting.lock();
+        let mut batch = Vec::new();
+        let mut n_bytes = 0;
         while n_bytes < BATCH_BYTES
             && let Some(next) = waiting.pop_front()
         {

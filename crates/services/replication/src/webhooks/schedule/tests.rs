@@ -59,7 +59,8 @@ impl World {
             self.posting.extend(std::iter::from_fn(|| self.schedule.start()));
         }
         self.schedule.hold(self.rows.len() as u64);
-        let (passed, (names, max)) = (self.schedule.passed(), self.schedule.to_load());
+        let passed = self.schedule.passed();
+        let (names, max) = self.schedule.to_load();
         self.rows.append(&mut self.schedule.edits);
         self.rows.retain(|_, value| !value.is_empty());
         if let Some(passed) = passed.control.filter(|_| moves_cursor) {

@@ -54,7 +54,8 @@ async fn formatted(mount: &Path, choice: Choice) -> (Arc<Drive>, Arc<RocksKv>) {
     let options =
         RocksOptions { memory: RocksMemory::new(8 << 20, 8 << 20), ..RocksOptions::default() };
     let kv = RocksKv::open(&mount.join("map"), &FAMILIES, options);
-    let (io, kv) = (opened.io, Arc::new(kv.unwrap()));
+    let io = opened.io;
+    let kv = Arc::new(kv.unwrap());
     let settings = Settings { maintenance_every: None, ..Settings::default() };
     let random = SeededRandom::new(7);
     Drive::format(io.clone(), kv.clone(), identity(), &settings, &random).await.unwrap();

@@ -65,7 +65,8 @@ impl Subject {
     pub(super) fn format(&self) -> Result<(), Error> {
         runtime().block_on(async {
             let random = SeededRandom::new(5);
-            let (io, kv) = (self.device(), self.map());
+            let io = self.device();
+            let kv = self.map();
             Drive::format(io, kv, identity(), &self.settings, &random).await
         })
     }
@@ -90,7 +91,8 @@ impl Subject {
     ) -> Result<T, Error> {
         let mut result = None;
         let living = async {
-            let (io, kv) = (self.device(), self.map());
+            let io = self.device();
+            let kv = self.map();
             let opened = Drive::open(io, kv, expect(), self.settings.clone()).await;
             result = Some(match opened {
                 Ok(drive) => work(&drive).await,

@@ -73,7 +73,8 @@ impl Refill {
     /// Rebuilds the missing shards of one home group's writes.
     async fn refill_from(&self, home: IndexGroupId, missed: &mut Missed) -> Result<(), MoveError> {
         let engine = &self.shared.engine;
-        let (group, mut after) = (self.placed.id(), None);
+        let group = self.placed.id();
+        let mut after = None;
         loop {
             self.shared.check_placed(&self.placed).await?;
             let page = engine.references(home, group, after, PAGE, false).await?;

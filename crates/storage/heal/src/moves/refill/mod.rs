@@ -74,7 +74,8 @@ struct Attempt {
 
 impl Shared {
     pub(crate) async fn refill_drives(self: Arc<Self>, task: Task) {
-        let (mut refills, mut ended) = (Refills::default(), None::<Result<_, JoinError>>);
+        let mut refills = Refills::default();
+        let mut ended = None::<Result<_, JoinError>>;
         loop {
             task.round(async {
                 let round = match ended.take().transpose()? {
@@ -175,7 +176,8 @@ impl Refills {
 
     /// Starts an attempt at a group if one is due, and returns when its epoch was first seen.
     fn begin(&mut self, group: PlacementGroupId) -> Option<Instant> {
-        let (attempt, now) = (self.groups.get_mut(&group)?, Instant::now());
+        let attempt = self.groups.get_mut(&group)?;
+        let now = Instant::now();
         attempt.due.take_if(|due| *due <= now)?;
         attempt.began = now;
         Some(attempt.seen)

@@ -42,7 +42,8 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn of(map: &ClusterMap, duties: &dyn Duties) -> Self {
         let node_of = |drive: DriveId| map.drives.get(&drive).map(|drive| drive.node);
-        let (mut workers, mut receivers) = (BTreeSet::<NodeId>::new(), BTreeSet::new());
+        let mut workers = BTreeSet::<NodeId>::new();
+        let mut receivers = BTreeSet::new();
         let mut gaps = BTreeSet::new();
         for group in map.placement_groups.values() {
             let home = |position: u8| group.positions[usize::from(position)].drive;

@@ -83,7 +83,8 @@ fn files_that_do_not_name_their_columns() {
     let uri = "s3://lake/t/deletes";
     let all = told(Some(&mapping), None);
     let keys = Keys::open(&folder.files, (uri, size), &compared, &columns, &all, &[]);
-    let (mut keys, mut deleted) = (keys.unwrap(), DeletedKeys::empty(Arc::default()));
+    let mut keys = keys.unwrap();
+    let mut deleted = DeletedKeys::empty(Arc::default());
     while let Some(rows) = keys.next().unwrap() {
         for row in &rows {
             deleted.add(row.as_ref(), 2).unwrap();

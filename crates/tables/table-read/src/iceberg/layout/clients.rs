@@ -86,7 +86,8 @@ impl Reader<'_> {
     }
 
     fn describe_column(&self, at: usize) -> String {
-        let (path, uri) = (self.columns.path(at), &self.file.group.example);
+        let path = self.columns.path(at);
+        let uri = &self.file.group.example;
         format!("column '{path}' in data file '{uri}'")
     }
 

@@ -71,7 +71,8 @@ impl Layout {
         warnings.extend(names.warning);
         warnings.extend(partitions.warning(context));
 
-        let (mut nullable, mut stale_metrics) = (HashSet::new(), HashSet::new());
+        let mut nullable = HashSet::new();
+        let mut stale_metrics = HashSet::new();
         let mut has_shredded_variants = false;
         for file in &files {
             let mut stale = file.group.measured.clone();

@@ -89,7 +89,8 @@ fn why_not_plain(
     used: &UsedNames<'_>,
 ) -> Option<String> {
     let other_fields = |file: &Resolved<'_>, parent: usize| {
-        let (uri, path) = (&file.group.example, columns.path(parent));
+        let uri = &file.group.example;
+        let path = columns.path(parent);
         format!("column '{path}' has other fields in data file '{uri}'")
     };
     for at in columns.named() {
@@ -106,7 +107,8 @@ fn why_not_plain(
             // In the parquet format, the Python client discards the index and fills in nulls.
             let index = &file.group.schema.pandas_index;
             if column.parent.is_none() && index.iter().any(|name| name == column.name) {
-                let (name, uri) = (column.name, &file.group.example);
+                let name = column.name;
+                let uri = &file.group.example;
                 return Some(format!("column '{name}' is a pandas index in data file '{uri}'"));
             }
             if let Some(parent) = column.parent.filter(|_| file.lacks(columns, at)) {
@@ -133,14 +135,16 @@ fn name_in_files<'a>(
         return Ok(None);
     };
     if let Some((other, file)) = names.find(|(other, _)| *other != name) {
-        let (first, uri) = (named(columns, at, name, first), &file.group.example);
+        let first = named(columns, at, name, first);
+        let uri = &file.group.example;
         return Err(format!("{first} and '{other}' in '{uri}'"));
     }
     used.conflict(columns, at, name).map_or(Ok(Some(name)), Err)
 }
 
 fn named(columns: &Columns<'_>, at: usize, name: &str, file: &Resolved<'_>) -> String {
-    let (path, uri) = (columns.path(at), &file.group.example);
+    let path = columns.path(at);
+    let uri = &file.group.example;
     format!("column '{path}' is named '{name}' in data file '{uri}'")
 }
 

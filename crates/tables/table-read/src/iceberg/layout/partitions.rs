@@ -181,9 +181,11 @@ fn missing_value(
     if file.found[at].is_some() {
         return Ok(None);
     }
-    let (group, column) = (file.group, &columns.all[at]);
+    let group = file.group;
+    let column = &columns.all[at];
     let lacks = || {
-        let (uri, path) = (&group.example, columns.path(at));
+        let uri = &group.example;
+        let path = columns.path(at);
         format!("data file '{uri}' lacks column '{path}'")
     };
     let unknown_partition = || {

@@ -137,7 +137,8 @@ impl<'a> Resolver<'a, '_> {
         fields: &'a [FieldRef],
         mapping: Option<&NameMapping>,
     ) -> Result<(), Error> {
-        let (context, columns) = (self.context, self.columns);
+        let context = self.context;
+        let columns = self.columns;
         let shared = columns.children(parent);
         let keys = shared.iter().map(|at| &columns.all[*at]);
         let matcher = Matcher::new(keys.map(|column| Key::new(column.name, Some(column.id))));
@@ -176,7 +177,8 @@ impl<'a> Resolver<'a, '_> {
         mapping: Option<&NameMapping>,
     ) -> Result<(), Error> {
         self.file.found[at] = Some(found);
-        let (columns, field) = (self.columns, found.field);
+        let columns = self.columns;
+        let field = found.field;
         let children = columns.children(Some(at));
         match (columns.all[at].kind, field.data_type()) {
             (ColumnType::Struct, DataType::Struct(fields)) => {

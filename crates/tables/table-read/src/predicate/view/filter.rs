@@ -56,7 +56,8 @@ impl Scope<'_> {
                 }
             },
             Predicate::CompareColumns(left, comparison, right) => {
-                let (left, right) = (self.operand(left)?, self.operand(right)?);
+                let left = self.operand(left)?;
+                let right = self.operand(right)?;
                 let is_integer = |kind| matches!(kind, SimpleType::Int | SimpleType::Long);
                 let text = format!("{} {} {}", left.name, symbol(*comparison), right.name);
                 if left.kind != right.kind && !(is_integer(left.kind) && is_integer(right.kind)) {
@@ -195,7 +196,8 @@ impl Operand {
     fn literal(&self, literal: &Literal, is_list: bool) -> Option<String> {
         use LiteralType as L;
         use SimpleType as T;
-        let (text, number) = (literal.text.as_str(), without_suffix(&literal.text));
+        let text = literal.text.as_str();
+        let number = without_suffix(&literal.text);
         match (self.kind, literal.written_as) {
             (_, L::Null) => Some("NULL".to_owned()),
             (T::Boolean, L::Bool) => Some(text.to_owned()),

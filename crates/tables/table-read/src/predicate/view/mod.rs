@@ -52,7 +52,8 @@ fn is_same_name(a: &str, b: &str) -> bool {
 impl ViewQuery {
     /// Parses a view of this warehouse.
     pub fn parse(view: &ViewMetadata, warehouse: &str) -> Result<Self, String> {
-        let (version, mut selects) = (view.current_version(), Vec::new());
+        let version = view.current_version();
+        let mut selects = Vec::new();
         for (dialect, text) in version.queries() {
             match dialect.to_ascii_lowercase().as_str() {
                 "spark" => selects.push(select::parse(text, Dialect::Spark)?),
@@ -67,7 +68,8 @@ impl ViewQuery {
                 "it uses the SQL dialect '{dialects}'; create it with Spark or Trino"
             ));
         }
-        let (json, properties) = (version.json(), view.properties());
+        let json = version.json();
+        let properties = view.properties();
         let default_namespace = match json.get("default-namespace") {
             Some(Json::Array(levels)) => {
                 levels.iter().filter_map(Json::as_str).map(str::to_owned).collect()
@@ -115,8 +117,8 @@ impl ViewQuery {
         let Some((table, written)) = select.table.split_last() else {
             return Vec::new();
         };
-        let (is_trino, mut namespaces) =
-            (select.dialect == Dialect::Trino, Vec::<&[String]>::new());
+        let is_trino = select.dialect == Dialect::Trino;
+        let mut namespaces = Vec::<&[String]>::new();
         if written.len() > 1 && self.own_catalogs.contains(&written[0]) {
             namespaces.push(&written[1..]);
         }
@@ -171,19 +173,23 @@ impl ViewQuery {
             (None, 1) => [&self.default_namespace[..], &select.table[..]].concat(),
             (None, _) => select.table.clone(),
         };
-        let (scope, view) =
-            (Scope { table, qualifier, dialect: select.dialect }, Tree::new(&self.schema));
-        let (sources, outputs) = (self.sources(select, &scope, &view)?, view.children(None));
+        let scope = Scope { table, qualifier, dialect: select.dialect };
+        let view = Tree::new(&self.schema);
+        let sources = self.sources(select, &scope, &view)?;
+        let outputs = view.children(None);
         if sources.len() != outputs.len() || sources.is_empty() {
-            let (n_selected, n_declared) = (sources.len(), outputs.len());
+            let n_selected = sources.len();
+            let n_declared = outputs.len();
             return Err(format!(
                 "its query gives {n_selected} columns and its schema has {n_declared}; {RECREATE}"
             ));
         }
-        let (mut selection, mut selected, mut names) =
-            (ViewSelection::default(), HashSet::new(), HashSet::new());
+        let mut selection = ViewSelection::default();
+        let mut selected = HashSet::new();
+        let mut names = HashSet::new();
         for (&at, &output) in sources.iter().zip(outputs) {
-            let (source, name) = (table.columns[at].name, view.columns[output].name);
+            let source = table.columns[at].name;
+            let name = view.columns[output].name;
             if !selected.insert(at) {
                 return Err(format!("it selects column '{source}' twice; select it once"));
             }
@@ -238,7 +244,8 @@ impl ViewQuery {
         // Spark expands the star anew and takes the first columns. After a drop, those include one that the view never had.
         let pairs = scope.table.children(None).iter().zip(view.children(None));
         let frozen = pairs.enumerate().map(|(position, (&at, &output))| {
-            let (now, name) = (scope.table.columns[at].name, view.columns[output].name);
+            let now = scope.table.columns[at].name;
+            let name = view.columns[output].name;
             let recorded = self.query_columns.get(position).map_or(name, String::as_str);
             match is_same_name(now, name) || is_same_name(now, recorded) {
                 true => Ok(at),
@@ -280,7 +287,8 @@ impl<'a> Tree<'a> {
 
     /// Whether a field becomes the view's without a cast. A struct that has gained a field does not.
     fn has_type_of(&self, at: usize, view: &Tree<'_>, output: usize) -> bool {
-        let (kind, declared) = (self.columns[at].kind, view.columns[output].kind);
+        let kind = self.columns[at].kind;
+        let declared = view.columns[output].kind;
         if let (ColumnType::Simple(a), ColumnType::Simple(b)) = (kind, declared) {
             return match (SimpleType::parse(a), SimpleType::parse(b)) {
                 // Spark lacks these types, and recipients get them in the same form.
@@ -290,7 +298,8 @@ impl<'a> Tree<'a> {
                 (a, b) => a == b,
             };
         }
-        let (fields, outputs) = (self.children(Some(at)), view.children(Some(output)));
+        let fields = self.children(Some(at));
+        let outputs = view.children(Some(output));
         kind == declared
             && fields.len() == outputs.len()
             && fields.iter().zip(outputs).all(|(&at, &output)| {

@@ -19,7 +19,8 @@ fn file(row: &FileRow<'_>) -> File {
 async fn files(lake: &Lake, story: &Story, version: usize) -> BTreeSet<File> {
     let state = story.state_from_now(version);
     let snapshot = lake.reader.open_iceberg(&state).await.unwrap();
-    let (mut stream, mut files) = (lake.reader.files(&snapshot).await.unwrap(), BTreeSet::new());
+    let mut stream = lake.reader.files(&snapshot).await.unwrap();
+    let mut files = BTreeSet::new();
     while let Some(batch) = stream.next().await {
         files.extend(batch.unwrap().rows().map(|row| file(&row)));
     }
@@ -34,7 +35,8 @@ async fn changes(
 ) -> Result<BTreeSet<(u64, bool, File)>, Error> {
     let state = |version| story.state_from_now(version);
     let before = versions.start().checked_sub(1).map(state);
-    let (reader, states) = (&lake.reader, versions.map(state).collect());
+    let reader = &lake.reader;
+    let states = versions.map(state).collect();
     let commits = reader.iceberg_commits_for(
         story.last(),
         (before, Default::default()),
@@ -43,8 +45,8 @@ async fn changes(
         Uuid::nil(),
     );
     let commits = commits.await?;
-    let (mut stream, mut found) =
-        (reader.changes_for(&commits, Uuid::nil()).await?, BTreeSet::new());
+    let mut stream = reader.changes_for(&commits, Uuid::nil()).await?;
+    let mut found = BTreeSet::new();
     while let Some(change) = stream.next().await.transpose()? {
         if let Changed::Files(action, batch) = change.what {
             for row in batch.rows() {
@@ -60,7 +62,8 @@ async fn changes_are_the_differences_between_snapshots() {
     let lake = Lake::new();
     for name in ["plain", "positions", "equalities", "vectors"] {
         let story = lake.story(name);
-        let (last, mut all) = (story.versions.len() - 1, BTreeSet::new());
+        let last = story.versions.len() - 1;
+        let mut all = BTreeSet::new();
         for version in 1..=last {
             let before = files(&lake, &story, version - 1).await;
             let after = files(&lake, &story, version).await;

@@ -34,7 +34,8 @@ async fn appends_and_rewrites() {
 async fn indexed_manifests_are_reused_only_where_they_mean_the_same() {
     async fn files(lake: &Lake, state: &IcebergState) -> Result<Vec<String>, Error> {
         let snapshot = lake.reader.open_iceberg(state).await?;
-        let (mut stream, mut files) = (lake.reader.files(&snapshot).await?, Vec::new());
+        let mut stream = lake.reader.files(&snapshot).await?;
+        let mut files = Vec::new();
         while let Some(batch) = stream.next().await {
             files.extend(batch?.rows().map(|row| {
                 let values: Vec<_> = row.partition_values().chain(row.tags()).collect();

@@ -52,11 +52,13 @@ impl SpliceCheck<'_> {
         file: &Arc<ParquetFile>,
         footer: &ParquetMetaData,
     ) -> Result<Option<bool>> {
-        let (schema, calendar) = (footer.file_metadata().schema_descr(), Calendar::of(footer));
-        let (is_exact, exact) =
-            (surplus::has_exact_writer(footer), exact_columns(footer.file_metadata()));
+        let schema = footer.file_metadata().schema_descr();
+        let calendar = Calendar::of(footer);
+        let is_exact = surplus::has_exact_writer(footer);
+        let exact = exact_columns(footer.file_metadata());
         for &at in &splice.stored_leaves {
-            let (leaf, root) = (schema.column(at), schema.get_column_root_idx(at));
+            let leaf = schema.column(at);
+            let root = schema.get_column_root_idx(at);
             let is_modern = || (self.is_modern)(leaf.path().parts());
             let may_shift = calendar.may_shift(root) && !is_modern();
             // Readers that are built on Arrow decode INT96 as nanoseconds, in which the year 9999 wraps around.

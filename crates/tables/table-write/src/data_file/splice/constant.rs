@@ -117,15 +117,15 @@ pub(super) fn chunk(
     column: &ColumnDescPtr,
     offset: i64,
 ) -> Option<Chunk> {
-    let (n_rows, kind) =
-        (u32::try_from(n_rows).ok().filter(|n| *n <= ROWS_MAX)?, column.physical_type());
+    let n_rows = u32::try_from(n_rows).ok().filter(|n| *n <= ROWS_MAX)?;
+    let kind = column.physical_type();
     let stats = match (value.is_null(0), column.max_def_level()) {
         (true, 1..=255) => all_null(kind, n_rows),
         (false, 1) => statistics(value, column)?,
         _ => return None,
     };
-    let (mut sink, mut encodings) =
-        (TrackedWrite::new(Vec::new()), vec![Encoding::PLAIN, Encoding::RLE]);
+    let mut sink = TrackedWrite::new(Vec::new());
+    let mut encodings = vec![Encoding::PLAIN, Encoding::RLE];
     if let Some(value) = stats.min_bytes_opt().filter(|_| kind != Physical::BOOLEAN) {
         let plain = if kind == Physical::BYTE_ARRAY { with_length(value)? } else { value.to_vec() };
         let page = Page::DictionaryPage {

@@ -66,8 +66,8 @@ impl OffsetIndexes {
     }
 
     pub(super) fn pages(&self, chunk: &ColumnChunkMetaData) -> Option<Vec<PageLocation>> {
-        let (range, at) =
-            (range_of_offsets(chunk)?, |offset: u64| usize::try_from(offset - self.start).ok());
+        let range = range_of_offsets(chunk)?;
+        let at = |offset: u64| usize::try_from(offset - self.start).ok();
         Some(
             read_offset_index(self.bytes.get(at(range.start)?..at(range.end)?)?)?
                 .page_locations()
@@ -131,7 +131,8 @@ impl Splice {
             .flat_map(|index| &index.bounds)
             .map(|range| range.end - range.start)
             .sum();
-        let (offsets_start, mut offsets) = (self.size + bounds_bytes, Vec::new());
+        let offsets_start = self.size + bounds_bytes;
+        let mut offsets = Vec::new();
         for (chunk, index) in groups.iter_mut().flat_map(RowGroupMetaData::columns_mut).zip(indexes)
         {
             let start = offsets.len();
@@ -160,7 +161,8 @@ mod tests {
         for n_pages in [1, 14, 15, 300] {
             let page =
                 |n| PageLocation { offset: n << 30, compressed_page_size: 200, first_row_index: n };
-            let (pages, mut index) = (Vec::from_iter((0..n_pages).map(page)), Vec::new());
+            let pages = Vec::from_iter((0..n_pages).map(page));
+            let mut index = Vec::new();
             write_offset_index(&mut index, &pages);
             assert_eq!(read_offset_index(&index).unwrap().page_locations(), &pages);
             assert_eq!(moved_pages(pages, &(0..199), 4), None);

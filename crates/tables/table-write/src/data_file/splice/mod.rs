@@ -144,9 +144,11 @@ impl Splice {
         (schema, leaves): (&SchemaDescPtr, &[Leaf<'_>]),
         indexes: &mut Vec<Option<ChunkIndex>>,
     ) -> Option<RowGroupMetaData> {
-        let (group, start, mut chunks) =
-            (source.row_group(at), self.size.cast_signed(), Vec::new());
-        let (mut patched, null) = (0.., new_null_array(&DataType::Boolean, 1));
+        let group = source.row_group(at);
+        let start = self.size.cast_signed();
+        let mut chunks = Vec::new();
+        let mut patched = 0..;
+        let null = new_null_array(&DataType::Boolean, 1);
         for (leaf, column) in leaves.iter().zip(schema.columns()) {
             let offset = self.size.cast_signed();
             let (chunk, part, index) = match (leaf, patch) {

@@ -72,7 +72,8 @@ fn fields<'a>(
     if sources.is_empty() || sources.len() != target.get_fields().len() {
         return None;
     }
-    let (mut siblings, mut all) = (Vec::new(), Vec::new());
+    let mut siblings = Vec::new();
+    let mut all = Vec::new();
     for sibling in stored.get_fields() {
         siblings.push((&**sibling, next_leaf));
         next_leaf += n_leaves(sibling)?;
@@ -115,8 +116,8 @@ fn field<'a>(
             fields((stored, first_leaf), target, sources, leaves)?
         }
         [ConvertedType::LIST, ConvertedType::LIST] | [ConvertedType::MAP, ConvertedType::MAP] => {
-            let (stored, target) =
-                (entries(stored, sources.len())?, entries(target, sources.len())?);
+            let stored = entries(stored, sources.len())?;
+            let target = entries(target, sources.len())?;
             let inner = fields((stored, first_leaf), target, sources, leaves)?;
             vec![group(target, Repetition::REPEATED, inner)?]
         }

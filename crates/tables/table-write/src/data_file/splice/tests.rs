@@ -69,8 +69,8 @@ fn check(
 
 #[test]
 fn nothing_of_other_columns_and_fields_is_left() {
-    let (ids, secrets): (ArrayRef, ArrayRef) =
-        (numbers(9), Arc::new(StringArray::from(vec!["secret"; 9])));
+    let ids: ArrayRef = numbers(9);
+    let secrets: ArrayRef = Arc::new(StringArray::from(vec!["secret"; 9]));
     let lists = (0..9).map(|n| (n != 4).then(|| (0..n).map(Some)));
     let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(lists));
     let nested =
@@ -118,7 +118,8 @@ fn a_chunk_that_reaches_other_bytes_is_refused() {
                 bytes.len() as u64,
             )
         };
-    let (first, end) = (footer.row_group(0).column(0), i64::try_from(bytes.len()).unwrap());
+    let first = footer.row_group(0).column(0);
+    let end = i64::try_from(bytes.len()).unwrap();
     assert!(passes(0, &|chunk| chunk));
     for size in [first.compressed_size() + 1, 0, -1, i64::MAX] {
         assert!(
@@ -126,8 +127,8 @@ fn a_chunk_that_reaches_other_bytes_is_refused() {
             "{size}"
         );
     }
-    let (filter, index) =
-        (first.bloom_filter_offset().unwrap(), first.column_index_offset().unwrap());
+    let filter = first.bloom_filter_offset().unwrap();
+    let index = first.column_index_offset().unwrap();
     for start in [-1, 0, 4, filter, index, end, end + 1_000] {
         assert!(
             !passes(1, &|chunk| chunk.set_dictionary_page_offset(None).set_data_page_offset(start)),
@@ -142,8 +143,8 @@ fn a_chunk_that_reaches_other_bytes_is_refused() {
 fn legacy_lists_and_empty_groups_are_refused() {
     let list = |inner: &str| format!("optional group a (LIST) {{ repeated {inner} }}");
     let parse = |fields: &str| parse_message_type(&format!("message m {{ {fields} }}")).unwrap();
-    let (standard, columns) =
-        (list("group list { optional int64 element; }"), [Stored(0, vec![Stored(0, vec![])])]);
+    let standard = list("group list { optional int64 element; }");
+    let columns = [Stored(0, vec![Stored(0, vec![])])];
     let fits = |fields: &str| schema::splice(&parse(fields), &parse(&standard), &columns).is_some();
     assert!(fits(&standard) && fits(&list("group bag { required int64 item; }")));
     assert!(!fits(&list("int64 element;")) && !fits("repeated int64 a;"));

@@ -168,7 +168,8 @@ fn page_reader(
         return Err(invalid("a column chunk has a negative offset or size"));
     }
     let options = Arc::new(ReaderProperties::builder().set_read_page_statistics(true).build());
-    let (file, n_rows) = (Arc::clone(file), usize::try_from(group.num_rows())?);
+    let file = Arc::clone(file);
+    let n_rows = usize::try_from(group.num_rows())?;
     Ok(Box::new(SerializedPageReader::new_with_properties(file, chunk, n_rows, None, options)?))
 }
 
@@ -180,7 +181,9 @@ fn decode<T: DataType>(
 ) -> Result<()> {
     let mut reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), pages);
     loop {
-        let (mut values, mut definitions, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut definitions = Vec::new();
+        let mut repetitions = Vec::new();
         let levels = (Some(&mut definitions), Some(&mut repetitions));
         if reader.read_records(BATCH_ROWS, levels.0, levels.1, &mut values)? == (0, 0, 0) {
             return Ok(());

@@ -45,7 +45,8 @@ pub fn convert_deletes<'a>(
     options: RewriteOptions,
     store: &'a FileIo,
 ) -> BoxFuture<'a, Result<Converted, Error>> {
-    let (files, deletes) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let files = reader.files_in(locations.clone());
+    let deletes = reader.delete_reader();
     let survey = Arc::clone(survey);
     Box::pin(async move {
         let store = writer_for(store, &survey.data, &wanted, &options).await?;
@@ -65,10 +66,12 @@ pub fn files_with_new_deletes<'a>(
     manifest: ManifestFile,
     wanted: Vec<usize>,
 ) -> BoxFuture<'a, Result<Vec<usize>, Error>> {
-    let (files, delete_reader) = (reader.files_in(locations.clone()), reader.delete_reader());
+    let files = reader.files_in(locations.clone());
+    let delete_reader = reader.delete_reader();
     let survey = Arc::clone(survey);
     let look = move |cancel: &Cancel| {
-        let (files, mut named) = (files.until(cancel), Vec::new());
+        let files = files.until(cancel);
+        let mut named = Vec::new();
         let index = DeleteIndex::load(&files, &[manifest], &without_partitions(&survey.table))?;
         for at in wanted {
             let target = target_of(&survey.files[at]);

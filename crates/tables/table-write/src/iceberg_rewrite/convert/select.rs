@@ -89,8 +89,11 @@ pub(super) fn survey(
         return Ok(None);
     };
     manifests.retain(|one| !data.deletes.is_empty() && !one.has_deletes && !one.is_empty());
-    let (mut partitions, mut needed) = (Vec::new(), DeleteSet::default());
-    let (hasher, mut paths, mut duplicates) = (RandomState::new(), HashSet::new(), HashSet::new());
+    let mut partitions = Vec::new();
+    let mut needed = DeleteSet::default();
+    let hasher = RandomState::new();
+    let mut paths = HashSet::new();
+    let mut duplicates = HashSet::new();
     let mut n_with_deletes = data.deletes.vectors.len() + data.deletes.by_path.len();
     for manifest in &manifests {
         let explain = |error| explain(&manifest.path, error);
@@ -147,7 +150,8 @@ impl DeleteSurvey {
             deletes.and_then(|all| all.equalities.iter().map(|file| file.sequence_number).min())
         });
         let split = |list: &[usize]| {
-            let (mut batches, mut n_rows) = (Vec::<Vec<usize>>::new(), 0_u64);
+            let mut batches = Vec::<Vec<usize>>::new();
+            let mut n_rows = 0_u64;
             for at in list {
                 n_rows = n_rows.saturating_add(files[*at].n_records);
                 match batches.last_mut() {
@@ -167,7 +171,8 @@ impl DeleteSurvey {
 
     /// Returns the deletes that apply to this file alone, if that is a single file or vector.
     pub(super) fn own_deletes(&self, at: usize) -> Result<Applicable, Error> {
-        let (file, index) = (&self.data.files[at], &self.data.deletes);
+        let file = &self.data.files[at];
+        let index = &self.data.deletes;
         let mut deletes = index.of(&target_of(file))?;
         let own = index.by_path.get(&file.uri).map(Vec::as_slice);
         deletes.positions.retain(|one| matches!(own, Some([only]) if Arc::ptr_eq(only, one)));
@@ -183,7 +188,8 @@ impl DeleteSurvey {
         replaced: &HashSet<usize>,
     ) -> Result<DeleteChanges, Error> {
         let index = &self.data.deletes;
-        let (mut needed, mut sources) = (self.needed.clone(), DeleteSet::default());
+        let mut needed = self.needed.clone();
+        let mut sources = DeleteSet::default();
         for (at, file) in self.data.files.iter().enumerate() {
             if replaced.contains(&at) {
                 sources.add(&index.of(&target_of(file))?);
@@ -197,9 +203,11 @@ impl DeleteSurvey {
         let shared = shared.flat_map(|all| all.positions.iter().chain(&all.equalities));
         let files = index.by_path.values().flatten().chain(shared).chain(&index.everywhere);
         let vectors = index.vectors.iter().map(|(data, vector)| (vector, Some(data.clone())));
-        let (mut changes, mut kept) = (DeleteChanges::default(), HashSet::new());
+        let mut changes = DeleteChanges::default();
+        let mut kept = HashSet::new();
         for (file, vector_of) in files.map(|file| (file, None)).chain(vectors) {
-            let (uri, sequence_number) = (file.uri.clone(), file.sequence_number);
+            let uri = file.uri.clone();
+            let sequence_number = file.sequence_number;
             let id = DeleteId { uri, vector_of, sequence_number };
             if sources.has(file) {
                 changes.sources.insert(id.clone());

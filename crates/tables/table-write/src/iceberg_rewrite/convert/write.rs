@@ -48,8 +48,10 @@ pub(super) fn convert(
     store: &FileIo,
 ) -> Result<Converted, Error> {
     let data = &*survey.data;
-    let (inputs, spec) = (Inputs::new(files, data)?, WriteSpec::iceberg(&data.table)?);
-    let (mut done, mut changed) = (Converted::default(), Vec::new());
+    let inputs = Inputs::new(files, data)?;
+    let spec = WriteSpec::iceberg(&data.table)?;
+    let mut done = Converted::default();
+    let mut changed = Vec::new();
     for (&at, rows) in wanted.iter().zip(deleted_rows(&inputs, wanted, reader)?) {
         let file = &data.files[at];
         match rows {
@@ -59,7 +61,8 @@ pub(super) fn convert(
                 done.left.push((at, Error::Unsupported { what }));
             }
             Ok(mut rows) => {
-                let (own, target) = (survey.own_deletes(at)?, target_of(file));
+                let own = survey.own_deletes(at)?;
+                let target = target_of(file);
                 let mut own =
                     reader.by_position(files, &data.deletes, &data.columns, &target, &own)?;
                 own.truncate(file.n_records);

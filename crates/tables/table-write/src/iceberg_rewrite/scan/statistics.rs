@@ -72,7 +72,8 @@ impl Scan {
         len: usize,
         bounds_of: &dyn Fn(usize) -> Option<Bounds>,
     ) -> Option<Vec<bool>> {
-        let (mut fields, mut columns) = (Vec::new(), [Vec::new(), Vec::new()]);
+        let mut fields = Vec::new();
+        let mut columns = [Vec::new(), Vec::new()];
         for (root, field) in
             self.metadata.schema().fields().iter().enumerate().filter(|(at, _)| roots.contains(at))
         {
@@ -107,7 +108,8 @@ impl Scan {
         let values =
             decode_column_index(&read(chunk.column_index_range()?)?, chunk.column_type()).ok()?;
         let offsets = read_offset_index(&read(chunk.offset_index_range()?)?)?;
-        let (mut pages, mut end) = (Vec::new(), rows.end);
+        let mut pages = Vec::new();
+        let mut end = rows.end;
         for page in offsets.page_locations().iter().rev() {
             let start = rows
                 .start
@@ -140,11 +142,9 @@ impl Scan {
 
     /// Only for types that all writers order alike, and whose order survives widening. Floats have NaN outside their bounds.
     fn converter(&self, root: usize) -> Option<(usize, StatisticsConverter<'_>)> {
-        let (footer, schema, field) = (
-            self.metadata.metadata(),
-            self.metadata.parquet_schema(),
-            self.metadata.schema().field(root),
-        );
+        let footer = self.metadata.metadata();
+        let schema = self.metadata.parquet_schema();
+        let field = self.metadata.schema().field(root);
         let leaf =
             (0..schema.num_columns()).find(|leaf| schema.get_column_root_idx(*leaf) == root)?;
         let groups = footer.row_groups();

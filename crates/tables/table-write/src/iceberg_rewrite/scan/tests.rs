@@ -55,8 +55,8 @@ fn parquet(group_rows: usize, statistics: EnabledStatistics) -> Vec<u8> {
 
 #[test]
 fn the_batches_that_are_left_are_those_of_a_full_read() {
-    let (runtime, store) =
-        (tokio::runtime::Runtime::new().unwrap(), Arc::new(MemoryTableStore::new()));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let store = Arc::new(MemoryTableStore::new());
     let reader =
         TableReader::new(store.clone(), Default::default(), runtime.handle().clone()).unwrap();
     let files = reader.files_in(TableRef::new("lake", ""));
@@ -80,7 +80,8 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
             };
             let all = read(None);
             for wanted in [&[][..], &[0], &[8_191, 8_192], &[20_001, 49_999], &[40_001]] {
-                let (filter, mut expected) = (Ids(wanted, Cell::new(0)), all.clone());
+                let filter = Ids(wanted, Cell::new(0));
+                let mut expected = all.clone();
                 expected
                     .retain(|(_, rows)| wanted.iter().any(|id| ids(rows).values().contains(id)));
                 assert_eq!(read(Some(&filter)), expected, "{} {wanted:?}", file.key);

@@ -26,7 +26,8 @@ impl SortKeys {
         order: &SortOrder,
         schema: &Schema,
     ) -> Result<Self, Error> {
-        let (mut keys, mut fields) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut fields = Vec::new();
         for field in order.fields() {
             let key = || {
                 let transform = Transform::parse(&field.transform)?;

@@ -60,7 +60,8 @@ impl<'a> Sorter<'a> {
 
     pub(super) fn push(&mut self, batch: RecordBatch) -> Result<(), Error> {
         let keys = self.keys.of_rows(&batch)?;
-        let (n_rows, bytes) = (batch.num_rows(), batch.get_array_memory_size());
+        let n_rows = batch.num_rows();
+        let bytes = batch.get_array_memory_size();
         let fitting = BATCH_BYTES.saturating_mul(n_rows) / bytes.max(1);
         self.batch_rows = self.batch_rows.min(fitting.max(1));
         self.n_bytes += bytes + keys.size() + n_rows * size_of::<(usize, usize)>();
@@ -80,7 +81,8 @@ impl<'a> Sorter<'a> {
     }
 
     fn spill(&mut self) -> Result<(), Error> {
-        let (buffer, batch_rows) = (std::mem::take(&mut self.buffer), self.batch_rows);
+        let buffer = std::mem::take(&mut self.buffer);
+        let batch_rows = self.batch_rows;
         self.n_bytes = 0;
         let run = self.runs.write(|sink| sort(&buffer, batch_rows, sink))?;
         self.runs.push(run);

@@ -78,7 +78,8 @@ impl<'a> Runs<'a> {
         &self,
         fill: impl FnOnce(Sink<'_>) -> Result<(), Error>,
     ) -> Result<Run, Error> {
-        let (folder, name) = (&self.options.folder, &self.options.name);
+        let folder = &self.options.folder;
+        let name = &self.options.name;
         let uri = format!("{folder}/{name}-sort-{:05}.parquet", self.n_written);
         let spec = WriteSpec::spill(PAGE_BYTES, ROW_GROUP_BYTES);
         let mut file = output::begin(self.inputs, self.store, &uri, &spec)?;

@@ -39,7 +39,8 @@ impl Table<'_> {
     ) -> Outcome {
         table::check_protocol(base, is_preserved)
             .map_err(|why| ImportError::unsupported(self.name, &why))?;
-        let (mut metadata, new) = (base.metadata.clone(), &preparation.descriptions);
+        let mut metadata = base.metadata.clone();
+        let new = &preparation.descriptions;
         let mut schema: Value = serde_json::from_str(&metadata.schema_string).unwrap_or_default();
         let old = (&mut schema, metadata.description.as_deref());
         new.apply(old, ("/metadata", "comment"), &mut preparation.effects)?;
@@ -70,7 +71,8 @@ impl Table<'_> {
         base: &TableSnapshot,
         preparation: &mut Preparation,
     ) -> Result<(TableMetadata, Vec<Change>), ImportError> {
-        let (version, refused) = (base.version, |why: &str| cannot_undo(self.name, why));
+        let version = base.version;
+        let refused = |why: &str| cannot_undo(self.name, why);
         let gone = || refused("the log no longer has the version before it");
         let key = self.folder.key(&commit_path(version));
         let entry = match self.store.read_all(&self.folder.bucket, &key, ENTRY_BYTES_MAX).await {
@@ -85,18 +87,21 @@ impl Table<'_> {
             Err(Error::CleanedUp { .. }) => return Err(gone()),
             before => before.map_err(unreadable)?,
         };
-        let (mut changes, mut n_rows) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut n_rows = 0;
         for add in actions.filter(|_| is_append).filter_map(|action| action.get("add").cloned()) {
             let (change, n) = removal(&add).ok_or_else(|| refused("its log entry is invalid"))?;
             changes.push(change);
             n_rows += n;
         }
         let target = self.target(&before)?;
-        let (effects, time) = (&mut preparation.effects, info["timestamp"].as_i64());
+        let effects = &mut preparation.effects;
+        let time = info["timestamp"].as_i64();
         effects.undo(&format!("Version {version}"), time, is_append.then_some(n_rows));
         effects.compare(&self.target(base)?.columns, &target.columns);
         if !is_append {
-            let (columns, scratch) = (target.columns.clone(), preparation.scratch.clone());
+            let columns = target.columns.clone();
+            let scratch = preparation.scratch.clone();
             let read = self.rows_of(reader, &before, columns.clone(), scratch);
             preparation.stored = Some(StoredRows { columns, read });
         }
@@ -112,13 +117,16 @@ impl Table<'_> {
         columns: Vec<Column>,
         scratch: PathBuf,
     ) -> ReadRows {
-        let (store, reader) = (Arc::clone(&self.store), Arc::clone(reader));
+        let store = Arc::clone(&self.store);
+        let reader = Arc::clone(reader);
         let snapshot = Arc::clone(snapshot);
         Box::new(move |sink: Sink<'_>| {
-            let (handle, table) = (reader.runtime(), &snapshot.table);
+            let handle = reader.runtime();
+            let table = &snapshot.table;
             let files = FileReader { store: &*store, handle, table, folder: &scratch };
             let shape = FileShape::of(&snapshot).map_err(unreadable)?;
-            let (mut all, mut source) = (Vec::new(), SourceEncryption::default());
+            let mut all = Vec::new();
+            let mut source = SourceEncryption::default();
             let listed = snapshot.scan_files(&Cancel::default(), |batch| {
                 for row in batch.rows() {
                     all.push((OldFile::of(&row), row.partition_values().map(owned).collect()));
@@ -131,7 +139,8 @@ impl Table<'_> {
             listed.map_err(unreadable)?;
             all.sort_by_key(|(file, _)| file.modified_ms);
             for (file, partition) in all {
-                let (constants, mut taken) = (constants(partition, &columns)?, Ok(()));
+                let constants = constants(partition, &columns)?;
+                let mut taken = Ok(());
                 let read = files.read_rows(&file, &shape, &mut |rows| {
                     let mut batch = batch_of(rows);
                     for (name, value) in &constants {
@@ -172,7 +181,8 @@ fn is_append(info: &Value, version: u64) -> Result<bool, String> {
 
 /// The change that takes back an `add` action, and its rows.
 fn removal(add: &Value) -> Option<(Change, u64)> {
-    let (path, size) = (add["path"].as_str()?.to_owned(), add["size"].as_u64()?);
+    let path = add["path"].as_str()?.to_owned();
+    let size = add["size"].as_u64()?;
     let stats: Value = serde_json::from_str(add["stats"].as_str()?).ok()?;
     let change = Change {
         partition: serde_json::from_value(add["partitionValues"].clone()).ok()?,
@@ -233,7 +243,8 @@ pub async fn remove_delta(
     let files = Arc::clone(&store);
     aside(move || delete_files(&*files, &reader, &snapshot).map_err(unreadable)).await?;
     let list = async |folder: &str| {
-        let (bucket, prefix) = (&table.bucket, &table.key(folder));
+        let bucket = &table.bucket;
+        let prefix = &table.key(folder);
         let from = ListFrom { bucket, prefix, is_recursive: true, after: "", max: LIST_PAGE };
         let page = store.list(&from).await?;
         Ok::<Vec<String>, StoreError>(page.objects.into_iter().map(|object| object.key).collect())
@@ -254,7 +265,8 @@ fn delete_files(
     reader: &TableReader,
     snapshot: &TableSnapshot,
 ) -> Result<(), Error> {
-    let (table, mut keys) = (&snapshot.table, Vec::new());
+    let table = &snapshot.table;
+    let mut keys = Vec::new();
     let delete = |keys: &mut Vec<String>| {
         for keys in std::mem::take(keys).chunks(DELETE_KEYS_MAX) {
             reader.runtime().block_on(store.delete_all(&table.bucket, keys))?;

@@ -85,7 +85,8 @@ pub(crate) fn new_spec(columns: &[Column], by: &PartitionBy) -> Result<WriteSpec
 
 /// The operation that creates a table with these columns.
 pub(super) fn create(table: &TableMetadata, columns: &[Column]) -> Operation {
-    let (protocol, metadata) = (protocol(columns), action(table));
+    let protocol = protocol(columns);
+    let metadata = action(table);
     Operation::Create { protocol, metadata }
 }
 
@@ -100,7 +101,8 @@ pub(super) fn extended(
     let before: Value = serde_json::from_str(&table.schema_string).unwrap_or_default();
     let mut features = protocol.reader_features.iter().flatten();
     let allows_local_times = features.any(|feature| feature == "timestampNtz");
-    let (mut after, mut table) = (before.clone(), table.clone());
+    let mut after = before.clone();
+    let mut table = table.clone();
     extend(&mut after, columns, allows_local_times)?;
     if after != before {
         table.schema_string = after.to_string();
@@ -120,7 +122,8 @@ fn extend(
         if field["type"].is_string() {
             retype(field, column, allows_local_times)?;
         }
-        let (mut json, mut kind) = (&mut field["type"], &column.kind);
+        let mut json = &mut field["type"];
+        let mut kind = &column.kind;
         while let Kind::List(inner) | Kind::Map(_, inner) = kind {
             let is_list = matches!(kind, Kind::List(_));
             json = &mut json[if is_list { "elementType" } else { "valueType" }];
@@ -236,7 +239,8 @@ fn type_of(kind: &Kind, column: &str) -> Result<Value, ImportError> {
             return Ok(json!({ "type": "array", "elementType": element, "containsNull": true }));
         }
         Kind::Map(key, value) => {
-            let (key, value) = (type_of(key, column)?, type_of(value, column)?);
+            let key = type_of(key, column)?;
+            let value = type_of(value, column)?;
             return Ok(json!({
                 "type": "map", "keyType": key, "valueType": value, "valueContainsNull": true,
             }));

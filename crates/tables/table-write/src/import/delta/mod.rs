@@ -95,13 +95,15 @@ impl Table<'_> {
             configuration: prepared.properties.clone(),
             ..log::new_metadata(&prepared.columns, &by)?
         };
-        let (spec, source) = (spec_of(self.name, &metadata)?, &prepared.encryption);
+        let spec = spec_of(self.name, &metadata)?;
+        let source = &prepared.encryption;
         let progress = reporter.start(Phase::Uploading, size_of(&prepared.files));
         let added = self.upload_files(&spec, &prepared.files, source, &*progress).await?;
         let imported = self.imported(&added, false);
         let operation = log::create(&metadata, &prepared.columns);
         let changes = [Change::adding(added)];
-        let (store, clock) = (&*self.store, &*self.clock);
+        let store = &*self.store;
+        let clock = &*self.clock;
         match Committer::create(store, clock, self.folder, &operation, &changes, source).await {
             Ok(()) => Ok(prepared.summary(Some(imported))),
             Err(CommitError::Conflict(_)) => Err(ImportError::exists(self.name)),
@@ -128,27 +130,30 @@ impl Table<'_> {
             }
             Mode::Undo => Box::pin(self.plan_undo(&reader, &base, &mut preparation)).await?,
             _ => {
-                let (target, scratch) = (self.target(&base)?, preparation.scratch.clone());
+                let target = self.target(&base)?;
+                let scratch = preparation.scratch.clone();
                 let read = self.rows_of(&reader, &base, target.columns.clone(), scratch);
                 preparation.set_table(target, read)?;
                 (base.metadata.clone(), Vec::new())
             }
         };
-        let (is_overwrite, is_exclusive) =
-            (preparation.replaces_files(), preparation.is_exclusive());
+        let is_overwrite = preparation.replaces_files();
+        let is_exclusive = preparation.is_exclusive();
         if mode == Mode::Convert && !is_overwrite {
             return Ok(preparation.without_rows());
         }
         self.describe(&base, metadata.clone(), &mut preparation)?;
         let source = of_newest_files(&*self.store, &reader, &base).await;
-        let (mut source, bucket) = (source.map_err(unreadable)?, &self.folder.bucket);
+        let mut source = source.map_err(unreadable)?;
+        let bucket = &self.folder.bucket;
         if is_overwrite {
             // The entry repeats the partition values of all files.
             source.merge(of_log(&*self.store, &base).await.map_err(unreadable)?);
         }
         let key = self.folder.key(&commit_path(base.version + 1));
         self.store.check_write(bucket, &key, &source).await?;
-        let (is_dry, reporter) = (preparation.is_dry, Arc::clone(&preparation.reporter));
+        let is_dry = preparation.is_dry;
+        let reporter = Arc::clone(&preparation.reporter);
         let prepared = prepare(preparation).await?;
         source.merge(prepared.encryption.clone());
         self.store.check_write(bucket, &key, &source).await?;

@@ -126,8 +126,10 @@ impl<'a> Append<'a> {
         let own = partitioning(&self.table, self.base);
         preparation.partition_by.check_same(&own)?;
         preparation.properties.clone_from(self.table.properties());
-        let (name, table) = (self.name.to_owned(), self.table.clone());
-        let (schema, restored) = (self.base.schema().clone(), self.restored.clone());
+        let name = self.name.to_owned();
+        let table = self.table.clone();
+        let schema = self.base.schema().clone();
+        let restored = self.restored.clone();
         preparation.spec_for = Some(Box::new(move |columns| {
             let evolution = match restored.clone() {
                 Some(restored) => Evolution::to(&table, &schema, restored, &Properties::new()),
@@ -159,7 +161,8 @@ impl<'a> Append<'a> {
         inherit.await.map_err(|error| self.explain(error))?;
         let url = self.folder(Folder::Data)?;
         let (bucket, folder) = split_uri(&url).ok_or_else(|| invalid(&url))?;
-        let (key, source) = (format!("{folder}/"), self.io.source());
+        let key = format!("{folder}/");
+        let source = self.io.source();
         Ok(self.store.check_write(bucket, &key, &source).await?)
     }
 
@@ -185,7 +188,8 @@ impl<'a> Append<'a> {
                 let content = content(file, Some(&evolution.fields))?;
                 let name = data_file_name(new_id());
                 let name = spec.path_in(&url, &file.partition.folder, &name);
-                let (uri, size) = (format!("{url}/{name}"), content.size());
+                let uri = format!("{url}/{name}");
+                let size = content.size();
                 let entry = spec.iceberg_entry(uri, size, &file.stats);
                 new.push((entry, file.partition.tuple.clone()));
                 contents.push((content, format!("{folder}/{name}")));
@@ -256,7 +260,8 @@ impl<'a> Append<'a> {
         files: &[(NewDataFile, Vec<u8>)],
         evolution: &Evolution,
     ) -> Result<(), ImportError> {
-        let (io, mut table) = (&self.io, self.table.clone());
+        let io = &self.io;
+        let mut table = self.table.clone();
         let mut earlier: Option<StagedSnapshot> = None;
         for n_tries in 0..COMMIT_TRIES {
             let after = evolved(self.name, &table, evolution)?;

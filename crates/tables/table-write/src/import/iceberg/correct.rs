@@ -36,7 +36,8 @@ impl Table<'_> {
         metadata: &Metadata,
         mut preparation: Preparation,
     ) -> Outcome {
-        let (table, new) = (parse(&metadata.0)?, &preparation.descriptions);
+        let table = parse(&metadata.0)?;
+        let new = &preparation.descriptions;
         let mut schema = metadata.schema().clone();
         let old = (&mut schema, table.properties().get(COMMENT).map(String::as_str));
         new.apply(old, ("", "doc"), &mut preparation.effects)?;
@@ -79,7 +80,8 @@ impl Table<'_> {
         metadata: &Metadata,
         preparation: &mut Preparation,
     ) -> Result<Value, ImportError> {
-        let (table, refused) = (parse(&metadata.0)?, |why: &str| cannot_undo(self.name, why));
+        let table = parse(&metadata.0)?;
+        let refused = |why: &str| cannot_undo(self.name, why);
         let snapshot = table.current_snapshot().ok_or_else(|| refused("it has no snapshot"))?;
         let latest = |what: &str| refused(&format!("its latest snapshot, {}, {what}", snapshot.id));
         let schema_id: i32 = match snapshot.summary(IMPORT_MARK) {
@@ -100,7 +102,8 @@ impl Table<'_> {
         let schema = metadata.find("schemas", "schema-id", &schema_id.into());
         let is_append = snapshot.summary("operation") == Some("append");
         let n_rows = snapshot.summary("added-records").and_then(|n| n.parse().ok()).unwrap_or(0);
-        let (target, effects) = (self.target(schema)?, &mut preparation.effects);
+        let target = self.target(schema)?;
+        let effects = &mut preparation.effects;
         let commit = format!("Snapshot {}", snapshot.id);
         effects.undo(&commit, Some(snapshot.timestamp_ms), is_append.then_some(n_rows));
         effects.compare(&self.target(metadata.schema())?.columns, &target.columns);
@@ -122,7 +125,8 @@ impl Table<'_> {
         metadata: &Metadata,
         preparation: &mut Preparation,
     ) -> Result<(), ImportError> {
-        let (table, target) = (parse(&metadata.0)?, self.target(metadata.schema())?);
+        let table = parse(&metadata.0)?;
+        let target = self.target(metadata.schema())?;
         let fields = metadata.schema()["fields"].as_array().into_iter().flatten();
         for (field, Column { name, kind }) in fields.zip(&target.columns) {
             if preparation.types.get(name).is_some_and(|given| !schema::keeps_id(kind, given))
@@ -136,13 +140,15 @@ impl Table<'_> {
 
     /// Reads the rows of the current snapshot. The store decides which files the user may read.
     fn rows_of(&self, table: TableMetadata) -> ReadRows {
-        let (store, table) = (Arc::clone(&self.store), Arc::new(table));
+        let store = Arc::clone(&self.store);
+        let table = Arc::new(table);
         Box::new(move |sink: Sink<'_>| {
             let reader = log_reader(Arc::clone(&store));
             let reader = reader.map_err(|error| ImportError::local("starting threads", error))?;
             let (bucket, _) =
                 split_uri(table.location()).ok_or_else(|| invalid(table.location()))?;
-            let (io, mut taken) = (FileIo::new(Arc::clone(&store)), Ok(()));
+            let io = FileIo::new(Arc::clone(&store));
+            let mut taken = Ok(());
             let read = read_rows(&reader, TableRef::new(bucket, ""), &table, &io, &mut |rows| {
                 taken = sink(batch_of(rows));
                 if taken.is_ok() { Ok(()) } else { Err(Error::Cancelled) }

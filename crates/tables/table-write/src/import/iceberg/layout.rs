@@ -108,7 +108,8 @@ impl Evolution {
         columns: &[Column],
         properties: &Properties,
     ) -> Self {
-        let (mut schema, mut last_id) = (current_schema.clone(), table.last_column_id());
+        let mut schema = current_schema.clone();
+        let mut last_id = table.last_column_id();
         schema::retype(&mut schema, columns, &mut last_id);
         schema::extend(&mut schema, columns, &mut last_id);
         Self::to(table, current_schema, schema, properties)
@@ -121,7 +122,8 @@ impl Evolution {
         mut schema: Value,
         properties: &Properties,
     ) -> Self {
-        let (mut updates, mut properties) = (Vec::new(), properties.clone());
+        let mut updates = Vec::new();
+        let mut properties = properties.clone();
         if schema != *current_schema {
             record_conversions(table, [current_schema, &schema], &mut properties);
             let newest = table.schemas().iter().map(|schema| schema.id()).max();
@@ -168,7 +170,8 @@ impl Evolution {
             return;
         }
         if let Some(requirements) = request["requirements"].as_array_mut() {
-            let (schema_id, last_id) = (table.current_schema().id(), table.last_column_id());
+            let schema_id = table.current_schema().id();
+            let last_id = table.last_column_id();
             requirements.retain(|one| one["type"] != "assert-current-schema-id");
             requirements.extend([
                 json!({ "type": "assert-current-schema-id", "current-schema-id": schema_id }),

@@ -96,7 +96,8 @@ impl Table<'_> {
         (append.is_exclusive, append.restored) = (preparation.is_exclusive(), restored);
         append.inherit_encryption().await?;
         append.describe(&mut preparation)?;
-        let (is_dry, reporter) = (preparation.is_dry, Arc::clone(&preparation.reporter));
+        let is_dry = preparation.is_dry;
+        let reporter = Arc::clone(&preparation.reporter);
         let prepared = prepare(preparation).await?;
         if is_dry {
             return Ok(prepared.summary(None));

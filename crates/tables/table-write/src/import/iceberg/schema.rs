@@ -73,7 +73,8 @@ pub(super) fn extend(json: &mut Value, columns: &[Column], next_id: &mut i32) {
         return;
     };
     for (field, column) in own.iter_mut().zip(columns) {
-        let (mut json, mut kind) = (&mut field["type"], &column.kind);
+        let mut json = &mut field["type"];
+        let mut kind = &column.kind;
         while let Kind::List(inner) | Kind::Map(_, inner) = kind {
             let is_list = matches!(kind, Kind::List(_));
             json = &mut json[if is_list { "element" } else { "value" }];
@@ -161,7 +162,8 @@ fn type_of(kind: &Kind, next_id: &mut i32) -> Value {
             });
         }
         Kind::Map(key, value) => {
-            let (key_id, value_id) = (take(next_id), take(next_id));
+            let key_id = take(next_id);
+            let value_id = take(next_id);
             return json!({
                 "type": "map", "key-id": key_id, "key": type_of(key, next_id),
                 "value-id": value_id, "value-required": false, "value": type_of(value, next_id),

@@ -16,7 +16,8 @@ impl Case<'_> {
         reading: Reading,
         is_guess: bool,
     ) -> Vec<(&'static str, String)> {
-        let (profile, is_text) = (self.profile, *kind == Kind::Text);
+        let profile = self.profile;
+        let is_text = *kind == Kind::Text;
         let padded = profile.padded.as_ref().filter(|_| is_text);
         let padded = padded.map(|example| {
             format!("{example} has spaces around it, which are kept. Remove them from the file")

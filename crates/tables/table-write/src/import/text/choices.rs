@@ -230,7 +230,8 @@ impl Choices {
         added: &[String],
     ) -> BTreeMap<String, String> {
         let found = found.get(PROPERTY).and_then(|json| serde_json::from_str::<Self>(json).ok());
-        let (found, mut all) = (found.unwrap_or_default(), self.clone());
+        let found = found.unwrap_or_default();
+        let mut all = self.clone();
         for added in added.iter().map(|path| fold_case(path) + ".") {
             let is_inside = |path: &String| format!("{path}.").starts_with(&added);
             // A dropped column of the same name may have left its choices.

@@ -77,14 +77,16 @@ impl CsvFile {
             "tsv" | "tab" => b'\t',
             _ => options.stored.delimiter().unwrap_or(b','),
         };
-        let (mut options, mut sheet) = (options.clone(), None::<LocalFile>);
+        let mut options = options.clone();
+        let mut sheet = None::<LocalFile>;
         if input.format == InputFormat::Xlsx {
             sheet = Some(xlsx::to_csv(input, &options, notes)?);
             progress.add(input.size);
             (options.delimiter, options.encoding) = (Some(b','), Some(encoding_rs::UTF_8));
             (options.quote, options.escape) = (None, Some(Escape::Double));
         }
-        let (options, is_sheet) = (&options, sheet.is_some());
+        let options = &options;
+        let is_sheet = sheet.is_some();
         let file = sheet.as_ref().unwrap_or(&input.file);
         let scan = with_charset(file, &input.name, options, notes, |charset| {
             let sample = Sample::read(Decoded::open(file, charset, None)?, is_sheet)?;
@@ -98,7 +100,9 @@ impl CsvFile {
         let columns = scan.names.into_iter().enumerate();
         let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
         *fields = scan.fields;
-        let (charset, layout, n_rows) = (scan.pass.charset, scan.layout, scan.n_rows);
+        let charset = scan.pass.charset;
+        let layout = scan.layout;
+        let n_rows = scan.n_rows;
         Ok(Self { sheet, charset, layout, columns, n_rows })
     }
 
@@ -143,7 +147,9 @@ impl CsvFile {
             let (field, readings) = to.column(name).map_err(in_file)?;
             columns.push(Values::new(field.data_type(), readings.scalar(), to.options));
         }
-        let (mut record, mut n_rows, mut n_bytes) = (Record::default(), 0, 0);
+        let mut record = Record::default();
+        let mut n_rows = 0;
+        let mut n_bytes = 0;
         for n_left in (0..self.n_rows).rev() {
             if !rows.next(&mut record).map_err(of_fault)? {
                 break;
@@ -191,7 +197,8 @@ impl<'a> Pass<'a> {
             };
             (scan.run(), scan)
         };
-        let (escape, quote) = (Escape::Backslash, None);
+        let escape = Escape::Backslash;
+        let quote = None;
         let (done, first) = attempt(layout.dialect);
         // Most programs that write TSV never quote, so a quote in such a file is part of the value.
         let may_be_literal = layout.dialect.delimiter == b'\t'
@@ -236,7 +243,8 @@ impl Scan<'_> {
         }
         // The last rows are held back until it is known whether they are a footer.
         let n_held = options.skip_footer.unwrap_or(totals::FOOTER_ROWS_MAX);
-        let (mut held, mut record) = (VecDeque::new(), Record::default());
+        let mut held = VecDeque::new();
+        let mut record = Record::default();
         while rows.next(&mut record)? {
             held.push_back(std::mem::take(&mut record));
             if held.len() > n_held {
@@ -297,7 +305,8 @@ impl Scan<'_> {
 
     /// Two stray quotes make valid CSV in which the rows between them are one value. Warns where a value looks like that.
     fn check_swallowed_rows(&mut self, record: &Record) {
-        let (delimiter, width) = (char::from(self.layout.dialect.delimiter), record.len());
+        let delimiter = char::from(self.layout.dialect.delimiter);
+        let width = record.len();
         let holds_rows = |at: &usize| {
             let lines: Vec<&str> = record.cell(*at).text.lines().collect();
             let starts_alike = |line: &&str| {

@@ -76,7 +76,9 @@ pub(crate) fn evident_encoding(head: &[u8]) -> Option<&'static Encoding> {
         let bytes = head.iter().skip(start).step_by(2);
         bytes.filter(|byte| **byte == 0).count()
     };
-    let (even, odd, half) = (zeros(0), zeros(1), head.len() / 4);
+    let even = zeros(0);
+    let odd = zeros(1);
+    let half = head.len() / 4;
     match (even > half, odd > half) {
         (false, true) => Some(UTF_16LE),
         (true, false) => Some(UTF_16BE),

@@ -103,7 +103,8 @@ impl Case<'_> {
     }
 
     fn separator_doubts(self, mark: DecimalMark, doubts: &mut Doubts) {
-        let (profile, numbers) = (self.profile, self.numbers(mark));
+        let profile = self.profile;
+        let numbers = self.numbers(mark);
         let Some(example) = &numbers.punctuated else {
             return;
         };

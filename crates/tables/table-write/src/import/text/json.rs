@@ -117,7 +117,8 @@ impl Observer<'_> {
         fields: &mut Fields,
         members: &[(String, &RawValue)],
     ) -> Result<Vec<usize>, Problem> {
-        let (mut indices, mut seen) = (Vec::with_capacity(members.len()), HashSet::new());
+        let mut indices = Vec::with_capacity(members.len());
+        let mut seen = HashSet::new();
         for (key, value) in members {
             let index = fields.index_of(key);
             if !seen.insert(index) {
@@ -183,7 +184,8 @@ impl JsonFile {
         with_charset(&input.file, &input.name, options, notes, |charset| {
             let mut records = Records::new(Decoded::open(&input.file, charset, Some(progress))?);
             let mut file = Self { charset, names: Vec::new(), n_rows: 0 };
-            let (mut found, mut known) = (fields.clone(), HashSet::new());
+            let mut found = fields.clone();
+            let mut known = HashSet::new();
             let mut may_hold_rows = false;
             while let Some(Record { line, value }) = records.next()? {
                 may_hold_rows = file.n_rows == 0 && holds_rows(&value);
@@ -245,7 +247,8 @@ impl JsonFile {
         let text = Decoded::open(&input.file, self.charset, Some(to.progress));
         let mut records = Records::new(text.map_err(in_file)?);
         loop {
-            let (mut batch, mut n_bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut n_bytes = 0;
             while batch.len() < BATCH_ROWS
                 && n_bytes < BATCH_BYTES
                 && let Some(record) =

@@ -83,7 +83,8 @@ impl Sample {
     fn rows(&self, dialect: Dialect, skip_lines: u64) -> Result<Vec<Record>, Fault> {
         let mut tokenizer = Tokenizer::new(&self.text[..], dialect).lenient();
         tokenizer.skip_lines(skip_lines)?;
-        let (mut rows, mut record) = (Vec::new(), Record::default());
+        let mut rows = Vec::new();
+        let mut record = Record::default();
         while rows.len() < SAMPLE_ROWS && tokenizer.read(&mut record)? {
             rows.push(std::mem::take(&mut record));
         }
@@ -188,8 +189,10 @@ fn filled(rows: &[Record]) -> Vec<&Record> {
 /// The header's index, if there is evidence that the rows from `first` up to it are a title, comments or group headings.
 fn header_below_title(rows: &[Record], first: usize, is_usual: bool) -> Option<usize> {
     (first + 1..rows.len().min(PREAMBLE_ROWS_MAX)).find(|&at| {
-        let (header, above) = (&rows[at], filled(&rows[..at]));
-        let (width, n_names) = (header.len(), header.n_filled());
+        let header = &rows[at];
+        let above = filled(&rows[..at]);
+        let width = header.len();
+        let n_names = header.n_filled();
         let below = filled(&rows[at + 1..]);
         let n_even = below.iter().filter(|row| row.len() == width).count();
         if n_names < 2 || n_even == 0 || n_even * 2 < below.len() {
@@ -224,7 +227,8 @@ fn header_below_title(rows: &[Record], first: usize, is_usual: bool) -> Option<u
 
 /// The first row is data if it has a value of the column's type in every column that has a type.
 fn decide_header(first: &Record, below: &[&Record], warnings: &mut Vec<String>) -> bool {
-    let (mut values, mut has_name) = (Vec::new(), false);
+    let mut values = Vec::new();
+    let mut has_name = false;
     for column in 0..first.len() {
         let text = first.cell(column).text.trim();
         let expected = match below {

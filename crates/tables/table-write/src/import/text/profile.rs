@@ -188,7 +188,8 @@ impl Numbers {
         {
             self.odd.push((oddity, seen.example()));
         }
-        let (n_whole, n_fraction) = (number.n_whole_digits(), number.fraction.len());
+        let n_whole = number.n_whole_digits();
+        let n_fraction = number.fraction.len();
         let n_separators = number.separator.map_or(0, |c| number.whole.matches(c).count());
         self.n_grouped += u64::from(n_separators > 0);
         self.n_long_grouped += u64::from(n_separators > 1 && number.separator != Some(','));
@@ -233,7 +234,8 @@ impl Profile {
         }
         let text = cell.text.trim();
         let seen = Seen { text, position };
-        let (is_marker, is_nan) = (is_null_marker(text), is_nan(text));
+        let is_marker = is_null_marker(text);
+        let is_nan = is_nan(text);
         seen.note_if(is_marker, &mut self.marker);
         seen.note_if(is_nan, &mut self.nan);
         self.has_blanks |= text.is_empty();

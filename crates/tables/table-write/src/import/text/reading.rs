@@ -33,7 +33,8 @@ impl Case<'_> {
         policy: Policy,
         notes: &Notes,
     ) -> Result<(Reading, ColumnChoice), Problem> {
-        let (mut reading, mut choice) = (Reading::default(), ColumnChoice::default());
+        let mut reading = Reading::default();
+        let mut choice = ColumnChoice::default();
         let in_column = |problem: Problem| problem.at(format_args!("column '{}'", self.name));
         if kind.is_number() {
             reading.mark = self.mark().map_err(in_column)?;
@@ -87,7 +88,8 @@ impl Case<'_> {
 
     /// Shows by example how separators other than a plain decimal point are read.
     fn report_mark(self, mark: DecimalMark, notes: &Notes) -> ColumnChoice {
-        let (profile, numbers) = (self.profile, self.numbers(mark));
+        let profile = self.profile;
+        let numbers = self.numbers(mark);
         let is_given = self.options.decimal_mark.is_some();
         let guessed = !is_given && self.is_mark_guessed(mark);
         let example = profile.two_numbers.as_ref().or(numbers.punctuated.as_ref());
@@ -120,7 +122,8 @@ impl Case<'_> {
     }
 
     fn is_mark_guessed(self, mark: DecimalMark) -> bool {
-        let (profile, numbers) = (self.profile, self.numbers(mark));
+        let profile = self.profile;
+        let numbers = self.numbers(mark);
         let is_usual = self.is_usual_mark(mark);
         // 205,310,411 is one number or three.
         let example = numbers.punctuated.as_ref();
@@ -177,7 +180,8 @@ impl Case<'_> {
 
     /// What the type drops even if it was given.
     fn report_losses(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
-        let (profile, keep) = (self.profile, type_option(self.name, "string"));
+        let profile = self.profile;
+        let keep = type_option(self.name, "string");
         let has_time =
             matches!(kind, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp | Kind::Time);
         if let Some(example) = profile.truncated.as_ref().filter(|_| has_time) {

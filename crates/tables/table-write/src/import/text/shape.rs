@@ -149,7 +149,8 @@ impl<'a> Inference<'a> {
             _ => None,
         });
         let mut choices = Choices::new(self.options, delimiter.flatten());
-        let (mut readings, folders) = (Vec::new(), self.folder_profiles(inputs));
+        let mut readings = Vec::new();
+        let folders = self.folder_profiles(inputs);
         for Column { name, kind } in columns {
             let is_given = types.get(name).is_some();
             let policy = |or| if is_given { Policy::Convert } else { or };
@@ -158,7 +159,8 @@ impl<'a> Inference<'a> {
                 let (_, choice) = case.reading(kind, policy(Policy::Warn), self.notes)?;
                 choices.set_column(name, choice);
             }
-            let (shape, policy) = (self.fields.get(name), policy(Policy::Refuse));
+            let shape = self.fields.get(name);
+            let policy = policy(Policy::Refuse);
             readings.push(self.readings_of(name, kind, shape, policy, &mut choices)?);
         }
         Ok(Resolved { readings, properties: choices.into_properties() })

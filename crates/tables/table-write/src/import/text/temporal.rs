@@ -189,7 +189,8 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
     }
     let (mut hour, rest) = small(text)?;
     let (minute, mut rest) = sixtieths(rest.strip_prefix(':')?)?;
-    let (mut second, mut fraction) = (0, "");
+    let mut second = 0;
+    let mut fraction = "";
     if let Some(more) = rest.strip_prefix(':') {
         (second, rest) = sixtieths(more)?;
         if let Some(more) = rest.strip_prefix(['.', ',']) {

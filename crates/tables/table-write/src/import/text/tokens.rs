@@ -377,7 +377,8 @@ mod tests {
     /// Each record as `LINE:FIELD|FIELD`. The buffer of one byte puts a chunk boundary everywhere.
     fn records(text: &str, dialect: Dialect) -> Result<Vec<String>, String> {
         let mut tokenizer = Tokenizer::new(BufReader::with_capacity(1, text.as_bytes()), dialect);
-        let (mut record, mut all) = (Record::default(), Vec::new());
+        let mut record = Record::default();
+        let mut all = Vec::new();
         while tokenizer.read(&mut record).map_err(|fault| fault.into_problem().message)? {
             let fields: Vec<&str> = (0..record.len()).map(|at| record.cell(at).text).collect();
             all.push(format!("{}:{}", record.line, fields.join("|")));

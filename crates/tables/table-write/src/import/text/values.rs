@@ -112,7 +112,8 @@ impl<'a> Values<'a> {
             Origin::Literal => DecimalMark::Point,
             _ => self.reading.mark,
         };
-        let (data_type, number) = (self.data_type, || Number::parse(text, mark));
+        let data_type = self.data_type;
+        let number = || Number::parse(text, mark);
         match &mut self.builder {
             Builder::Boolean(builder) => builder.append_value(boolean(text)?),
             Builder::Integer(builder) if data_type.is_temporal() => {

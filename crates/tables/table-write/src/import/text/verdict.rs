@@ -216,7 +216,8 @@ impl<'a> Case<'a> {
 
     /// Exports lose types: spreadsheets write dates as numbers of days, and pandas writes integers beside nulls as `1.0`.
     fn report_other_type(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
-        let (numbers, n_values) = (self.numbers(mark), self.profile.n_values);
+        let numbers = self.numbers(mark);
+        let n_values = self.profile.n_values;
         let Some(first) = &self.profile.first else {
             return;
         };
@@ -293,13 +294,16 @@ mod tests {
 
     /// The type of a column with these values, and the warning if there is one.
     fn infer(values: &[&str], delimiter: u8) -> (String, String) {
-        let (mut profile, options) = (Profile::default(), TextOptions::default());
+        let mut profile = Profile::default();
+        let options = TextOptions::default();
         for (text, line) in values.iter().zip(2..) {
-            let (file, delimiter) = (&"a.csv".into(), Some(delimiter));
+            let file = &"a.csv".into();
+            let delimiter = Some(delimiter);
             let cell = Cell { text, origin: Origin::Bare };
             profile.add(cell, Position { file, line, delimiter }, &options);
         }
-        let (mut conventions, notes) = (Conventions::default(), Notes::default());
+        let mut conventions = Conventions::default();
+        let notes = Notes::default();
         conventions.learn(&profile);
         let case = Case { name: "x", profile: &profile, conventions, options: &options };
         (case.infer(&notes).to_string(), notes.warnings().concat())

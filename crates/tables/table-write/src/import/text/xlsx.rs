@@ -86,7 +86,8 @@ impl Cells {
     }
 
     fn warning(&self, noun: &str, rest: &str) -> Option<String> {
-        let (cells, first) = (counted(self.count, noun), reference(self.first?));
+        let cells = counted(self.count, noun);
+        let first = reference(self.first?);
         Some(format!("{cells}, starting at {first}: {rest}"))
     }
 }
@@ -97,7 +98,8 @@ fn reference((row, column): CellPosition) -> String {
 }
 
 fn column_name(column: u32) -> String {
-    let (mut name, mut rest) = (String::new(), u64::from(column) + 1);
+    let mut name = String::new();
+    let mut rest = u64::from(column) + 1;
     while rest > 0 {
         let letter = u8::try_from((rest - 1) % 26).unwrap_or_default();
         name.insert(0, char::from(b'A' + letter));
@@ -250,17 +252,20 @@ fn copy(
     survey: &Survey,
     file: &LocalFile,
 ) -> Result<(), Problem> {
-    let (is_1904, last) = (markup.is_1904, survey.columns.len() - 1);
+    let is_1904 = markup.is_1904;
+    let last = survey.columns.len() - 1;
     let mut cells = workbook.worksheet_cells_reader(sheet).map_err(Problem::damaged)?;
     let mut reader = markup.reader()?;
     let mut units = vec![None::<&str>; survey.columns.len()];
-    let (mut out, mut previous) = (BufWriter::new(file.clone()), None::<(u32, usize)>);
+    let mut out = BufWriter::new(file.clone());
+    let mut previous = None::<(u32, usize)>;
     let mut write = |text: &str, times: usize| {
         let written = (0..times).try_for_each(|_| out.write_all(text.as_bytes()));
         written.map_err(unwritable)
     };
     while let Some(cell) = cells.next_cell().map_err(Problem::damaged)? {
-        let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
+        let position @ (row, column) = cell.get_position();
+        let value = cell.get_value();
         let marks = reader.read(position)?;
         let Ok(at) = survey.columns.binary_search(&column) else { continue };
         if is_empty(value) || survey.skips(value, &marks) {
@@ -321,7 +326,8 @@ fn number_field(number: f64, format: &Format, is_1904: bool) -> (Shown, String) 
     let is_as_shown = match format {
         Format::General | Format::Blank { .. } => return (Shown::Plain, plain()),
         Format::Padded(width) if is_exact && number.fract() == 0.0 => {
-            let (sign, width) = (if number < 0.0 { "-" } else { "" }, *width);
+            let sign = if number < 0.0 { "-" } else { "" };
+            let width = *width;
             return (Shown::Plain, format!("{sign}{:0width$}", number.abs()));
         }
         Format::Padded(_) | Format::Quantity { .. } => return (Shown::Decorated, plain()),
@@ -341,8 +347,10 @@ fn number_field(number: f64, format: &Format, is_1904: bool) -> (Shown, String) 
 fn temporal(serial: f64, is_duration: bool, is_1904: bool) -> Option<String> {
     let millis: i64 = format!("{:.0}", serial * DAY_MILLIS as f64).parse().ok()?;
     let clock = |millis: u64| {
-        let (seconds, fraction) = (millis / 1_000, millis % 1_000);
-        let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
+        let seconds = millis / 1_000;
+        let fraction = millis % 1_000;
+        let hours = seconds / 3_600;
+        let minutes = seconds / 60 % 60;
         let whole = format!("{hours:02}:{minutes:02}:{:02}", seconds % 60);
         match fraction {
             0 => whole,
@@ -356,7 +364,8 @@ fn temporal(serial: f64, is_duration: bool, is_1904: bool) -> Option<String> {
             return Some(format!("{sign}{}", clock(millis.unsigned_abs())));
         }
     }
-    let (days, time) = (millis.div_euclid(DAY_MILLIS), millis.rem_euclid(DAY_MILLIS));
+    let days = millis.div_euclid(DAY_MILLIS);
+    let time = millis.rem_euclid(DAY_MILLIS);
     let epoch = match days {
         _ if is_1904 => NaiveDate::from_ymd_opt(1904, 1, 1),
         1..60 => NaiveDate::from_ymd_opt(1899, 12, 31),

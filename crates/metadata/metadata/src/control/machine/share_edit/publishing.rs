@@ -47,7 +47,8 @@ impl ShareEdit<'_, '_> {
             return Ok(());
         }
         self.change_tables(|_, row| {
-            let (key, timeline) = (key_of(row)?, row.timeline.clone().unwrap_or_default());
+            let key = key_of(row)?;
+            let timeline = row.timeline.clone().unwrap_or_default();
             let was_read =
                 seen_until_ms.get(&key).is_some_and(|seen| *seen != timeline.visible_until_ms);
             if was_read && timeline.visible_version > frozen.get(&key).map(|pin| pin.version) {
@@ -133,10 +134,8 @@ impl ShareEdit<'_, '_> {
         let Some((warehouse, entry)) = bound_tables::find(self.change, source)? else {
             return Ok(None);
         };
-        let (uuid, version) = (
-            check::id("table", &entry.uuid)?,
-            given.as_ref().map_or(entry.delta_version, |given| given.version),
-        );
+        let uuid = check::id("table", &entry.uuid)?;
+        let version = given.as_ref().map_or(entry.delta_version, |given| given.version);
         let state_key = key::delta_version(warehouse, uuid, version);
         let state: Option<DeltaVersionRow> = self.change.lookup("table version", &state_key)?;
         Ok(Some(PublishedVersion { version, state, ..given.unwrap_or_default() }))

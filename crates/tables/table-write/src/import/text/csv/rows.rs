@@ -82,7 +82,8 @@ impl<'a> Rows<'a> {
         let given = &self.pass.options.columns;
         let n_filled = self.first().map_or(0, Record::filled_len);
         if !given.is_empty() && !(n_filled..=self.width).contains(&given.len()) {
-            let (n_names, line) = (given.len(), self.first().map_or(1, |row| row.line));
+            let n_names = given.len();
+            let line = self.first().map_or(1, |row| row.line);
             let message =
                 format!("--columns has {n_names} names, but line {line} has {} fields", self.width);
             return Err(Problem::new(message, "give one name for each field"));
@@ -96,13 +97,15 @@ impl<'a> Rows<'a> {
         });
         let written: Vec<String> = written.collect();
         let reserved: HashSet<String> = written.iter().map(|name| fold_case(name)).collect();
-        let (mut taken, mut names) = (HashSet::new(), Vec::with_capacity(self.width));
+        let mut taken = HashSet::new();
+        let mut names = Vec::with_capacity(self.width);
         for (at, written) in written.into_iter().enumerate() {
             let is_named = !written.is_empty();
             let base = if is_named { written } else { format!("column{at}") };
             let mut name = base.clone();
             for n in 1.. {
-                let (key, is_own) = (fold_case(&name), is_named && n == 1);
+                let key = fold_case(&name);
+                let is_own = is_named && n == 1;
                 if (is_own || !reserved.contains(&key)) && taken.insert(key) {
                     break;
                 }
@@ -155,7 +158,8 @@ impl<'a> Rows<'a> {
     /// A row may differ from the header only by trailing delimiters. More fields are accepted only if all rows have them:
     /// in a single row they are the sign of an unquoted delimiter that shifted the values.
     pub(super) fn check_width(&mut self, record: &Record, is_last: bool) -> Result<(), Problem> {
-        let (found, width) = (record.len(), self.width);
+        let found = record.len();
+        let width = self.width;
         let data_width = *self.data_width.get_or_insert(found);
         let is_short = found < self.least_width;
         let fits = match data_width > width {
@@ -198,7 +202,8 @@ impl<'a> Rows<'a> {
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let all = [(&self.empty_rows, "empty row"), (&self.repeated_headers, "repeated header")];
         all.into_iter().filter_map(|(skipped, what)| {
-            let (line, rows) = (skipped.first_line?, counted(skipped.count, what));
+            let line = skipped.first_line?;
+            let rows = counted(skipped.count, what);
             Some(format!(
                 "skipped {rows}, starting at line {line}. Pass --keep-all-rows to import such rows"
             ))

@@ -97,7 +97,8 @@ pub(super) fn is_note(row: &Record) -> bool {
 /// The warning for a total row that is left out, with the notes below it.
 pub(super) fn skipped(total: &Record, n_notes: usize) -> String {
     let label = total.trimmed().find(|text| !text.is_empty());
-    let (line, label) = (total.line, printable(label.unwrap_or_default()));
+    let line = total.line;
+    let label = printable(label.unwrap_or_default());
     let notes = match n_notes {
         0 => String::new(),
         n => format!(", with {} below it", counted(n as u64, "note")),
@@ -120,8 +121,10 @@ pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
         return Ok(false);
     }
     let pass = Pass { progress: None, ..scan.pass };
-    let (mut rows, mut record) = (Rows::open(pass, &scan.layout)?, Record::default());
-    let (mut sums, mut n_typed) = (vec![[0.0; 2]; totals.len()], 0);
+    let mut rows = Rows::open(pass, &scan.layout)?;
+    let mut record = Record::default();
+    let mut sums = vec![[0.0; 2]; totals.len()];
+    let mut n_typed = 0;
     for _ in 0..scan.n_rows {
         rows.next(&mut record)?;
         n_typed += u64::from(is_typed(record.cell(label_at).text));

@@ -82,8 +82,8 @@ impl Converter<'_> {
     ) -> Result<(Vec<Vec<Item<'v>>>, NullBuffer), Problem> {
         let index: HashMap<String, usize> = names.map(fold_case).zip(0..).collect();
         let missing: Vec<Item<'v>> = items.iter().map(|item| item.with(None)).collect();
-        let (mut columns, mut valid) =
-            (vec![missing; index.len()], Vec::with_capacity(items.len()));
+        let mut columns = vec![missing; index.len()];
+        let mut valid = Vec::with_capacity(items.len());
         for (row, item) in items.iter().enumerate() {
             let members = self.object(*item)?;
             valid.push(members.is_some());
@@ -136,7 +136,8 @@ impl Converter<'_> {
         element: &FieldRef,
         readings: &Readings,
     ) -> Result<ArrayRef, Problem> {
-        let (mut elements, mut lengths) = (Vec::new(), Vec::with_capacity(items.len()));
+        let mut elements = Vec::new();
+        let mut lengths = Vec::with_capacity(items.len());
         for item in items {
             lengths.push(match item.node()? {
                 Node::Null => None,
@@ -163,7 +164,8 @@ impl Converter<'_> {
             return Err(Problem::damaged("a map has no keys and values"));
         };
         let mut keys = Values::new(pair[0].data_type(), readings.scalar(), self.options);
-        let (mut values, mut lengths) = (Vec::new(), Vec::with_capacity(items.len()));
+        let mut values = Vec::new();
+        let mut lengths = Vec::with_capacity(items.len());
         for item in items {
             let members = self.object(*item)?;
             lengths.push(members.as_ref().map(Vec::len));

@@ -65,8 +65,11 @@ impl<R: BufRead> Records<R> {
 
     /// Reads an object whose opening brace was just read.
     fn object(&mut self) -> Result<Record, Fault> {
-        let (line, mut text) = (self.line, vec![b'{']);
-        let (mut depth, mut is_in_string, mut is_escaped) = (1, false, false);
+        let line = self.line;
+        let mut text = vec![b'{'];
+        let mut depth = 1;
+        let mut is_in_string = false;
+        let mut is_escaped = false;
         while depth > 0 {
             let byte = self.byte()?;
             let byte = byte.ok_or_else(|| invalid(line, "the object is never closed"))?;

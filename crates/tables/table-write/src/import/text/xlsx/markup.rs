@@ -135,8 +135,10 @@ fn range_end(range: &str) -> Option<(u32, usize)> {
 impl Markup {
     pub(super) fn open(file: &LocalFile, sheet: &str) -> Result<Self, Problem> {
         let mut archive = ZipArchive::new(file.reader(0)).map_err(Problem::damaged)?;
-        let (mut id, mut target) = (None::<String>, None::<String>);
-        let (mut asks_for_calculation, mut is_1904) = (false, false);
+        let mut id = None::<String>;
+        let mut target = None::<String>;
+        let mut asks_for_calculation = false;
+        let mut is_1904 = false;
         Part::open(&mut archive, WORKBOOK_PATH)?.read_through(
             "workbook",
             |name, tag| match name {
@@ -197,8 +199,10 @@ impl Markup {
 }
 
 fn read_formats(archive: &mut ZipArchive<FileReader>) -> Result<Vec<Rc<Format>>, Problem> {
-    let (mut by_id, mut formats) = (HashMap::<u32, Rc<Format>>::new(), Vec::new());
-    let (mut is_in_cell_styles, mut is_full) = (false, false);
+    let mut by_id = HashMap::<u32, Rc<Format>>::new();
+    let mut formats = Vec::new();
+    let mut is_in_cell_styles = false;
+    let mut is_full = false;
     Part::open(archive, STYLES_PATH)?.read_through("cellXfs", |name, tag| {
         let id = attribute::<u32>(tag, "numFmtId").unwrap_or(0);
         match name {
@@ -227,7 +231,9 @@ fn read_formats(archive: &mut ZipArchive<FileReader>) -> Result<Vec<Rc<Format>>,
 impl<'a> MarkReader<'a> {
     /// The marks of the next cell, which calamine found at this position.
     pub(super) fn read(&mut self, (row, column): CellPosition) -> Result<Marks<'a>, Problem> {
-        let (mut style, mut is_formula, column) = (None::<usize>, false, column as usize);
+        let mut style = None::<usize>;
+        let mut is_formula = false;
+        let column = column as usize;
         self.part.read_through("c", |name, tag| match name {
             "col" if is_hidden(tag, "width") => {
                 let [min, max] =

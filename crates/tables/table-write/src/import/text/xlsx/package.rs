@@ -41,7 +41,8 @@ fn has_consistent_headers(archive: &mut Archive) -> bool {
 
 /// The sheets whose absolute path lacks its leading slash, by index, with the path where calamine looks for each.
 fn misplaced_sheets(archive: &mut Archive) -> Result<BTreeMap<usize, String>, Problem> {
-    let (mut targets, n_parts) = (Vec::new(), archive.len());
+    let mut targets = Vec::new();
+    let n_parts = archive.len();
     Part::open(archive, WORKBOOK_RELATIONSHIPS_PATH)?.read_through("Relationships", |_, tag| {
         if attribute::<String>(tag, "Type").is_some_and(|kind| kind.ends_with("/worksheet"))
             && let Some(target) = attribute::<String>(tag, "Target")
@@ -61,7 +62,8 @@ fn rewrite(
     renames: &BTreeMap<usize, String>,
     has_relationships: bool,
 ) -> ZipResult<Vec<u8>> {
-    let (mut copy, mut size) = (ZipWriter::new(Cursor::new(Vec::new())), 0_u64);
+    let mut copy = ZipWriter::new(Cursor::new(Vec::new()));
+    let mut size = 0_u64;
     for index in 0..archive.len() {
         let part = archive.by_index_raw(index)?;
         size = size.saturating_add(part.compressed_size());

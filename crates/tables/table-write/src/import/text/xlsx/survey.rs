@@ -59,10 +59,14 @@ impl Survey {
         let mut cells = workbook.worksheet_cells_reader(sheet).map_err(Problem::damaged)?;
         let asks_for_calculation = markup.asks_for_calculation;
         let mut reader = markup.reader()?;
-        let (mut survey, mut previous) = (Self { hidden, ..Self::default() }, None::<CellPosition>);
-        let (mut first, mut last, mut n_rows) = (u32::MAX, 0_u32, 0_u64);
+        let mut survey = Self { hidden, ..Self::default() };
+        let mut previous = None::<CellPosition>;
+        let mut first = u32::MAX;
+        let mut last = 0_u32;
+        let mut n_rows = 0_u64;
         while let Some(cell) = cells.next_cell().map_err(Problem::damaged)? {
-            let (position @ (row, column), value) = (cell.get_position(), cell.get_value());
+            let position @ (row, column) = cell.get_position();
+            let value = cell.get_value();
             let marks = reader.read(position)?;
             let is_new_row = survey.hidden_rows.last() < Some(&row);
             if marks.is_in_hidden_row && is_new_row && !is_empty(value) {
@@ -140,7 +144,8 @@ impl Survey {
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let (mut missing, mut stale) = (self.without_result, Cells::default());
+        let mut missing = self.without_result;
+        let mut stale = Cells::default();
         for (formulas, are_zero) in self.uncalculated.values() {
             let all = if *are_zero { &mut missing } else { &mut stale };
             all.count += formulas.count;
@@ -185,7 +190,8 @@ mod tests {
 
     #[test]
     fn only_hidden_cells_are_skipped_and_only_on_request() {
-        let (text, one) = (DataRef::SharedString("a"), DataRef::Float(1.0));
+        let text = DataRef::SharedString("a");
+        let one = DataRef::Float(1.0);
         for (value, format, is_in_hidden_row, is_in_hidden_column, expected) in [
             (&one, Format::General, false, false, false),
             (&one, Format::General, true, false, true),
