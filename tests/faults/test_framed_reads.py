@@ -1,15 +1,16 @@
-"""Shard reads and writes use framed connections, and gRPC where a peer has none."""
+"""Shard reads and writes use framed connections. Only reads between this release and the previous one use gRPC."""
 
 import itertools
 import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.gauges import metric
-from harness.last_release import RELEASE_4FED1F5, built, needs_4fed1f5
+from harness.last_release import OLD, needs_old
 from harness.store import BINARY, wait_for
 
 SEEDS = itertools.count()
-RELEASE_566F0A91 = built("566f0a91")
 
 
 def framed_reads(node, result):
@@ -53,8 +54,9 @@ def start(cluster):
 def test_reads_and_writes_continue_when_a_peer_is_killed_and_returns(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     first, *_, last = start(cluster)
-    read_until_framed(first)
-    write_until_framed(first)
+    check(first, *write(first))
+    assert framed_reads(first, "ok") > 0 and framed_reads(first, "no_connection") == 0, "the first reads wait for a connection"
+    assert shard_writes(first, "framed") == metric(first, "lakeport_internode_shard_writes_total") > 0
     unread = [write(first) for _ in range(4)]
     last.kill()
     for key, body in unread:
@@ -66,33 +68,74 @@ def test_reads_and_writes_continue_when_a_peer_is_killed_and_returns(make_cluste
         write_until_framed(node)
 
 
-@pytest.mark.skipif(not RELEASE_566F0A91, reason="needs the binary of 566f0a91: run `make last-release RELEASE=566f0a91`")
-@pytest.mark.long(30)
-def test_writes_among_nodes_without_framed_writes(make_cluster):
-    cluster = make_cluster(n_nodes=4, n_drives=1)
-    for node in cluster.nodes:
-        node.binary = RELEASE_566F0A91
-    first, second, *_ = start(cluster)
-    cluster.switch(first, BINARY)
-    for node in 2 * cluster.nodes:
-        check(first, *write(node))
-    assert shard_writes(first, "grpc") > 0 and shard_writes(first, "framed") == 0
-    cluster.switch(second, BINARY)
-    for node in second, first:
-        write_until_framed(node)
+def shard_calls(node, call, result):
+    lines = node.get("/_lakeport/metrics")[1].splitlines()
+    calls = [line for line in lines if line.startswith("lakeport_internode_requests_total{")]
+    return sum(int(line.split()[-1]) for line in calls if f'rpc="shard.{call}"' in line and f'result="{result}"' in line)
 
 
-@needs_4fed1f5
-@pytest.mark.long(30)
-def test_reads_among_nodes_without_framed_connections(make_cluster):
+def keep_busy(node, stop):
+    """Writes and reads through a node that stays up, and returns the last object."""
+    while True:
+        written = write(node)
+        check(node, *written)
+        if stop.is_set():
+            return written
+
+
+def switch_under_load(cluster, node, binary):
+    stop = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        loads = [pool.submit(keep_busy, other, stop) for other in cluster.nodes if other is not node]
+        try:
+            cluster.switch(node, binary)
+            wait_for(lambda: all(other.health()["cluster_ok"] for other in cluster.nodes), "the cluster takes writes")
+        finally:
+            stop.set()
+        for load in loads:
+            check(node, *load.result())
+
+
+def assert_shards_arrive(node):
+    """Parity would hide a peer whose shards can't be read or written, so this looks for a round without a failed call."""
+
+    def counts():
+        failed = [shard_calls(node, call, result) for call in ("ask", "write") for result in ("refused", "unreachable")]
+        rebuilt = metric(node, 'lakeport_degraded_reads_total{reason="unknown"}')
+        return [*failed, rebuilt, metric(node, "lakeport_object_shards_left_out_total")]
+
+    def is_clean():
+        before = counts()
+        for _ in range(3):
+            check(node, *write(node))
+        return counts() == before
+
+    wait_for(is_clean, "every shard is written and read")
+
+
+@needs_old
+@pytest.mark.long(120)
+def test_shards_cross_between_releases_in_an_upgrade_and_a_rollback(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     for node in cluster.nodes:
-        node.binary = RELEASE_4FED1F5
-    first, second, *_ = start(cluster)
-    cluster.switch(first, BINARY)
-    for node in 2 * cluster.nodes:
-        check(node, *write(node))
-    assert framed_reads(first, "no_connection") > 0 and framed_reads(first, "failed") == 0
-    cluster.switch(second, BINARY)
-    for node in second, first:
+        node.binary = OLD
+    first, second, *others = start(cluster)
+
+    switch_under_load(cluster, first, BINARY)
+    for node in first, second:
+        assert_shards_arrive(node)
+    assert framed_reads(first, "no_connection") > 0 and framed_reads(first, "ok") == 0, "its peers serve reads only over gRPC"
+    assert shard_writes(first, "framed") > 0 and shard_writes(first, "grpc") == 0
+
+    switch_under_load(cluster, second, BINARY)
+    for node in first, second:
         read_until_framed(node)
+    for node in cluster.nodes:
+        assert_shards_arrive(node)
+
+    # `first` has had framed connections to `second`, and has to find out that they are refused again.
+    switch_under_load(cluster, second, OLD)
+    for node in first, second, others[0]:
+        assert_shards_arrive(node)
+    switch_under_load(cluster, first, OLD)
+    assert_shards_arrive(first)
