@@ -59,16 +59,15 @@ fn main() -> anyhow::Result<ExitCode> {
         Options { seed: args.seed, steps: args.steps, mutant: args.mutant, print: args.trace };
     // Each thread draws the secret of its hash maps when it makes its first one: this one has made some.
     let thread = thread::Builder::new().stack_size(STACK_BYTES);
-    let report = match args.sites {
-        true => {
-            // The job runner would restart a job that panics.
-            std::panic::set_hook(Box::new(|panic| {
-                eprintln!("{panic}");
-                std::process::exit(1);
-            }));
-            thread.spawn(move || run_sites(options))?.join()
-        }
-        false => thread.spawn(move || Ok(run(options)))?.join(),
+    let report = if args.sites {
+        // The job runner would restart a job that panics.
+        std::panic::set_hook(Box::new(|panic| {
+            eprintln!("{panic}");
+            std::process::exit(1);
+        }));
+        thread.spawn(move || run_sites(options))?.join()
+    } else {
+        thread.spawn(move || Ok(run(options)))?.join()
     };
     let report = report.map_err(|_| anyhow!("the simulation itself has panicked"))??;
     println!(

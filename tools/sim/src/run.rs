@@ -63,9 +63,10 @@ pub fn run(options: Options) -> Report {
         let world = world.clone();
         sim.host(host_name(id), move || node::live(world.clone(), id));
     }
-    let mut stage = match world.plan.is_bootstrapped_in_storm {
-        true => Stage::Faults(Box::new(Faults::new(options.seed, options.steps, sim.elapsed()))),
-        false => Stage::Bootstrap,
+    let mut stage = if world.plan.is_bootstrapped_in_storm {
+        Stage::Faults(Box::new(Faults::new(options.seed, options.steps, sim.elapsed())))
+    } else {
+        Stage::Bootstrap
     };
     while !matches!(stage, Stage::Over) && world.violation().is_none() {
         if let Err(error) = sim.step() {
@@ -132,10 +133,13 @@ impl Stage {
                 faults.heal(sim, world);
                 Self::Settling(Settling::new(sim.elapsed()))
             }
-            Self::Settling(mut settling) => match settling.step(sim.elapsed(), world) {
-                true => Self::Settling(settling),
-                false => Self::Over,
-            },
+            Self::Settling(mut settling) => {
+                if settling.step(sim.elapsed(), world) {
+                    Self::Settling(settling)
+                } else {
+                    Self::Over
+                }
+            }
             Self::Over => Self::Over,
         }
     }

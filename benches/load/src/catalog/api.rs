@@ -64,9 +64,10 @@ impl CatalogApi {
         wanted: &[u16],
     ) -> Result<(), String> {
         let status = self.ask(method, path, "", body)?;
-        match wanted.contains(&status) {
-            true => Ok(()),
-            false => Err(self.complaint(&format!("{method} {path}"), status)),
+        if wanted.contains(&status) {
+            Ok(())
+        } else {
+            Err(self.complaint(&format!("{method} {path}"), status))
         }
     }
 

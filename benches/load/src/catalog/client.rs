@@ -191,14 +191,16 @@ impl<'a> Client<'a> {
 
     fn load(&mut self, at: usize) -> Result<(), String> {
         let path = self.path_of(at);
-        let (condition, wanted) = match self.args.known {
-            true => (format!("if-none-match: {}\r\n", self.tables[at].tag), 304),
-            false => (String::new(), 200),
+        let (condition, wanted) = if self.args.known {
+            (format!("if-none-match: {}\r\n", self.tables[at].tag), 304)
+        } else {
+            (String::new(), 200)
         };
         let status = self.api.ask("GET", &path, &condition, "")?;
-        match status == wanted {
-            true => Ok(()),
-            false => Err(self.api.complaint(&format!("GET {path}"), status)),
+        if status == wanted {
+            Ok(())
+        } else {
+            Err(self.api.complaint(&format!("GET {path}"), status))
         }
     }
 }

@@ -22,9 +22,10 @@ pub fn folder_url(bucket: &str, prefix: &str) -> String {
 
 /// `s3://BUCKET/PREFIX` or `WAREHOUSE/NAMESPACE`.
 pub fn source_location(source: &SchemaSource) -> String {
-    match is_delta(source) {
-        true => folder_url(&source.bucket, &source.prefix),
-        false => format!("{}/{}", source.bucket, source.namespace.join(".")),
+    if is_delta(source) {
+        folder_url(&source.bucket, &source.prefix)
+    } else {
+        format!("{}/{}", source.bucket, source.namespace.join("."))
     }
 }
 

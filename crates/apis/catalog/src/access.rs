@@ -129,10 +129,12 @@ fn prefixes(locations: &TableLocations, is_one_each: bool) -> Vec<String> {
 /// Returns the part of the ETag that depends on storage access. A client that gets 304 keeps its
 /// old credentials, so with vended credentials the value changes every half hour.
 pub(crate) fn etag_suffix(req: &CatalogRequest) -> String {
-    match is_wanted(req) {
-        true => etag_suffix_with_credentials(req),
-        false if wants_signing(req) => format!("remote-signing {}", req.principal()),
-        false => String::new(),
+    if is_wanted(req) {
+        etag_suffix_with_credentials(req)
+    } else if wants_signing(req) {
+        format!("remote-signing {}", req.principal())
+    } else {
+        String::new()
     }
 }
 

@@ -144,9 +144,10 @@ impl CatalogApi {
     /// control state, so it must reflect all acknowledged changes.
     pub async fn view(&self) -> Result<ControlView, Error> {
         let metadata = self.gateway.metadata();
-        let freshness = match Mutant::StaleCatalog.is_on() {
-            true => Freshness::Confirmed,
-            false => Freshness::Linearizable,
+        let freshness = if Mutant::StaleCatalog.is_on() {
+            Freshness::Confirmed
+        } else {
+            Freshness::Linearizable
         };
         Ok(metadata.control(freshness).await?)
     }

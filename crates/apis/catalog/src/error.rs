@@ -242,9 +242,10 @@ pub(crate) fn unauthenticated(error: &AuthError, info: &RequestInfo) -> Response
 
 impl From<Denied> for Error {
     fn from(denied: Denied) -> Self {
-        match denied.is_unavailable {
-            true => Self::new(Kind::NotNow, "permissions can't be checked now, try again"),
-            false => Self::new(Kind::Forbidden, denied.to_string()).with_code(Code::DeniedByPolicy),
+        if denied.is_unavailable {
+            Self::new(Kind::NotNow, "permissions can't be checked now, try again")
+        } else {
+            Self::new(Kind::Forbidden, denied.to_string()).with_code(Code::DeniedByPolicy)
         }
     }
 }

@@ -55,9 +55,12 @@ impl CatalogRequest {
         let body = tokio::time::timeout(BODY_TIME_MAX, body).await;
         let body = body
             .map_err(|_| Error::malformed("timed out reading the request body"))?
-            .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
-                true => Error::too_large(served.body_max),
-                false => Error::malformed("the request body is incomplete"),
+            .map_err(|error| {
+                if error.into_inner().is::<LengthLimitError>() {
+                    Error::too_large(served.body_max)
+                } else {
+                    Error::malformed("the request body is incomplete")
+                }
             })?;
         let once = match parts.headers.get("idempotency-key") {
             Some(key) if is_change(&parts.method) => {

@@ -73,9 +73,10 @@ impl<'a> Name<'a> {
 
     /// Builds the error for a name that an entry of `kind` already has.
     pub(crate) fn is_taken_by(&self, kind: EntryKind) -> Error {
-        let message = match kind == self.kind {
-            true => format!("{} already exists: {self}", word(kind)),
-            false => format!("{} with same name already exists: {self}", word(kind)),
+        let message = if kind == self.kind {
+            format!("{} already exists: {self}", word(kind))
+        } else {
+            format!("{} with same name already exists: {self}", word(kind))
         };
         Error::new(Kind::AlreadyExists, message)
     }

@@ -125,12 +125,13 @@ impl S3Api {
                 let response = response.unwrap_or_else(answers::error_response);
                 return answers::finish(response, false, None, &path, &id);
             }
-            let cors = match parts.headers.contains_key(http::header::ORIGIN) {
-                true => Box::pin(cors::allowed(&self.engine, &self.gateway, &parts, &target))
+            let cors = if parts.headers.contains_key(http::header::ORIGIN) {
+                Box::pin(cors::allowed(&self.engine, &self.gateway, &parts, &target))
                     .await
                     .ok()
-                    .flatten(),
-                false => None,
+                    .flatten()
+            } else {
+                None
             };
             if is_sts {
                 let mut response = self.sts.call(Request::from_parts(parts, body)).await;

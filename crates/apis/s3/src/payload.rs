@@ -91,10 +91,13 @@ impl<B> Payload<B> {
     fn finish(&mut self) -> Result<(), BodyError> {
         match std::mem::replace(&mut self.check, Check::None) {
             Check::None => Ok(()),
-            Check::Sha256(digest, expected) => match digest.finish().as_ref() == expected {
-                true => Ok(()),
-                false => Err(BodyError::NotAsSigned),
-            },
+            Check::Sha256(digest, expected) => {
+                if digest.finish().as_ref() == expected {
+                    Ok(())
+                } else {
+                    Err(BodyError::NotAsSigned)
+                }
+            }
             Check::Chunked(framing, trailers) => {
                 let found = framing.finish()?;
                 trailers.0.get_or_init(|| found);

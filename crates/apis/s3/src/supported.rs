@@ -273,12 +273,13 @@ impl Operation {
         let drops_attributes =
             headers.contains_key("x-amz-object-attributes") && self.name != "GetObjectAttributes";
         let adds_subresource = query.iter().any(|(name, _)| contains(UNSIGNED_IN_V2, name));
-        match adds_metadata || drops_attributes || adds_subresource {
-            true => Err(s3_error!(
+        if adds_metadata || drops_attributes || adds_subresource {
+            Err(s3_error!(
                 AccessDenied,
                 "Signature Version 2 does not cover this request. Presign it with Signature Version 4."
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

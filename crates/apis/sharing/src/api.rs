@@ -163,9 +163,10 @@ impl SharingApi {
                     name()
                 );
                 let is_delta = matches!(table.source, TableSource::Delta { .. });
-                return Err(match is_delta && view.bucket(&bucket)?.is_some() {
-                    true => forbidden(message),
-                    false => Error::absent(message),
+                return Err(if is_delta && view.bucket(&bucket)?.is_some() {
+                    forbidden(message)
+                } else {
+                    Error::absent(message)
                 });
             }
             let state = view.view_state(&table)?;
@@ -234,9 +235,10 @@ impl SharingApi {
         let is_other = |lineage: &Lineage| lineage.table_id != opened.table_id();
         let options = &table.options;
         let is_replaced = is_delta && options.lineage.as_ref().is_some_and(is_other);
-        match options.by_name && at == At::Latest && is_replaced && !table.is_held_back() {
-            true => Err(Error::being_replaced()),
-            false => Ok(opened),
+        if options.by_name && at == At::Latest && is_replaced && !table.is_held_back() {
+            Err(Error::being_replaced())
+        } else {
+            Ok(opened)
         }
     }
 
@@ -338,12 +340,13 @@ impl FoundTable {
     /// Refuses the history of a table that was written in place of the shared one: its numbers have another meaning.
     pub(crate) async fn check_numbering(&self, source: &SourceTable) -> Result<(), Error> {
         let is_renumbered = source.is_renumbered().await;
-        match is_renumbered.map_err(|error| self.explain(error))? {
-            true => Err(Error::parameter(
+        if is_renumbered.map_err(|error| self.explain(error))? {
+            Err(Error::parameter(
                 "the table was deleted and written again, and its version numbers have started over: read its latest \
                  version, or ask its provider to set its start version again, and start a new stream",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -41,9 +41,10 @@ pub(crate) fn choose(
     // Power BI asks again before every query, and has no time travel.
     let possible = if capabilities.client.has(Quirk::ReadsSomeDelta) { &[][..] } else { possible };
     let mut features = needed.iter().chain(possible);
-    match capabilities.parquet && !features.any(|f| capabilities.reads(*f)) {
-        true => Ok(Format::Parquet),
-        false => Ok(Format::Delta),
+    if capabilities.parquet && !features.any(|f| capabilities.reads(*f)) {
+        Ok(Format::Parquet)
+    } else {
+        Ok(Format::Delta)
     }
 }
 

@@ -98,9 +98,10 @@ pub(crate) async fn authorize_key(
     caller: &Caller,
     id: &str,
 ) -> Result<Option<Basis>, AdminError> {
-    let key = match ldap_dn(&caller.principal.name()).is_some() {
-        true => admin.control(Freshness::Linearizable).await?.access_key(id)?,
-        false => None,
+    let key = if ldap_dn(&caller.principal.name()).is_some() {
+        admin.control(Freshness::Linearizable).await?.access_key(id)?
+    } else {
+        None
     };
     let owner = key.as_ref().and_then(|key| key.user.as_deref()).unwrap_or_default();
     authorize_for(caller, caller.action(), owner).await?;

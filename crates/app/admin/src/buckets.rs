@@ -50,9 +50,10 @@ pub(crate) async fn find(admin: &Admin, name: &str) -> Result<BucketHandle, Admi
 async fn quota_of(admin: &Admin, bucket: &BucketHandle) -> Result<Json<api::Quota>, AdminError> {
     let settings = admin.engine.bucket_settings(bucket).await?;
     let revision = settings.revision_of(Configuration::Quota);
-    let usage = match admin.engine.has_ranges(bucket) {
-        true => Box::pin(admin.engine.usage(bucket)).await?,
-        false => settings.usage,
+    let usage = if admin.engine.has_ranges(bucket) {
+        Box::pin(admin.engine.usage(bucket)).await?
+    } else {
+        settings.usage
     };
     Ok(Json(api::Quota {
         revision,

@@ -104,9 +104,10 @@ pub(crate) fn guard(view: &ControlView) -> Result<Option<(Object, u64)>, AdminEr
     };
     let object = target.find(view)?;
     let current = view.revision_of(&object)?;
-    match view.edits_since(&object, required)?.is_unchanged() {
-        true => Ok(Some((object, current))),
-        false => Err(AdminError::stale("the object")),
+    if view.edits_since(&object, required)?.is_unchanged() {
+        Ok(Some((object, current)))
+    } else {
+        Err(AdminError::stale("the object"))
     }
 }
 

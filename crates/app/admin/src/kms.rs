@@ -117,9 +117,10 @@ async fn rotate(
     caller.authorize(&Resource::Server).await?;
     let spec = body.parse_or_default()?;
     let kms = admin.engine.kms()?;
-    match spec.rewrap_only {
-        true => admin.engine.probe_encryption(&Sse::Kms(name.clone())).await?,
-        false => kms.rotate(&admin.engine, &name).await.map_err(of_storage)?,
+    if spec.rewrap_only {
+        admin.engine.probe_encryption(&Sse::Kms(name.clone())).await?
+    } else {
+        kms.rotate(&admin.engine, &name).await.map_err(of_storage)?
     }
     let key = lakeport_kms::key_name(&name).map_err(of_storage)?;
     let done = admin.engine.rewrap_keys(key).await?;

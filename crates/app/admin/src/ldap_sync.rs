@@ -90,10 +90,11 @@ impl Admin {
         }
         // So that this node's next request sees the result.
         self.control(Freshness::Linearizable).await?;
-        match result? {
-            true => Ok(()),
-            false => Err(AdminError::unavailable("not all LDAP users could be checked in time")
-                .with_remedy("wait for the next round of the jobs ldap-sync and ldap-groups")),
+        if result? {
+            Ok(())
+        } else {
+            Err(AdminError::unavailable("not all LDAP users could be checked in time")
+                .with_remedy("wait for the next round of the jobs ldap-sync and ldap-groups"))
         }
     }
 }

@@ -141,11 +141,12 @@ async fn target_of(
         let error = AdminError::invalid(format!("there is no index group {group}"));
         return Err(error.with_remedy("see `lakeport admin cluster groups ALIAS`"));
     }
-    match group == source {
-        true => Err(AdminError::invalid(format!(
+    if group == source {
+        Err(AdminError::invalid(format!(
             "the first of these keys is already in index group {group}"
-        ))),
-        false => Ok(group),
+        )))
+    } else {
+        Ok(group)
     }
 }
 

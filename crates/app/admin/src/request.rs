@@ -80,9 +80,10 @@ impl Change {
         if required.is_some() && target.is_none() && PLANNED_ROUTES.contains(&self.path) {
             return Err(AdminError::invalid(format!("{} has no revision for if-match", self.path)));
         }
-        let rehearsal = match self.is_plan {
-            true => Some(Rehearsal::new(admin.control(Freshness::Linearizable).await?)),
-            false => None,
+        let rehearsal = if self.is_plan {
+            Some(Rehearsal::new(admin.control(Freshness::Linearizable).await?))
+        } else {
+            None
         };
         let context = Context { editor: caller.principal.name(), target, required, rehearsal };
         let run = self.run(&admin, &caller, Request::from_parts(parts, body));

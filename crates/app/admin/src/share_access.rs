@@ -235,9 +235,12 @@ async fn iceberg_files(
         let may = caller.refuse_if_denied(action, &table, &context).await;
         may.map_err(|denied| refusal(name, denied))?;
     }
-    let files = locations.iter().map(|(key, _)| match locations.is_file(key) {
-        true => Resource::Object { bucket: locations.bucket().to_owned(), key: key.to_owned() },
-        false => Resource::folder(locations.bucket(), key),
+    let files = locations.iter().map(|(key, _)| {
+        if locations.is_file(key) {
+            Resource::Object { bucket: locations.bucket().to_owned(), key: key.to_owned() }
+        } else {
+            Resource::folder(locations.bucket(), key)
+        }
     });
     Ok(files.collect())
 }

@@ -9,9 +9,10 @@ const REMEDY: &str = "share it with --rewrite on";
 /// table has a partition filter.
 pub(crate) fn clients(report: &TableReport, names: &[&str], is_filtered: bool) -> Vec<ClientCheck> {
     use Feature::{ColumnMapping, DeletionVectors, TimestampNtz, TypeWidening, Variant};
-    let power_bi = match is_filtered && report.features.contains(&DeletionVectors) {
-        true => Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES),
-        false => report.power_bi,
+    let power_bi = if is_filtered && report.features.contains(&DeletionVectors) {
+        Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES)
+    } else {
+        report.power_bi
     };
     let of_python = [DeletionVectors, ColumnMapping, TimestampNtz];
     let newer = [TypeWidening, Variant, Feature::VariantShredding, Feature::Geospatial];

@@ -84,9 +84,10 @@ async fn search_bucket(admin: &Admin, search: &TableSearch) -> Result<FoundTable
 
 /// The table whose log has this key.
 fn table_of(key: &str) -> Option<&str> {
-    match key.starts_with(LOG) {
-        true => Some(""),
-        false => key.split_once(&format!("/{LOG}")).map(|(table, _)| table),
+    if key.starts_with(LOG) {
+        Some("")
+    } else {
+        key.split_once(&format!("/{LOG}")).map(|(table, _)| table)
     }
 }
 

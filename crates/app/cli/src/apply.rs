@@ -148,11 +148,10 @@ impl File {
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let mut bytes = Vec::new();
         let max = FILE_BYTES_MAX as u64 + 1;
-        let read = match is_stdin {
-            true => std::io::stdin().take(max).read_to_end(&mut bytes),
-            false => {
-                std::fs::File::open(path).and_then(|file| file.take(max).read_to_end(&mut bytes))
-            }
+        let read = if is_stdin {
+            std::io::stdin().take(max).read_to_end(&mut bytes)
+        } else {
+            std::fs::File::open(path).and_then(|file| file.take(max).read_to_end(&mut bytes))
         };
         read.map_err(|error| ClientError::local(&name, error))?;
         Self::decode(name, &bytes)
@@ -281,9 +280,10 @@ impl<'de> Visitor<'de> for Seek<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let (step, rest) = self.0.split_first().ok_or_else(|| de::Error::custom("found"))?;
         while let Some(key) = map.next_key::<String>()? {
-            match key == *step {
-                true => map.next_value_seed(Seek(rest))?,
-                false => map.next_value::<IgnoredAny>().map(drop)?,
+            if key == *step {
+                map.next_value_seed(Seek(rest))?
+            } else {
+                map.next_value::<IgnoredAny>().map(drop)?
             }
         }
         Ok(())

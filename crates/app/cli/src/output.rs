@@ -208,9 +208,10 @@ pub(crate) fn escaped(text: &str, kept: &[char]) -> String {
     for c in text.chars() {
         let is_control =
             c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        match is_control && !kept.contains(&c) {
-            true => plain.extend(c.escape_default()),
-            false => plain.push(c),
+        if is_control && !kept.contains(&c) {
+            plain.extend(c.escape_default())
+        } else {
+            plain.push(c)
         }
     }
     plain

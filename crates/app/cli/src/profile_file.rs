@@ -33,9 +33,10 @@ impl OutputArg {
             ));
         }
         let folder = Path::new(".").join(path.parent().unwrap_or(&path));
-        let file = match context.change.dry_run {
-            true => folder.metadata().map(|_| None),
-            false => NamedTempFile::new_in(folder).map(Some),
+        let file = if context.change.dry_run {
+            folder.metadata().map(|_| None)
+        } else {
+            NamedTempFile::new_in(folder).map(Some)
         };
         let file = file
             .map_err(|error| ClientError::local(path.display().to_string(), error.kind().into()))?;

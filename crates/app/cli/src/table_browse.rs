@@ -61,16 +61,17 @@ pub(crate) async fn list(args: &ListArgs, context: &Context) -> Result<(), Clien
     let is_url = args.words[0].starts_with(SCHEME);
     let path = with_alias(&joined(&args.words))?;
     let parts: Vec<&str> = path.split('/').collect();
-    let mut found = match parts.len() > 2 && !is_url {
-        true => match iceberg::list(&args.words, context).await {
+    let mut found = if parts.len() > 2 && !is_url {
+        match iceberg::list(&args.words, context).await {
             Err(error) if is_not_in_catalog(&error) => inventory(&parts, context)
                 .await
                 .ok()
                 .filter(|found| !found.is_empty())
                 .ok_or(error)?,
             listed => return listed,
-        },
-        false => inventory(&parts, context).await?,
+        }
+    } else {
+        inventory(&parts, context).await?
     };
     found.retain(|item| !is_url || item.kind == "delta");
     context.out.list("InventoryItem", &found, &["TABLE", "FORMAT"], |item| {

@@ -156,8 +156,9 @@ async fn read(
     let head = send(session.client.head(url.clone())).await.ok();
     let length = head
         .and_then(|head| head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok());
-    Ok(match length == Some(size) {
-        true => check.ok(format!("HEAD and a ranged GET of {} work", kind.name())),
-        false => check.warning("a HEAD request does not return a data file's size", FORWARD_RANGES),
+    Ok(if length == Some(size) {
+        check.ok(format!("HEAD and a ranged GET of {} work", kind.name()))
+    } else {
+        check.warning("a HEAD request does not return a data file's size", FORWARD_RANGES)
     })
 }

@@ -240,10 +240,10 @@ async fn report_refused(
         && iceberg_files::check(session, Check("iceberg", check.1), &loaded, hosts, run).await
     {
         run.add(check.ok("readable by Iceberg clients"));
-        let remedy = match failure.to_string().contains(&Code::RewriteNeeded.advice()) {
-            true => format!("have the server rewrite its files: {}", table.update("--rewrite on")),
-            false => "these recipients need an Iceberg client, unless the message has a remedy"
-                .to_owned(),
+        let remedy = if failure.to_string().contains(&Code::RewriteNeeded.advice()) {
+            format!("have the server rewrite its files: {}", table.update("--rewrite on"))
+        } else {
+            "these recipients need an Iceberg client, unless the message has a remedy".to_owned()
         };
         run.add(check.warning(format!("not readable by Delta Sharing clients: {failure}"), remedy));
         return;
@@ -256,12 +256,13 @@ async fn report_refused(
 fn needs_recipient(check: Check<'_>, session: &Session<'_>, failure: &Failure) -> Option<Finding> {
     let profile = &session.profile;
     let code = Code::RecipientAttributeNeeded;
-    let remedy = match failure.to_string().contains("claim '") {
-        true if !profile.has_claims => {
-            "its filter uses a claim, so check it with the recipient's own profile"
-        }
-        false if !profile.has_properties => "check it as one of them, with --recipient NAME",
-        _ => return None,
+    let needs_claim = failure.to_string().contains("claim '");
+    let remedy = if needs_claim && !profile.has_claims {
+        "its filter uses a claim, so check it with the recipient's own profile"
+    } else if !needs_claim && !profile.has_properties {
+        "check it as one of them, with --recipient NAME"
+    } else {
+        return None;
     };
     let message = "each recipient gets its own rows";
     failure

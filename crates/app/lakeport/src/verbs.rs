@@ -24,9 +24,12 @@ pub(crate) fn with_standard_verbs(noun: Command) -> Command {
         let (visible, hidden): (Vec<_>, Vec<_>) = words()
             .filter(|word| noun.find_subcommand(word).is_none())
             .partition(|word| *word == standard);
-        noun = noun.mut_subcommands(|verb| match verb.get_name() == own {
-            true => verb.visible_aliases(visible.clone()).aliases(hidden.clone()),
-            false => verb,
+        noun = noun.mut_subcommands(|verb| {
+            if verb.get_name() == own {
+                verb.visible_aliases(visible.clone()).aliases(hidden.clone())
+            } else {
+                verb
+            }
         });
     }
     noun

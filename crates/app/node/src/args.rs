@@ -163,9 +163,10 @@ fn minio_volumes() -> Vec<String> {
 /// A region name is sent in headers and is part of a credential scope.
 fn parse_region(name: &str) -> Result<String, &'static str> {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    match name.len() <= 64 && name.bytes().all(is_allowed) {
-        true => Ok(name.to_owned()),
-        false => Err("use up to 64 letters, digits, '-', '_' and '.'"),
+    if name.len() <= 64 && name.bytes().all(is_allowed) {
+        Ok(name.to_owned())
+    } else {
+        Err("use up to 64 letters, digits, '-', '_' and '.'")
     }
 }
 

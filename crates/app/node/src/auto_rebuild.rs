@@ -183,9 +183,10 @@ impl AutoRebuild {
             return probes;
         };
         let reports = in_state(NodeState::NodeUp).into_iter().map(|peer| async move {
-            match peer == self.node.node() {
-                true => (peer, Ok(reached_from_here(peers, down).await)),
-                false => (peer, reached_by(peers, peer, down).await),
+            if peer == self.node.node() {
+                (peer, Ok(reached_from_here(peers, down).await))
+            } else {
+                (peer, reached_by(peers, peer, down).await)
             }
         });
         for (peer, report) in join_all(reports).await {

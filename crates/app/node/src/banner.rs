@@ -32,9 +32,10 @@ impl Banner {
         let build = crate::version::local();
         let sharing = public.unwrap_or(endpoint);
         let console = console.unwrap_or("off");
-        let credentials = match self.has_default_credentials {
-            true => "minioadmin minioadmin",
-            false => "ACCESS_KEY SECRET_KEY",
+        let credentials = if self.has_default_credentials {
+            "minioadmin minioadmin"
+        } else {
+            "ACCESS_KEY SECRET_KEY"
         };
         format!(
             "\nLakeport {} ({})\n  \

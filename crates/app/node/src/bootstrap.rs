@@ -134,9 +134,10 @@ pub(crate) fn clear(dir: &Path, keep: impl Fn(&str) -> bool) -> Result<()> {
             if entry.file_name().to_str().is_some_and(&keep) {
                 continue;
             }
-            match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
-                false => fs::remove_file(entry.path())?,
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?
+            } else {
+                fs::remove_file(entry.path())?
             }
         }
         File::open(dir)?.sync_all()

@@ -75,9 +75,10 @@ fn numbers(device: u64) -> String {
 }
 
 fn resolve(host: &str, sys: &Path, mounts: &str, device: &str) -> Hardware {
-    let name = match sys.join(device).exists() {
-        true => device.to_owned(),
-        false => source_of(mounts, device).unwrap_or_else(|| device.to_owned()),
+    let name = if sys.join(device).exists() {
+        device.to_owned()
+    } else {
+        source_of(mounts, device).unwrap_or_else(|| device.to_owned())
     };
     let mut disks = BTreeSet::new();
     add_disks(&sys.join(&name), DEPTH_MAX, &mut disks);

@@ -136,9 +136,10 @@ fn starting(cluster_address: Option<String>) -> Dispatch {
                 peer_info(cluster_address.as_deref().unwrap_or_default())
             }
             path => {
-                let body = match path.starts_with(ADMIN) {
-                    true => Json(admin_error_body()).into_response(),
-                    false => "this node is starting\n".into_response(),
+                let body = if path.starts_with(ADMIN) {
+                    Json(admin_error_body()).into_response()
+                } else {
+                    "this node is starting\n".into_response()
                 };
                 let mut answer = (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
                 let soon = HeaderValue::from_static("1");

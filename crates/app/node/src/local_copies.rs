@@ -66,9 +66,10 @@ async fn read_limit(
     let view = timeout(EVERY, metadata.control(Freshness::Confirmed)).await.ok()?.ok()?;
     let map = view.map().ok()??;
     // A single node has all shards already, and a witness has no drives for data.
-    match map.nodes.len() == 1 && !has_flash || map.is_witness(node) {
-        true => Some(SpaceLimit::Bytes(0)),
-        false => LOCAL_COPIES_SIZE.try_get(&view).ok(),
+    if map.nodes.len() == 1 && !has_flash || map.is_witness(node) {
+        Some(SpaceLimit::Bytes(0))
+    } else {
+        LOCAL_COPIES_SIZE.try_get(&view).ok()
     }
 }
 

@@ -294,12 +294,14 @@ impl NewStore {
         };
         let fixed = Some(meta_dirs.len()).filter(|n| *n > 0);
         let promised = promised(chosen, &nodes, n_voters(nodes.len()), fixed);
-        let tolerance = match promised.drives == 0 && promised.nodes == 0 {
-            true if fixed == Some(1) => {
+        let tolerance = if promised.drives == 0 && promised.nodes == 0 {
+            if fixed == Some(1) {
                 "no redundancy for the metadata: --meta-dir names one copy".to_owned()
+            } else {
+                "no redundancy; a drive failure loses data".to_owned()
             }
-            true => "no redundancy; a drive failure loses data".to_owned(),
-            false => format!("tolerates the loss of {promised}, if no drives share a disk"),
+        } else {
+            format!("tolerates the loss of {promised}, if no drives share a disk")
         };
         let zones = self.sizes.iter().map(|(zone, _)| *zone);
         let n_voters = n_voters(nodes.len());

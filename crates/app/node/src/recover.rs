@@ -87,20 +87,20 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
                      unreadable\n  fix: bring back another node and add its `show` output, or pass --forget-layout to give them up"
                 );
             }
-            match yes {
-                false if plan.steps.is_empty() => Ok(()),
-                false => say("Nothing was changed. Run again with --yes on every surviving node."),
-                true => {
-                    if !plan.steps.is_empty() {
-                        RecoveryMark(Some(SystemClock::new().wall().0)).write(&*kv)?;
-                    }
-                    let n = execute_recovery(&plan, &kv)?;
-                    if n > 0 {
-                        // The operator has chosen this copy, even if it was rolled back.
-                        StartRecord::Unknown.write(&*kv)?;
-                    }
-                    say(&format!("Done: {n} groups continue from this node's replica."))
+            if *yes {
+                if !plan.steps.is_empty() {
+                    RecoveryMark(Some(SystemClock::new().wall().0)).write(&*kv)?;
                 }
+                let n = execute_recovery(&plan, &kv)?;
+                if n > 0 {
+                    // The operator has chosen this copy, even if it was rolled back.
+                    StartRecord::Unknown.write(&*kv)?;
+                }
+                say(&format!("Done: {n} groups continue from this node's replica."))
+            } else if plan.steps.is_empty() {
+                Ok(())
+            } else {
+                say("Nothing was changed. Run again with --yes on every surviving node.")
             }
         }
     }

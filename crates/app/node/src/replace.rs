@@ -168,10 +168,11 @@ pub(crate) fn internal(layout: &Layout, error: &anyhow::Error) -> AdminError {
     let path = layout.mount.display();
     let message = format!("{path}: {error:#}");
     let failed = refuse(ErrorClass::Internal, "FormatFailed", message);
-    match is_denied(error) {
+    if is_denied(error) {
         // A file system that was just made belongs to root.
-        true => failed.with_remedy("`chown` the directory to the user that runs the server"),
-        false => failed,
+        failed.with_remedy("`chown` the directory to the user that runs the server")
+    } else {
+        failed
     }
 }
 

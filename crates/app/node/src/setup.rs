@@ -208,12 +208,11 @@ impl Setup<'_> {
         let kv = self.meta_store(layouts).create(new_store::first_copies(&command))?;
         let cluster = package.cluster;
         let node = package.node;
-        match package.joins {
-            true => ClusterNode::join(NodeIdentity { cluster, node }, &command, &*kv)?,
-            false => {
-                let bootstrap = lakeport_cluster::Bootstrap { node, command };
-                ClusterNode::prepare(bootstrap, &*kv, &**self.clock)?;
-            }
+        if package.joins {
+            ClusterNode::join(NodeIdentity { cluster, node }, &command, &*kv)?
+        } else {
+            let bootstrap = lakeport_cluster::Bootstrap { node, command };
+            ClusterNode::prepare(bootstrap, &*kv, &**self.clock)?;
         }
         drop(kv);
         // A database on a drive that was given up never closes.

@@ -155,10 +155,11 @@ impl Choices {
             (None, None) => address::parse(DEFAULT_ADDRESS)?,
             (None, Some(nodes)) => {
                 let own = nodes.own();
-                match own.is_loopback() {
-                    true => address::parse(&format!("{}:{}", own.host, own.port))?,
+                if own.is_loopback() {
+                    address::parse(&format!("{}:{}", own.host, own.port))?
+                } else {
                     // By whatever name or address a client comes.
-                    false => address::parse(&format!(":{}", own.port))?,
+                    address::parse(&format!(":{}", own.port))?
                 }
             }
         };

@@ -158,9 +158,10 @@ fn check_minio(layout: &Layout, occupancy: Occupancy, is_forced: bool) -> Result
     let path = layout.mount.display();
     let has_buckets = occupancy == Occupancy::Foreign;
     if has_buckets || !is_forced {
-        let or_force = match has_buckets {
-            true => "",
-            false => "; or pass --force-init to create an empty store beside it",
+        let or_force = if has_buckets {
+            ""
+        } else {
+            "; or pass --force-init to create an empty store beside it"
         };
         bail!(
             "{path} is a MinIO drive (it contains .minio.sys), and Lakeport can't read MinIO's format\n  fix: use \

@@ -63,10 +63,8 @@ impl Watched {
 
     /// Asks for a sign of life. Returns the name of threads that have owed one for too long.
     fn ask(&mut self) -> Option<&'static str> {
-        self.backlogged = match self.answered.swap(false, Ordering::Relaxed) {
-            true => 0,
-            false => self.backlogged + 1,
-        };
+        self.backlogged =
+            if self.answered.swap(false, Ordering::Relaxed) { 0 } else { self.backlogged + 1 };
         let answered = Arc::clone(&self.answered);
         // Each time, whatever is owed: a thread that waits for tasks alone is woken by that, and takes over when the one
         // that waited for timers and connections is held up.

@@ -47,9 +47,8 @@ impl<Request: Payload, Response: Payload, const N: usize> Route<Request, Respons
     /// The absolute path with its parameters filled in, not percent-encoded.
     pub fn path_with(&self, params: [&str; N]) -> String {
         let mut params = params.into_iter();
-        let segments = self.path.split('/').map(|segment| match segment.starts_with('{') {
-            true => params.next().unwrap_or_default(),
-            false => segment,
+        let segments = self.path.split('/').map(|segment| {
+            if segment.starts_with('{') { params.next().unwrap_or_default() } else { segment }
         });
         format!("{BASE}{}", segments.collect::<Vec<_>>().join("/"))
     }

@@ -51,14 +51,15 @@ impl<T: Send + 'static> DriveCall<T> {
         let counters = Arc::new(Counters::new());
         let thread = Arc::downgrade(&counters);
         let report = done.clone();
-        let started = match is_backing_off(&path) {
-            true => Err(hung(&path)),
-            false => std::thread::Builder::new().name("drive-call".into()).spawn(move || {
+        let started = if is_backing_off(&path) {
+            Err(hung(&path))
+        } else {
+            std::thread::Builder::new().name("drive-call".into()).spawn(move || {
                 if let Ok(file) = File::open("/proc/thread-self/io") {
                     let _ = counters.set(file);
                 }
                 let _ = report.send(Ok(work()));
-            }),
+            })
         };
         if let Err(error) = started {
             let _ = done.send(Err(error));

@@ -107,18 +107,17 @@ impl Pattern {
     /// Whether `text` as a whole fits. A variable stands for its value, letter by letter; one
     /// without a value could stand for anything.
     pub(crate) fn matches(&self, text: &str, context: &EvalContext) -> Verdict {
-        let text: Vec<char> = match self.ignore_case {
-            true => text.chars().flat_map(folded).collect(),
-            false => text.chars().collect(),
+        let text: Vec<char> = if self.ignore_case {
+            text.chars().flat_map(folded).collect()
+        } else {
+            text.chars().collect()
         };
         if !self.has_variables {
             return Verdict::of(fits(&self.tokens, &text));
         }
         let (resolved, unknown) = self.resolved(context);
-        match fits(&resolved, &text) {
-            true if unknown => Verdict::Unknown,
-            fits => Verdict::of(fits),
-        }
+        let matches = fits(&resolved, &text);
+        if matches && unknown { Verdict::Unknown } else { Verdict::of(matches) }
     }
 
     /// Whether some text that begins with `prefix` matches. For patterns that regard case.
@@ -143,10 +142,8 @@ impl Pattern {
         // A match survives any suffix only if a `*` follows the pattern's last literal character.
         let mut tail = tokens.iter().rev().take_while(|t| !matches!(t, Token::Char(_)));
         let is_open = tail.any(|token| *token == Token::Any);
-        match is_open && fits(&tokens, &prefix.chars().collect::<Vec<_>>()) {
-            true if unknown => Verdict::Unknown,
-            fits => Verdict::of(fits),
-        }
+        let matches = is_open && fits(&tokens, &prefix.chars().collect::<Vec<_>>());
+        if matches && unknown { Verdict::Unknown } else { Verdict::of(matches) }
     }
 
     /// The tokens with the values of variables in their place, and whether one had no value: that one becomes a `*`.

@@ -56,9 +56,10 @@ fn both_values(
     (old, new): (&[String], &[String]),
     covers: fn(&str, &str) -> bool,
 ) -> Option<Vec<String>> {
-    let both = match name.contains("Not") {
-        true => new.iter().chain(old.iter().filter(|one| !new.contains(one))).cloned().collect(),
-        false => common(old, new, covers),
+    let both = if name.contains("Not") {
+        new.iter().chain(old.iter().filter(|one| !new.contains(one))).cloned().collect()
+    } else {
+        common(old, new, covers)
     };
     (!both.is_empty() || new.iter().all(|one| old.contains(one))).then_some(both)
 }

@@ -112,12 +112,13 @@ impl KeyFile {
             }
         }
         self.store(theirs).await?;
-        match 2 * failures.len() < n_nodes {
-            true => Ok(()),
-            false => Err(Error::Unavailable(format!(
+        if 2 * failures.len() < n_nodes {
+            Ok(())
+        } else {
+            Err(Error::Unavailable(format!(
                 "a majority of the nodes must store the master keys: {}",
                 failures.join("; ")
-            ))),
+            )))
         }
     }
 

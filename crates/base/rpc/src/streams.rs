@@ -146,9 +146,10 @@ impl Watchdog {
         let mut silence = Duration::ZERO;
         while silence < BULK_PINGS.timeout {
             tokio::time::sleep(BULK_PINGS.every).await;
-            silence = match self.0.swap(false, Ordering::Relaxed) {
-                true => Duration::ZERO,
-                false => silence + BULK_PINGS.every,
+            silence = if self.0.swap(false, Ordering::Relaxed) {
+                Duration::ZERO
+            } else {
+                silence + BULK_PINGS.every
             };
         }
         io::Error::new(io::ErrorKind::TimedOut, "the keepalive timed out")

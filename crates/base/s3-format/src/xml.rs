@@ -88,10 +88,8 @@ fn malformed(error: impl std::fmt::Display) -> S3Error {
 /// Rewrites CDATA sections, which `s3s` drops, and character references, of which it rejects control
 /// characters and emoji, as plain text.
 pub fn simplify(document: Bytes) -> S3Result<Bytes> {
-    let document = match document.starts_with("\u{feff}".as_bytes()) {
-        true => document.slice(3..),
-        false => document,
-    };
+    let document =
+        if document.starts_with("\u{feff}".as_bytes()) { document.slice(3..) } else { document };
     if !document.windows(2).any(|pair| pair == b"<!" || pair == b"&#") {
         return Ok(document);
     }
@@ -123,9 +121,10 @@ pub fn escape_controls(document: Bytes) -> Bytes {
     }
     let mut out = Vec::with_capacity(document.len() + 16);
     for b in document {
-        match is_control(b) {
-            true => out.extend_from_slice(format!("&#x{b:X};").as_bytes()),
-            false => out.push(b),
+        if is_control(b) {
+            out.extend_from_slice(format!("&#x{b:X};").as_bytes())
+        } else {
+            out.push(b)
         }
     }
     out.into()

@@ -124,9 +124,10 @@ impl JobConfig {
 
     pub(crate) fn parse_setting(job: Job, line: &str) -> Result<Self, String> {
         let config = Self::parse(job, line)?;
-        match config == Self::default() {
-            true => Err("expected enabled or disabled, and optionally NAME=NUMBER".to_owned()),
-            false => Ok(config),
+        if config == Self::default() {
+            Err("expected enabled or disabled, and optionally NAME=NUMBER".to_owned())
+        } else {
+            Ok(config)
         }
     }
 

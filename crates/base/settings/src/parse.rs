@@ -23,12 +23,12 @@ pub enum UrlMode {
 
 /// `off`, `*`, or names with commas between them. They need not exist yet.
 pub fn names(text: &str) -> Result<Vec<String>, String> {
-    let name = |name: &str| match name.is_empty()
-        || name.contains([' ', '/'])
-        || name.contains(char::is_control)
-    {
-        false => Ok(name.to_owned()),
-        true => Err("expected off, *, or names without an alias, such as sales,billing".to_owned()),
+    let name = |name: &str| {
+        if name.is_empty() || name.contains([' ', '/']) || name.contains(char::is_control) {
+            Err("expected off, *, or names without an alias, such as sales,billing".to_owned())
+        } else {
+            Ok(name.to_owned())
+        }
     };
     match text {
         "off" => Ok(Vec::new()),
@@ -38,9 +38,10 @@ pub fn names(text: &str) -> Result<Vec<String>, String> {
 
 /// One line for people.
 pub fn title(text: &str) -> Result<String, String> {
-    match (1..=100).contains(&text.trim().chars().count()) && !text.contains(char::is_control) {
-        true => Ok(text.trim().to_owned()),
-        false => Err("expected 1 to 100 characters on one line".to_owned()),
+    if (1..=100).contains(&text.trim().chars().count()) && !text.contains(char::is_control) {
+        Ok(text.trim().to_owned())
+    } else {
+        Err("expected 1 to 100 characters on one line".to_owned())
     }
 }
 
@@ -56,11 +57,12 @@ pub fn origins(text: &str) -> Result<Vec<String>, String> {
             let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
             url.host_str().is_some_and(|host| sample == format!("{}://{host}{port}", url.scheme()))
         });
-        match origin == "*" || (is_origin && origin.matches('*').count() <= 1) {
-            true => Ok(origin),
-            false => Err(format!(
+        if origin == "*" || (is_origin && origin.matches('*').count() <= 1) {
+            Ok(origin)
+        } else {
+            Err(format!(
                 "{written:?} is not an origin: write scheme://host[:port] with at most one *, and without a path or the default port"
-            )),
+            ))
         }
     };
     text.split(',').map(origin).collect()
@@ -121,9 +123,10 @@ pub fn endpoint(text: &str) -> Result<String, String> {
         && url.fragment().is_none()
         && url.username().is_empty()
         && url.password().is_none();
-    match is_plain {
-        true => Ok(url.origin().ascii_serialization()),
-        false => Err("expected http(s)://HOST[:PORT] and nothing more".to_owned()),
+    if is_plain {
+        Ok(url.origin().ascii_serialization())
+    } else {
+        Err("expected http(s)://HOST[:PORT] and nothing more".to_owned())
     }
 }
 

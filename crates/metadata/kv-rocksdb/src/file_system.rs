@@ -23,9 +23,10 @@ impl Usage {
             return Self { total: u64::MAX, free: u64::MAX, usable: u64::MAX };
         };
         let reserved = (stat.f_blocks / EXT4_RESERVED_PART).min(EXT4_RESERVED_BLOCKS_MAX);
-        let usable = match rustix::process::geteuid().is_root() {
-            true => stat.f_bfree.saturating_sub(reserved).max(stat.f_bavail),
-            false => stat.f_bavail,
+        let usable = if rustix::process::geteuid().is_root() {
+            stat.f_bfree.saturating_sub(reserved).max(stat.f_bavail)
+        } else {
+            stat.f_bavail
         };
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Self { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail), usable: bytes(usable) }

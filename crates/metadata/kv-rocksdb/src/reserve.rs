@@ -26,10 +26,7 @@ impl Reserve {
     }
 
     pub(crate) fn missing(&self, target: u64) -> u64 {
-        match self.is_supported {
-            true => target.saturating_sub(self.held),
-            false => 0,
-        }
+        if self.is_supported { target.saturating_sub(self.held) } else { 0 }
     }
 
     /// Allocates up to `target`. A failure leaves it as it was.

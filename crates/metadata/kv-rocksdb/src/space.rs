@@ -89,10 +89,8 @@ impl SpaceWatch {
         let bytes = bytes as u64;
         state.unseen_bytes += bytes;
         let is_full = self.headroom() <= Headroom::Reserve;
-        state.written_when_full = match is_full {
-            true => state.written_when_full.saturating_add(bytes),
-            false => 0,
-        };
+        state.written_when_full =
+            if is_full { state.written_when_full.saturating_add(bytes) } else { 0 };
         if is_full || state.unseen_bytes >= LOOK_EVERY_BYTES || state.looked.elapsed() >= LOOK_EVERY
         {
             let slack = state.written_when_full.saturating_mul(SLACK_PER_WRITTEN_BYTE);
@@ -145,9 +143,10 @@ impl SpaceWatch {
 
     pub(crate) fn headroom(&self) -> Headroom {
         let seen = *self.seen.lock();
-        match seen.usable_bytes < seen.least_bytes {
-            true => Headroom::Exhausted,
-            false => Headroom::of(seen.free_bytes, seen.floor_bytes),
+        if seen.usable_bytes < seen.least_bytes {
+            Headroom::Exhausted
+        } else {
+            Headroom::of(seen.free_bytes, seen.floor_bytes)
         }
     }
 
@@ -179,9 +178,10 @@ fn floor_of(given: Option<u64>, usage: Usage) -> u64 {
 }
 
 fn reserve_target(floor_bytes: u64, usage: Usage) -> u64 {
-    let most = match usage.free > FAR_FROM_FULL_BYTES {
-        true => RESERVE_BYTES_FAR_FROM_FULL,
-        false => RESERVE_BYTES_MAX,
+    let most = if usage.free > FAR_FROM_FULL_BYTES {
+        RESERVE_BYTES_FAR_FROM_FULL
+    } else {
+        RESERVE_BYTES_MAX
     };
     (floor_bytes / 4).min(most)
 }
@@ -197,13 +197,14 @@ pub(crate) fn fits_twice(dir: &Path, options: &RocksOptions) -> bool {
 pub(crate) fn check_room_for_store(dir: &Path, options: &RocksOptions) -> Result<(), Error> {
     let usage = Usage::of(dir);
     let floor_bytes = Headroom::Enough.starts_at(floor_of(options.free_floor_bytes, usage));
-    match usage.free >= floor_bytes {
-        true => Ok(()),
-        false => Err(Error::OutOfSpace {
+    if usage.free >= floor_bytes {
+        Ok(())
+    } else {
+        Err(Error::OutOfSpace {
             store: dir.display().to_string(),
             free_bytes: usage.free,
             floor_bytes,
-        }),
+        })
     }
 }
 

@@ -205,9 +205,10 @@ impl Store {
 
     fn check_writable(&self) -> Result<(), Error> {
         self.check()?;
-        match self.condition.suspension.is_on() {
-            true => Err(self.condition.space.shortage(Headroom::Reserve)),
-            false => Ok(()),
+        if self.condition.suspension.is_on() {
+            Err(self.condition.space.shortage(Headroom::Reserve))
+        } else {
+            Ok(())
         }
     }
 

@@ -55,14 +55,12 @@ impl Suspension {
             return Ok(());
         };
         let mut probes = self.probes.lock();
-        let failed = match space.headroom() >= Headroom::Low {
-            true => probes.unwrap_or(0) + 1,
-            false => 0,
-        };
+        let failed = if space.headroom() >= Headroom::Low { probes.unwrap_or(0) + 1 } else { 0 };
         *probes = Some(failed);
-        match is_resumable(error.as_ref()) && failed < PROBES_MAX {
-            true => Ok(()),
-            false => Err(error.into_string()),
+        if is_resumable(error.as_ref()) && failed < PROBES_MAX {
+            Ok(())
+        } else {
+            Err(error.into_string())
         }
     }
 }

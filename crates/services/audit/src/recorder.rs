@@ -232,9 +232,10 @@ impl Audit {
         let views = view.iter().collect();
         let mut record =
             Builder::new(self.0.node.0, views, &self.0.names).build(Kind::Admin, event);
-        record.reason = Some(match changes::split(&mut record, ids, INTENT_BYTES).is_empty() {
-            true => INTERRUPTED.to_owned(),
-            false => format!("{INTERRUPTED}; only its first changes are listed"),
+        record.reason = Some(if changes::split(&mut record, ids, INTENT_BYTES).is_empty() {
+            INTERRUPTED.to_owned()
+        } else {
+            format!("{INTERRUPTED}; only its first changes are listed")
         });
         let mut line = Vec::new();
         write_line(&mut line, &record);
@@ -326,9 +327,10 @@ impl Writer {
         let queue = std::mem::take(&mut *shared.recorder.queue.lock());
         let mut dropped = queue.dropped;
         let has_changes = !queue.changes.is_empty();
-        let view = match has_changes || !queue.events.is_empty() {
-            true => audit.view(VIEW_WAIT).await,
-            false => None,
+        let view = if has_changes || !queue.events.is_empty() {
+            audit.view(VIEW_WAIT).await
+        } else {
+            None
         };
         if let Some(view) = view.as_ref().filter(|_| has_changes) {
             audit.configure(view);

@@ -172,9 +172,10 @@ impl<'a> Reader<'a> {
         let groups = self.summary().index_groups.iter();
         let groups = groups.map(|group| Plane::Index(IndexGroupId(*group)));
         let expected = std::iter::once(Plane::Control).chain(groups);
-        match expected.eq(self.planes.iter().copied()) {
-            true => Ok(()),
-            false => Err(self.damaged("it does not have the groups that its manifest lists")),
+        if expected.eq(self.planes.iter().copied()) {
+            Ok(())
+        } else {
+            Err(self.damaged("it does not have the groups that its manifest lists"))
         }
     }
 

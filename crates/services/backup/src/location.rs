@@ -112,9 +112,10 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 fn check(what: &str, text: &str, is_allowed: impl Fn(u8) -> bool) -> Result<(), Error> {
-    match (1..=TEXT_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
-        true => Ok(()),
-        false => Err(invalid(format!("the {what} is empty, too long or has invalid characters"))),
+    if (1..=TEXT_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(invalid(format!("the {what} is empty, too long or has invalid characters")))
     }
 }
 

@@ -32,9 +32,10 @@ impl BackupId {
             b'f' => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
             _ => *shape == byte,
         };
-        match text.len() == SHAPE.len() && SHAPE.iter().zip(text.bytes()).all(fits) {
-            true => Ok(Self(text.to_owned())),
-            false => Err(Error::NotFound(format!("'{text}' is not a backup ID"))),
+        if text.len() == SHAPE.len() && SHAPE.iter().zip(text.bytes()).all(fits) {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(Error::NotFound(format!("'{text}' is not a backup ID")))
         }
     }
 
@@ -151,11 +152,10 @@ impl Manifest {
             return Err(Error::refused(message, "use the version that made it"));
         }
         let manifest: Self = serde_json::from_slice(bytes).map_err(invalid)?;
-        match manifest.summary.id == *id {
-            true => Ok(manifest),
-            false => {
-                Err(damaged(id, format!("its manifest belongs to backup {}", manifest.summary.id)))
-            }
+        if manifest.summary.id == *id {
+            Ok(manifest)
+        } else {
+            Err(damaged(id, format!("its manifest belongs to backup {}", manifest.summary.id)))
         }
     }
 

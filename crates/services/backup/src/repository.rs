@@ -120,12 +120,13 @@ impl Repository {
     pub async fn latest_of_only_store(&self) -> Result<BackupId, Error> {
         let latest = self.latest(None).await?;
         let (complete, _) = self.ids().await?;
-        match complete.iter().all(|id| id.store() == latest.store()) {
-            true => Ok(latest),
-            false => Err(Error::refused(
+        if complete.iter().all(|id| id.store() == latest.store()) {
+            Ok(latest)
+        } else {
+            Err(Error::refused(
                 format!("{} has backups of several stores", self.location),
                 "choose one with --id",
-            )),
+            ))
         }
     }
 

@@ -108,11 +108,12 @@ pub(crate) fn bandwidth(text: &str) -> Result<u64> {
 
 pub(crate) fn check_name(name: &str) -> Result<()> {
     let is_valid = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
-    match (1..=NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(is_valid) {
-        true => Ok(()),
-        false => Err(Error::invalid(format!(
+    if (1..=NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(is_valid) {
+        Ok(())
+    } else {
+        Err(Error::invalid(format!(
             "a name has 1 to {NAME_CHARS_MAX} letters, digits, '-' and '_'"
-        ))),
+        )))
     }
 }
 

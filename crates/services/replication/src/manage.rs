@@ -414,13 +414,14 @@ fn standby_spec(
 }
 
 fn check_size(put: &PutSealedSecret) -> Result<()> {
-    match prost::Message::encoded_len(put) > SEALED_BYTES_MAX {
-        true => Err(Error::new(
+    if prost::Message::encoded_len(put) > SEALED_BYTES_MAX {
+        Err(Error::new(
             "InvalidArgument",
             "too many buckets are named",
             "replicate the whole store",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -135,12 +135,13 @@ impl Replication {
 
     /// Refuses to overwrite a store that has a part in another family.
     pub(crate) fn check_unused(&self, view: &ControlView) -> Result<()> {
-        match view.is_read_only() || !self.replicas(view)?.is_empty() {
-            true => Err(Error::conflict(
+        if view.is_read_only() || !self.replicas(view)?.is_empty() {
+            Err(Error::conflict(
                 "the store takes part in the replication of another store",
                 "start a new store on empty drives",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -309,10 +310,12 @@ impl Replication {
                     self.check_silence(standby.heard_ms).await?;
                 }
             }
-            let mut warnings = match is_complete {
-                true => vec![losses(&site, standby.heard_ms)],
-                false if site.has_own_writes => Vec::new(),
-                false => vec!["The standby was incomplete: check its tables.".to_owned()],
+            let mut warnings = if is_complete {
+                vec![losses(&site, standby.heard_ms)]
+            } else if site.has_own_writes {
+                Vec::new()
+            } else {
+                vec!["The standby was incomplete: check its tables.".to_owned()]
             };
             if view.counters().n_shared_tables > 0 && !spec.drill {
                 warnings.push(
@@ -325,9 +328,10 @@ impl Replication {
             }
             let lacking = checkpoint_of(&site).set_aside();
             warnings.extend(lacking.iter().map(|item| format!("This was not replicated: {item}")));
-            let timelines = match site.has_own_writes {
-                true => [timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?],
-                false => inherited_from(&own).await,
+            let timelines = if site.has_own_writes {
+                [timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?]
+            } else {
+                inherited_from(&own).await
             };
             let site = SiteRow { is_drill: spec.drill, ..site };
             let epoch = Box::pin(self.become_primary(site, false, timelines)).await?;
@@ -477,10 +481,10 @@ impl Replication {
             .await?;
         let view = self.view().await?;
         let site = view.site()?;
-        let drained = match view.pending_buckets(1)?.is_empty() && site.role() == SiteRole::Draining
-        {
-            true => Box::pin(self.hand_down_marks(link)).await,
-            false => Err(Error::conflict("a bucket is being created or deleted", "try again")),
+        let drained = if view.pending_buckets(1)?.is_empty() && site.role() == SiteRole::Draining {
+            Box::pin(self.hand_down_marks(link)).await
+        } else {
+            Err(Error::conflict("a bucket is being created or deleted", "try again"))
         };
         if drained.is_err() {
             self.end_drain(site.clone()).await?;
@@ -607,9 +611,10 @@ fn check_drill(view: &ControlView, site: &SiteRow) -> Result<()> {
     if crate::status::is_diverged(site) {
         return Err(Error::diverged("REPLICA", false));
     }
-    match has_own_writes(site) || view.sealed_secret(REBUILD)?.is_some() {
-        true => Err(Error::conflict("only a standby can be promoted for a drill", "")),
-        false => Ok(()),
+    if has_own_writes(site) || view.sealed_secret(REBUILD)?.is_some() {
+        Err(Error::conflict("only a standby can be promoted for a drill", ""))
+    } else {
+        Ok(())
     }
 }
 

@@ -45,9 +45,10 @@ fn error_of(progress: &Progress, replica: &Stored<ReplicaConfig>) -> Option<Stri
         Some(_) => Error::diverged(replica.name(), replica.value.location.is_some()),
         None => return Some(last),
     };
-    Some(match last.contains(stop.message.as_str()) {
-        true => stop.to_string(),
-        false => format!("{stop}. The last attempt failed: {last}"),
+    Some(if last.contains(stop.message.as_str()) {
+        stop.to_string()
+    } else {
+        format!("{stop}. The last attempt failed: {last}")
     })
 }
 

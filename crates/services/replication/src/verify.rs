@@ -34,12 +34,15 @@ fn confirmed(before: &Suspects, after: Suspects) -> Vec<String> {
         theirs.is_empty(),
     ) {
         (true, _) => format!("{name}: only on the replica"),
-        (_, is_missing) if own == UNREADABLE_DIGEST => match is_missing || theirs == own {
-            true => format!("{name}: can't be read on either side; write it again, or delete it"),
-            false => format!(
-                "{name}: can't be read on this store; restore it from the replica, which `resync` leaves as it is"
-            ),
-        },
+        (_, is_missing) if own == UNREADABLE_DIGEST => {
+            if is_missing || theirs == own {
+                format!("{name}: can't be read on either side; write it again, or delete it")
+            } else {
+                format!(
+                    "{name}: can't be read on this store; restore it from the replica, which `resync` leaves as it is"
+                )
+            }
+        }
         _ if theirs == UNREADABLE_DIGEST => format!("{name}: can't be read on the replica"),
         (_, true) => format!("{name}: missing on the replica"),
         _ => format!("{name}: different on the replica"),
@@ -149,10 +152,12 @@ impl Replication {
             at.cursor = self
                 .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
                 .await?;
-            match at.cursor.is_empty() {
-                true if step + 1 >= 2 * CLASSES.len() => at.bucket.push('\0'),
-                true => at.pass = at.pass.saturating_add(1),
-                false => {}
+            if at.cursor.is_empty() {
+                if step + 1 >= 2 * CLASSES.len() {
+                    at.bucket.push('\0')
+                } else {
+                    at.pass = at.pass.saturating_add(1);
+                }
             }
             page.next = Some(hex::encode(at.encode_to_vec()));
             Ok(page)

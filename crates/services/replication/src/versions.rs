@@ -346,9 +346,10 @@ impl Replication {
             item.size = version.object.as_ref().map_or(0, |object| object.size);
             items.push(item.clone());
             item.object = version.object.filter(|_| version.removed_order == 0);
-            work.push(match probe.with_data {
-                true => self.data_digest(item).boxed(),
-                false => Loaded { item, bodies: Vec::new() }.digest(false).boxed(),
+            work.push(if probe.with_data {
+                self.data_digest(item).boxed()
+            } else {
+                Loaded { item, bodies: Vec::new() }.digest(false).boxed()
             });
         }
         Ok(Response {

@@ -155,9 +155,10 @@ async fn maintain(
     interval_ms: u64,
 ) -> Result<u64, StoreError> {
     let due_ms = |run: &ScheduledRun| {
-        let wait_ms = match run.ended_ms.is_some() && run.error.is_none() {
-            true => interval_ms,
-            false => interval_ms.min(RETRY_MS),
+        let wait_ms = if run.ended_ms.is_some() && run.error.is_none() {
+            interval_ms
+        } else {
+            interval_ms.min(RETRY_MS)
         };
         // A record from the future must not stop maintenance.
         let since_ms = run.ended_ms.unwrap_or(run.started_ms).min(api.now().0);

@@ -49,9 +49,10 @@ pub(crate) fn read(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
 /// Parses the body of a PATCH, which must set at least one value.
 pub(crate) fn read_patch(job: Job, body: &[u8]) -> Result<JobConfig, Error> {
     let config = parse_body(job, body)?;
-    match config == JobConfig::default() {
-        true => Err(Error::malformed("the request must have a status or settings")),
-        false => Ok(config),
+    if config == JobConfig::default() {
+        Err(Error::malformed("the request must have a status or settings"))
+    } else {
+        Ok(config)
     }
 }
 

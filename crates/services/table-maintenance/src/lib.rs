@@ -59,9 +59,10 @@ async fn cluster_time(api: &CatalogApi) -> Result<TimestampMs, Error> {
 
 /// Returns why a table is exempt from maintenance, regardless of its configuration.
 fn exemption(table: &TableMetadata) -> Option<&'static str> {
-    match is_gc_disabled(table) {
-        true => Some("the table has gc.enabled=false: its files may be needed elsewhere"),
-        false => encryption(table),
+    if is_gc_disabled(table) {
+        Some("the table has gc.enabled=false: its files may be needed elsewhere")
+    } else {
+        encryption(table)
     }
 }
 

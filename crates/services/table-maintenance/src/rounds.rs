@@ -106,9 +106,10 @@ impl Maintenance {
                 };
                 after = Some(last.name().to_owned());
                 for warehouse in &warehouses {
-                    let purged = match (self.is_on_duty)() {
-                        true => finish_purges(&self.api, warehouse).await.map_err(Failure::from),
-                        false => Ok(()),
+                    let purged = if (self.is_on_duty)() {
+                        finish_purges(&self.api, warehouse).await.map_err(Failure::from)
+                    } else {
+                        Ok(())
                     };
                     let maintained = self.maintain_warehouse(warehouse, &mut next).await;
                     if let Err(Failure(error)) = purged.and(maintained) {

@@ -126,16 +126,19 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
 
 fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
     let truncates_timestamps = req.flag(TRUNCATE_TIMESTAMPS)?;
-    match req.flag(REWRITE_ALL)? {
-        true if job == Job::Compaction => Ok(RewriteMode::All { truncates_timestamps }),
-        true => Err(Error::malformed(format!(
-            "{REWRITE_ALL} applies only to {}",
-            Job::Compaction.name()
-        ))),
-        false if truncates_timestamps => {
-            Err(Error::malformed(format!("{TRUNCATE_TIMESTAMPS} requires {REWRITE_ALL}")))
+    if req.flag(REWRITE_ALL)? {
+        if job == Job::Compaction {
+            Ok(RewriteMode::All { truncates_timestamps })
+        } else {
+            Err(Error::malformed(format!(
+                "{REWRITE_ALL} applies only to {}",
+                Job::Compaction.name()
+            )))
         }
-        false => Ok(RewriteMode::Compact),
+    } else if truncates_timestamps {
+        Err(Error::malformed(format!("{TRUNCATE_TIMESTAMPS} requires {REWRITE_ALL}")))
+    } else {
+        Ok(RewriteMode::Compact)
     }
 }
 
@@ -193,9 +196,10 @@ impl JobStatus {
             // A run records its result before it unregisters, so read the record again.
             RunState::Finished => {
                 let runs: Runs = site.read(Runs::NAME).await?;
-                let last = match runs.begun(job) == Some(begun) {
-                    true => Some(interrupted(begun)),
-                    false => runs.last(job).cloned(),
+                let last = if runs.begun(job) == Some(begun) {
+                    Some(interrupted(begun))
+                } else {
+                    runs.last(job).cloned()
                 };
                 return Ok(Self { running: None, last });
             }

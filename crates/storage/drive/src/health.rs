@@ -110,9 +110,10 @@ impl Health {
         };
         let state = if is_slow { DriveState::Slow { waiting } } else { state };
         if self.slow.swap(is_slow, Ordering::Relaxed) != is_slow {
-            match is_slow {
-                true => tracing::warn!(drive = %self.label, ?waiting, "drive is responding slowly"),
-                false => tracing::info!(drive = %self.label, "drive is no longer slow"),
+            if is_slow {
+                tracing::warn!(drive = %self.label, ?waiting, "drive is responding slowly")
+            } else {
+                tracing::info!(drive = %self.label, "drive is no longer slow")
             }
             self.show(&state);
         }
@@ -154,9 +155,10 @@ impl Health {
 
     pub(crate) fn set_full(&self, full: bool) {
         if self.full.swap(full, Ordering::Relaxed) != full {
-            match full {
-                true => tracing::warn!(drive = %self.label, "drive is full; refusing new data"),
-                false => tracing::info!(drive = %self.label, "drive has free space again"),
+            if full {
+                tracing::warn!(drive = %self.label, "drive is full; refusing new data")
+            } else {
+                tracing::info!(drive = %self.label, "drive has free space again")
             }
             self.publish();
         }

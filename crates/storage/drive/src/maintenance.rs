@@ -90,12 +90,13 @@ impl Drive {
         if state.idle_at == Some(now) {
             return Ok(MaintenanceRound::default());
         }
-        let (punch, compact) = match is_tight {
-            true => (TIGHT_PUNCH_PERCENT, TIGHT_COMPACT_PERCENT),
-            false => (
+        let (punch, compact) = if is_tight {
+            (TIGHT_PUNCH_PERCENT, TIGHT_COMPACT_PERCENT)
+        } else {
+            (
                 u64::from(self.settings.punch_above_percent),
                 u64::from(self.settings.compact_below_percent),
-            ),
+            )
         };
         // Compaction first: what it empties needs no punch.
         if let Some(bytes) = self.compact_step(state, compact).await? {

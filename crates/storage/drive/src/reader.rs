@@ -281,9 +281,10 @@ impl Drive {
             Lookup { shard_len: lookup.shard_len, extents: lookup.extents.clone() };
         trailer_lookup.extents.retain(|e| e.trailer_len > 0);
         let trailer = self.read_trailer(&trailer_lookup).await?;
-        match trailer.roots.get(usize::from(shard.index)) == Some(&root) {
-            true => Ok(()),
-            false => Err(Answer::corrupt(Damage::Root).into()),
+        if trailer.roots.get(usize::from(shard.index)) == Some(&root) {
+            Ok(())
+        } else {
+            Err(Answer::corrupt(Damage::Root).into())
         }
     }
 

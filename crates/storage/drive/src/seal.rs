@@ -59,10 +59,8 @@ impl Drive {
         for (offset, len) in &contents.gaps {
             gaps += self.give_back(segment, *offset, *len).await?;
         }
-        let trimmed = match unused >= TRIM_BYTES {
-            true => self.give_back(segment, end, unused).await?,
-            false => 0,
-        };
+        let trimmed =
+            if unused >= TRIM_BYTES { self.give_back(segment, end, unused).await? } else { 0 };
         let mark = Mark {
             used: (segment.number(), segment.incarnation()),
             upto: end,

@@ -216,9 +216,10 @@ impl Run<'_> {
     /// and in the others every shard is read first.
     async fn heal(&self, write: &WriteRef) {
         self.count(|report| report.writes += 1);
-        let need = match self.scope == Scope::HealBacklog {
-            true => Ok(Need { heal: write.backlog(), unknown: 0 }),
-            false => self.need_of(write).await,
+        let need = if self.scope == Scope::HealBacklog {
+            Ok(Need { heal: write.backlog(), unknown: 0 })
+        } else {
+            self.need_of(write).await
         };
         let engine = &self.shared.engine;
         let (unknown, result) = match need {

@@ -103,9 +103,10 @@ impl Schedule {
             let load = worker.batches * 1_000 / groups_at_once(worker.limit);
             (is_retry && worker_id.is_some(), load)
         })?;
-        let mut batch = match is_retry && (worker_id.is_none() || delegates) {
-            true => self.failed.pop_front()?,
-            false => self.resumed.pop_front().or_else(|| fresh.next())?,
+        let mut batch = if is_retry && (worker_id.is_none() || delegates) {
+            self.failed.pop_front()?
+        } else {
+            self.resumed.pop_front().or_else(|| fresh.next())?
         };
         worker.batches += 1;
         batch.node_limit = worker.limit;

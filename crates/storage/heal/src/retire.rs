@@ -179,11 +179,10 @@ fn notices(map: &ClusterMap, is_rebalanced: bool, space: Space) -> Vec<String> {
     let superseded: BTreeSet<_> = map.superseded_groups().iter().map(|group| group.id).collect();
     let mut layouts = BTreeMap::new();
     for group in map.placement_groups.values().filter(|group| !group.open) {
-        let remedy = match superseded.contains(&group.id) {
-            true => remedy,
-            false => {
-                "its expansion is unfinished: run `lakeport admin cluster expand ALIAS --apply` again"
-            }
+        let remedy = if superseded.contains(&group.id) {
+            remedy
+        } else {
+            "its expansion is unfinished: run `lakeport admin cluster expand ALIAS --apply` again"
         };
         *layouts.entry((group.layout_generation, group.geometry, remedy)).or_insert(0_usize) += 1;
     }

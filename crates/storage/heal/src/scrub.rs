@@ -85,9 +85,10 @@ impl Shared {
                 due.push((group.id, every.as_secs() * (now.next - slot) / n_groups));
             }
         }
-        let round = match due.is_empty() {
-            true => Round::Pending,
-            false => Round::of(self.scrub_groups(due, &map, every).await),
+        let round = if due.is_empty() {
+            Round::Pending
+        } else {
+            Round::of(self.scrub_groups(due, &map, every).await)
         };
         metrics::gauge!("lakeport_scrub_behind_seconds").set(0.0);
         *schedule = Some(Schedule { next: now.next + 1, ..now });

@@ -145,9 +145,10 @@ impl Scan<'_> {
                 None => None,
             };
             cursor.successor_ms = version.modified.0;
-            cursor.n_noncurrent = match version.is_latest {
-                true => 0,
-                false => cursor.n_noncurrent.saturating_add(u32::from(!version.delete_marker)),
+            cursor.n_noncurrent = if version.is_latest {
+                0
+            } else {
+                cursor.n_noncurrent.saturating_add(u32::from(!version.delete_marker))
             };
             if let Some(finding) = finding {
                 let key = version.key.clone();

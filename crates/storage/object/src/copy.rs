@@ -223,9 +223,10 @@ impl Engine {
                 retry: retry.clone(),
             })
         };
-        let via = match is_across {
-            true => Via::KeySharing,
-            false => Via::KeyWithSource(request.source.bucket, request.source.key.as_str()),
+        let via = if is_across {
+            Via::KeySharing
+        } else {
+            Via::KeyWithSource(request.source.bucket, request.source.key.as_str())
         };
         match self.commit_via(request.bucket, via, None, make).await {
             Err(Error::SourceGone) => Ok(None),

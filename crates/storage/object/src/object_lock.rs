@@ -54,12 +54,13 @@ impl Engine {
         lock: Option<ObjectLock>,
     ) -> Result<(), Error> {
         let is_enabled = |bucket: &BucketHandle| bucket.settings.object_lock.is_some();
-        match lock.is_none()
+        if lock.is_none()
             || is_enabled(bucket)
             || is_enabled(&Box::pin(self.refresh_bucket(bucket)).await?)
         {
-            true => Ok(()),
-            false => Err(Error::LOCK_NOT_ENABLED),
+            Ok(())
+        } else {
+            Err(Error::LOCK_NOT_ENABLED)
         }
     }
 }

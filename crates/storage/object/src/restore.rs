@@ -170,12 +170,11 @@ impl Engine {
             self.check_quota(bucket, &request.key, Some(old.size)).await?;
             let is_multipart = !past.parts.is_empty();
             let mut pieces = past.pieces()?;
-            let (encryption, key) = match has_customer_key(&old) {
-                true => (old.encryption.clone(), None),
-                false => {
-                    let key = self.write_key(bucket, request.encryption.as_ref()).await?;
-                    key.map(|key| (key.record, key.key)).unzip()
-                }
+            let (encryption, key) = if has_customer_key(&old) {
+                (old.encryption.clone(), None)
+            } else {
+                let key = self.write_key(bucket, request.encryption.as_ref()).await?;
+                key.map(|key| (key.record, key.key)).unzip()
             };
             let object = ObjectVersion {
                 nonce: new_nonce(self.random()),

@@ -192,9 +192,10 @@ impl SpoolFile {
                 checksum.update(&cell);
                 cells.push(cell);
             }
-            match checksum.finish() == expected {
-                true => Ok(cells),
-                false => Err(io::Error::other("checksum mismatch in a spool file")),
+            if checksum.finish() == expected {
+                Ok(cells)
+            } else {
+                Err(io::Error::other("checksum mismatch in a spool file"))
             }
         };
         self.directory.run(IO_TIMEOUT, read).await

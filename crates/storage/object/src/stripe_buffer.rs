@@ -100,10 +100,7 @@ impl StripeBuffer {
         let rest = rest.map_or(usize::MAX, |n| n.saturating_sub(self.len));
         let len = rest.clamp(1, self.cell_bytes);
         // The first cell also pays for the two batches of the body that wait for its digests.
-        let digested = match self.cells.is_empty() {
-            true => rest.min(2 * HASH_BATCH),
-            false => 0,
-        };
+        let digested = if self.cells.is_empty() { rest.min(2 * HASH_BATCH) } else { 0 };
         let Some(share) = self.engine.receive_memory().try_take(len + digested) else {
             return false;
         };

@@ -145,9 +145,10 @@ async fn unfinished_shards_are_not_there(store: &dyn ShardStore, drive: DriveId)
         let mut writer = begun.unwrap();
         append_all(&mut *writer, id, &data).await;
         assert_gone(store, drive, id).await;
-        match aborts {
-            true => writer.abort().await,
-            false => drop(writer),
+        if aborts {
+            writer.abort().await
+        } else {
+            drop(writer)
         }
         assert_gone(store, drive, id).await;
     }

@@ -384,9 +384,10 @@ impl History {
         }
         while plan.version < first || last < plan.version {
             let is_later = last < plan.version;
-            let (start, end) = match is_later {
-                true => (last, plan.version.min(last + COMMITS_AT_ONCE)),
-                false => (plan.version.max(first.saturating_sub(COMMITS_AT_ONCE)), first),
+            let (start, end) = if is_later {
+                (last, plan.version.min(last + COMMITS_AT_ONCE))
+            } else {
+                (plan.version.max(first.saturating_sub(COMMITS_AT_ONCE)), first)
             };
             let commits = reader.commits_for(&source.table, start..=end, ChangesOf::Files, client);
             match commits.await {

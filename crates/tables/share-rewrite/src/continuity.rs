@@ -205,11 +205,10 @@ impl Rewriter {
         if n_resets(&row, stream.is_recognised) == stream.epoch.n_resets {
             return Ok(row);
         }
-        let cause = match has_room {
-            true => {
-                "the order of the table's files has changed since the provider's store was upgraded"
-            }
-            false => "the table's filters have changed too often for a stream to keep its position",
+        let cause = if has_room {
+            "the order of the table's files has changed since the provider's store was upgraded"
+        } else {
+            "the table's filters have changed too often for a stream to keep its position"
         };
         let why = format!(
             "{cause}: start a stream again with a new checkpoint, and repeat any other query"

@@ -220,15 +220,14 @@ impl Context {
             VirtualVector::Stored { .. } => At::Latest,
             VirtualVector::Gathered { version, .. } => At::Version(*version),
         };
-        let object = match is_iceberg {
-            true => {
-                let mut state = self.iceberg_state(at).await?;
-                if self.table.files_view != ReadView::Live {
-                    state.earlier.get_or_insert_default();
-                }
-                self.reader.open_vector(&state, location).await?
+        let object = if is_iceberg {
+            let mut state = self.iceberg_state(at).await?;
+            if self.table.files_view != ReadView::Live {
+                state.earlier.get_or_insert_default();
             }
-            false => self.reader.open_delta_vector(location, self.table.files_view).await?,
+            self.reader.open_vector(&state, location).await?
+        } else {
+            self.reader.open_delta_vector(location, self.table.files_view).await?
         };
         // The first byte is the version of the file's format.
         let record = self.reader.read_vector(&object, 1..object.size).await?;

@@ -54,9 +54,10 @@ impl Plan {
         let mut is_decided = true;
         for condition in &self.conditions {
             let mut columns = condition.columns.iter();
-            match columns.all(|path| constants[path[0]].is_some()) {
-                true => condition.apply(&constants, &mut passes)?,
-                false => is_decided = false,
+            if columns.all(|path| constants[path[0]].is_some()) {
+                condition.apply(&constants, &mut passes)?
+            } else {
+                is_decided = false;
             }
         }
         Ok((is_decided || !passes[0]).then_some(passes[0]))

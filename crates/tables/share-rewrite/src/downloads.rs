@@ -410,9 +410,10 @@ impl Listed {
     }
 
     async fn body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
-        match self.entry.is_spliced || self.entry.patched.is_some() {
-            true => Box::pin(self.spliced_body(range)).await,
-            false => self.written_body(range).await,
+        if self.entry.is_spliced || self.entry.patched.is_some() {
+            Box::pin(self.spliced_body(range)).await
+        } else {
+            self.written_body(range).await
         }
     }
 

@@ -98,9 +98,10 @@ impl Rewriter {
                 return Ok(());
             };
             let redefined_ms = table.timeline.redefined_ms;
-            let (cause, break_ms) = match table.is_successor() {
-                true => (REPLACED, redefined_ms.max(table.added.0).cast_signed()),
-                false => (REDEFINED, redefined_ms.cast_signed()),
+            let (cause, break_ms) = if table.is_successor() {
+                (REPLACED, redefined_ms.max(table.added.0).cast_signed())
+            } else {
+                (REDEFINED, redefined_ms.cast_signed())
             };
             let first = match start {
                 At::Version(first) if first > 0 => first,
@@ -147,9 +148,10 @@ impl Rewriter {
             if !table.client_checks_id() {
                 self.record_successor(reading).await?;
             }
-            Err(match table.serves_reference() {
-                true => refusal(table.start_version, TO_REFERENCE),
-                false => refusal(table.start_version, format!("{REPLACED}: {RELOAD}")),
+            Err(if table.serves_reference() {
+                refusal(table.start_version, TO_REFERENCE)
+            } else {
+                refusal(table.start_version, format!("{REPLACED}: {RELOAD}"))
             })
         })
     }

@@ -214,9 +214,10 @@ impl Rewriter {
         let store = self.reader.table_store().with_view(view);
         let bucket = &object.bucket;
         let key = &object.key;
-        let facts = match object.is_encrypted {
-            true => store.read(bucket, key, Some(0..1)).await.map(|read| read.0),
-            false => store.head(bucket, key).await,
+        let facts = if object.is_encrypted {
+            store.read(bucket, key, Some(0..1)).await.map(|read| read.0)
+        } else {
+            store.head(bucket, key).await
         };
         match facts {
             Ok(facts) => Ok(facts.identity == object.identity),

@@ -81,9 +81,10 @@ impl Cache {
     /// Refuses a new file while the cache is shrunk: what it evicts would stay on the drives as garbage.
     pub(crate) async fn check_space(&self) -> Result<(), Error> {
         let limit = self.limit().await?;
-        match self.affordable(limit) < limit {
-            true => Err(unavailable("the drives are almost full")),
-            false => Ok(()),
+        if self.affordable(limit) < limit {
+            Err(unavailable("the drives are almost full"))
+        } else {
+            Ok(())
         }
     }
 

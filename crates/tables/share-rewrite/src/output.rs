@@ -258,9 +258,10 @@ impl<'a> Output<'a> {
     ) -> Result<Vec<bool>, Error> {
         let Selection { deleted, only } = self.selection;
         let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
-        let mut passes: Vec<bool> = match deleted.is_empty() && only.is_none() {
-            true => vec![true; positions.len()],
-            false => positions.map(counts).collect(),
+        let mut passes: Vec<bool> = if deleted.is_empty() && only.is_none() {
+            vec![true; positions.len()]
+        } else {
+            positions.map(counts).collect()
         };
         for condition in &self.source.plan.conditions {
             condition.apply(columns, &mut passes)?;

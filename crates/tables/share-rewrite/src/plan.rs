@@ -158,9 +158,10 @@ impl Plan {
                 || source.is_widened
                 || source.has_type("timestamp_ntz")
                 || source.has_type("variant"),
-            times: match rewrites_files(options) && !options.is_for_iceberg {
-                true => LocalTimes::AsUtc,
-                false => LocalTimes::Kept,
+            times: if rewrites_files(options) && !options.is_for_iceberg {
+                LocalTimes::AsUtc
+            } else {
+                LocalTimes::Kept
             },
             iceberg: None,
             iceberg_table: facts.map(|facts| Arc::clone(&facts.table)),
@@ -372,21 +373,21 @@ impl Plan {
     pub(crate) fn metadata(&self, options: &Rules) -> Result<TableMetadata, Error> {
         let source = &self.source_metadata;
         let mut configuration = source.configuration.clone();
-        configuration.retain(|name, _| match self.is_plain {
-            true => name == CHANGE_FEED,
-            false => READER_PROPERTIES.contains(&name.as_str()),
+        configuration.retain(|name, _| {
+            if self.is_plain {
+                name == CHANGE_FEED
+            } else {
+                READER_PROPERTIES.contains(&name.as_str())
+            }
         });
-        let (schema_string, partition_columns) = match self.is_plain {
-            true => {
-                let shared = self.projection.shared.iter().map(|at| &self.projection.fields[*at]);
-                let partitions =
-                    self.listed_partitions().map(|field| self.projection.shared_name(&field.name));
-                (schema::to_json(shared, self.times).to_string(), partitions.collect())
-            }
-            false => {
-                let schema = delta_schema::retain_metadata(&source.schema_string, is_for_readers)?;
-                (schema, source.partition_columns.clone())
-            }
+        let (schema_string, partition_columns) = if self.is_plain {
+            let shared = self.projection.shared.iter().map(|at| &self.projection.fields[*at]);
+            let partitions =
+                self.listed_partitions().map(|field| self.projection.shared_name(&field.name));
+            (schema::to_json(shared, self.times).to_string(), partitions.collect())
+        } else {
+            let schema = delta_schema::retain_metadata(&source.schema_string, is_for_readers)?;
+            (schema, source.partition_columns.clone())
         };
         let is_whole = !binding::is_needed(options);
         Ok(TableMetadata {
@@ -429,11 +430,12 @@ fn written_columns(
     let stored = shared.iter().copied().filter(|at| !fields[*at].is("void"));
     let (constant, data): (Vec<usize>, Vec<usize>) =
         stored.clone().partition(|at| partitions.contains(at));
-    match is_self_contained
+    if is_self_contained
         || data.is_empty()
         || constant.iter().any(|at| fields[*at].is("timestamp_ntz") || !projection.is_whole(*at))
     {
-        true => stored.collect(),
-        false => data,
+        stored.collect()
+    } else {
+        data
     }
 }

@@ -169,9 +169,11 @@ impl Preparer {
                 }
             }
             let outcome = if result.is_ok() { "ok" } else { "error" };
-            match table.rules.is_for_iceberg {
-                false => metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => outcome).increment(1),
-                true => metrics::counter!("lakeport_sharing_prepared_iceberg_versions_total", "result" => outcome).increment(1),
+            if table.rules.is_for_iceberg {
+                metrics::counter!("lakeport_sharing_prepared_iceberg_versions_total", "result" => outcome).increment(1)
+            } else {
+                metrics::counter!("lakeport_sharing_prepared_versions_total", "result" => outcome)
+                    .increment(1)
             }
             attempts.insert(id, (state, result.is_err().then(Instant::now)));
         }
@@ -294,9 +296,10 @@ impl Preparer {
         let is_chosen = view
             .share_by_id(*share)?
             .is_some_and(|share| is_chosen(&view, &share.name, table.rules.is_for_iceberg));
-        match is_chosen && view.is_shared(*share, table.id, table.generation)? {
-            true => Ok(()),
-            false => Err(Error::Cancelled),
+        if is_chosen && view.is_shared(*share, table.id, table.generation)? {
+            Ok(())
+        } else {
+            Err(Error::Cancelled)
         }
     }
 

@@ -89,9 +89,10 @@ impl Sink for Rows {
 }
 
 fn cut(text: String) -> String {
-    match text.len() > VALUE_BYTES_MAX {
-        true => format!("{}…", &text[..text.floor_char_boundary(VALUE_BYTES_MAX)]),
-        false => text,
+    if text.len() > VALUE_BYTES_MAX {
+        format!("{}…", &text[..text.floor_char_boundary(VALUE_BYTES_MAX)])
+    } else {
+        text
     }
 }
 

@@ -75,9 +75,10 @@ fn hidden_path(fields: &[Field], name: &str) -> Result<Option<ColumnPath>, Strin
                 .to_owned(),
         );
     }
-    match leaves(fields).iter().any(|(_, leaf)| is_within(leaf, name)) {
-        true => Err("several columns have this name, ignoring case".to_owned()),
-        false => Ok(None),
+    if leaves(fields).iter().any(|(_, leaf)| is_within(leaf, name)) {
+        Err("several columns have this name, ignoring case".to_owned())
+    } else {
+        Ok(None)
     }
 }
 
@@ -256,9 +257,10 @@ impl Projection {
                 self.renamed.insert(source[at].name.clone(), column.name.clone());
             }
         }
-        match self.shared.is_empty() {
-            true => Err("no column of the view is shared; share at least one".to_owned()),
-            false => Ok(()),
+        if self.shared.is_empty() {
+            Err("no column of the view is shared; share at least one".to_owned())
+        } else {
+            Ok(())
         }
     }
 

@@ -64,12 +64,13 @@ impl Deref for Rules {
 impl Rules {
     /// An Iceberg table as these rules read it.
     pub(crate) fn catalog<'a>(&self, table: CatalogTable<'a>) -> CatalogTable<'a> {
-        let table = match self.needs_partitions && !needs_view(self) {
-            true => table.for_view(&TableOptions {
+        let table = if self.needs_partitions && !needs_view(self) {
+            table.for_view(&TableOptions {
                 partition_filter: "TRUE".to_owned(),
                 ..TableOptions::default()
-            }),
-            false => table.for_view(self),
+            })
+        } else {
+            table.for_view(self)
         };
         table.with_head(self.head.as_ref()).with_promised(&self.promised)
     }
@@ -137,9 +138,10 @@ impl ResolvedTable {
     /// What a token must be bound to besides the table and the recipient; empty without properties and claims.
     pub fn token_scope(&self) -> Vec<u8> {
         let claims = &self.rules.arguments.claims;
-        match self.epoch == 0 && claims.is_empty() {
-            true => Vec::new(),
-            false => serde_json::json!([self.epoch, claims]).to_string().into_bytes(),
+        if self.epoch == 0 && claims.is_empty() {
+            Vec::new()
+        } else {
+            serde_json::json!([self.epoch, claims]).to_string().into_bytes()
         }
     }
 

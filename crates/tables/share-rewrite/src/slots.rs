@@ -153,9 +153,10 @@ impl Slots {
             if Mutant::ShuffledFiles.is_on() {
                 input.extend(std::process::id().to_le_bytes());
             }
-            let hash = match scope.is_keyed {
-                true => blake3::keyed_hash(&self.key, &input),
-                false => blake3::hash(&input),
+            let hash = if scope.is_keyed {
+                blake3::keyed_hash(&self.key, &input)
+            } else {
+                blake3::hash(&input)
             };
             // The letter sorts after every hexadecimal digit.
             let mut id = if rank == 0 { String::new() } else { format!("x{rank:02}") };

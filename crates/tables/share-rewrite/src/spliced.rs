@@ -231,9 +231,10 @@ impl Job {
     ) -> Result<Option<T>, Error> {
         let rewriter = &self.context.rewriter;
         let job = Arc::clone(self);
-        let (permits, deadline) = match decodes {
-            true => (&*rewriter.rewrites, REWRITE_DEADLINE),
-            false => (&rewriter.footers, FOOTER_DEADLINE),
+        let (permits, deadline) = if decodes {
+            (&*rewriter.rewrites, REWRITE_DEADLINE)
+        } else {
+            (&rewriter.footers, FOOTER_DEADLINE)
         };
         let _permit = permits.acquire().await.map_err(internal)?;
         // The ranges in a footer hold for this version of the object alone.
@@ -378,9 +379,10 @@ impl Rewriter {
             Box::pin(async move {
                 let (facts, found, body) = store.read(&bucket, &key, Some(range.clone())).await?;
                 // In another object, the range could be that of a withheld column.
-                match facts.identity == identity && found == range {
-                    true => Ok(body),
-                    false => Err(StoreError::NotFound { key }),
+                if facts.identity == identity && found == range {
+                    Ok(body)
+                } else {
+                    Err(StoreError::NotFound { key })
                 }
             })
         };

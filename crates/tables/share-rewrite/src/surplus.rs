@@ -25,19 +25,20 @@ struct Check {
 
 impl Check {
     fn of(plan: &Plan) -> Self {
-        match reads_dates(plan) {
-            false => Self {
-                name: b"surplus 1",
-                by_footer: |r| Ok(r.has_surplus_by_footer()),
-                in_full: |r| r.has_surplus(),
-            },
-            true => Self {
+        if reads_dates(plan) {
+            Self {
                 name: b"surplus 1, calendar 1",
                 by_footer: |r| {
                     Ok(r.has_surplus_by_footer().filter(|has| *has || !r.calendar().is_legacy()))
                 },
                 in_full: |r| Ok(r.has_shifted_dates()? || r.has_surplus()?),
-            },
+            }
+        } else {
+            Self {
+                name: b"surplus 1",
+                by_footer: |r| Ok(r.has_surplus_by_footer()),
+                in_full: |r| r.has_surplus(),
+            }
         }
     }
 }

@@ -127,11 +127,12 @@ impl Rewriter {
                     self.delta_version_from(live, &table.rules, timestamp).await
                 }
                 source @ TableSource::Uniform(_) => {
-                    let find = |found: CatalogTable<'_>| match found.is_dropped()
-                        && table.rules.head.is_none()
-                    {
-                        true => Err(Error::NotATable { table: table.name.clone() }),
-                        false => found.version_from(timestamp),
+                    let find = |found: CatalogTable<'_>| {
+                        if found.is_dropped() && table.rules.head.is_none() {
+                            Err(Error::NotATable { table: table.name.clone() })
+                        } else {
+                            found.version_from(timestamp)
+                        }
                     };
                     self.in_catalog(source, find).await
                 }
@@ -374,9 +375,10 @@ impl SourceTable {
         Box::pin(async move {
             match &self.subject {
                 Subject::Snapshot(snapshot) => {
-                    let files = match is_repeatable {
-                        true => reader.first_files_for(snapshot, client).await?,
-                        false => reader.files_for(snapshot, client).await?,
+                    let files = if is_repeatable {
+                        reader.first_files_for(snapshot, client).await?
+                    } else {
+                        reader.files_for(snapshot, client).await?
                     };
                     Ok(SourceFiles::of_snapshot(files, snapshot.version))
                 }

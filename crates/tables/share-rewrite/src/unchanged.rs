@@ -134,9 +134,10 @@ impl Commit {
             }
         }
         // Equal entries could not be told apart in the listing.
-        match self.files.windows(2).any(|pair| pair[0] == pair[1]) {
-            true => Ok(vec![false; self.files.len()]),
-            false => Ok(cancel(&digests)),
+        if self.files.windows(2).any(|pair| pair[0] == pair[1]) {
+            Ok(vec![false; self.files.len()])
+        } else {
+            Ok(cancel(&digests))
         }
     }
 }

@@ -86,9 +86,10 @@ impl<'a> Calendar<'a> {
 
     /// The footer entry for a file with the rebased rows. Spark 3 refuses early dates in a file without it.
     pub fn mark_of_rebased(&self) -> Option<KeyValue> {
-        let version = match is_spark_before(self.footer, (3, 1)) {
-            true => GREGORIAN_VERSION,
-            false => mark(self.footer, VERSION)?,
+        let version = if is_spark_before(self.footer, (3, 1)) {
+            GREGORIAN_VERSION
+        } else {
+            mark(self.footer, VERSION)?
         };
         Some(KeyValue::new(VERSION.to_owned(), version.to_owned()))
     }
@@ -98,9 +99,10 @@ impl<'a> Calendar<'a> {
         let marks = self.footer.file_metadata().key_value_metadata().into_iter().flatten();
         let is_kept =
             |mark: &&KeyValue| [VERSION, LEGACY_DATETIME, TIME_ZONE].contains(&&*mark.key);
-        match is_misread {
-            true => self.mark_of_rebased().into_iter().collect(),
-            false => marks.filter(is_kept).cloned().collect(),
+        if is_misread {
+            self.mark_of_rebased().into_iter().collect()
+        } else {
+            marks.filter(is_kept).cloned().collect()
         }
     }
 

@@ -148,9 +148,10 @@ impl TableReader {
                 }
                 tokio::task::yield_now().await;
             }
-            Ok(match folder.names.len() < NAMES_MAX {
-                true => Readability::Readable,
-                false => Readability::Unknown,
+            Ok(if folder.names.len() < NAMES_MAX {
+                Readability::Readable
+            } else {
+                Readability::Unknown
             })
         })
     }

@@ -162,9 +162,10 @@ impl<T: Item> Scan<T> {
         self.reader.pool.start_query(thread, move || {
             let outcome = guarded(|| work(&mut giver)).and_then(|()| giver.finish());
             drop(slots);
-            let _ = ended.send(match giver.is_suspended {
-                true => Ok(suspended(&giver.reader, &queue)),
-                false => outcome.map(|()| State::Over),
+            let _ = ended.send(if giver.is_suspended {
+                Ok(suspended(&giver.reader, &queue))
+            } else {
+                outcome.map(|()| State::Over)
             });
         })?;
         Ok(State::Running { results, next_state, _cancel: CancelOnDrop(cancel) })
@@ -226,9 +227,10 @@ impl<T: Item> Giver<T> {
         self.skipped.advance(item);
         self.replay = self.started.elapsed().min(REPLAY_CREDIT_MAX);
         let is_last = self.skipped.count == self.delivered.count;
-        match is_last && self.skipped.digest.finish() != self.delivered.digest.finish() {
-            true => Err(changed()),
-            false => Ok(()),
+        if is_last && self.skipped.digest.finish() != self.delivered.digest.finish() {
+            Err(changed())
+        } else {
+            Ok(())
         }
     }
 

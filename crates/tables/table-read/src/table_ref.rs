@@ -92,9 +92,10 @@ impl TableRef {
     #[must_use]
     pub fn allowing(mut self, locations: &[String]) -> Self {
         for folder in locations.iter().filter_map(|uri| Self::of_uri(uri)) {
-            match folder.bucket == self.bucket {
-                true => self.locations.push(folder.prefix),
-                false => self.other_buckets.push(folder),
+            if folder.bucket == self.bucket {
+                self.locations.push(folder.prefix)
+            } else {
+                self.other_buckets.push(folder)
             }
         }
         self

@@ -307,9 +307,10 @@ fn read_object(value: &[u8]) -> Result<(ObjectFields, &[u8]), Invalid> {
     let ids = read_numbers(&mut rest, n_fields, width(4))?;
     let offsets = read_numbers(&mut rest, n_fields + 1, width(2))?;
     let data = rest.get(..offsets[n_fields]).ok_or(TRUNCATED)?;
-    match offsets[..n_fields].iter().all(|at| *at < data.len()) {
-        true => Ok((ids.into_iter().zip(offsets).collect(), data)),
-        false => Err(TRUNCATED),
+    if offsets[..n_fields].iter().all(|at| *at < data.len()) {
+        Ok((ids.into_iter().zip(offsets).collect(), data))
+    } else {
+        Err(TRUNCATED)
     }
 }
 

@@ -76,11 +76,10 @@ impl Kv for MachineStore {
 
     /// Only new commands are refused: what is committed has to go in all the same, and here it always does.
     fn check_space(&self) -> Result<(), Error> {
-        match self.machine.state().is_full {
-            false => Ok(()),
-            true => {
-                Err(Error::OutOfSpace { store: "simulated".into(), free_bytes: 0, floor_bytes: 1 })
-            }
+        if self.machine.state().is_full {
+            Err(Error::OutOfSpace { store: "simulated".into(), free_bytes: 0, floor_bytes: 1 })
+        } else {
+            Ok(())
         }
     }
 

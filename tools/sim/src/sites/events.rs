@@ -126,9 +126,8 @@ pub(super) async fn roll_back(
     world.note(format_args!("{site} is rolled back to step {}: {kind:?}", snapshot.step));
     world.count("rollbacks");
     let is_kept = |plane| matches!(kind, Rollback::Group(lost) if lost != plane);
-    let rows = MemoryMetadata::copy_from(|plane| match is_kept(plane) {
-        true => &process.metadata.rows,
-        false => &snapshot.rows,
+    let rows = MemoryMetadata::copy_from(|plane| {
+        if is_kept(plane) { &process.metadata.rows } else { &snapshot.rows }
     })?;
     if kind == Rollback::Backup {
         site::propose(&rows, site::setting(RESTORE_SETTING, Some("{}"))).await?;

@@ -36,11 +36,13 @@ impl SiteMetadata {
         apply: impl Future<Output = Result<T, MetadataError>>,
     ) -> Result<T, MetadataError> {
         let world = &self.world;
-        let may_fail =
-            || match world.is_faulty.load(Relaxed) && world.one_in(UNKNOWN_OUTCOME_ONE_IN) {
-                true => Err(MetadataError::OutcomeUnknown { plane, reason: "simulated" }),
-                false => Ok(()),
-            };
+        let may_fail = || {
+            if world.is_faulty.load(Relaxed) && world.one_in(UNKNOWN_OUTCOME_ONE_IN) {
+                Err(MetadataError::OutcomeUnknown { plane, reason: "simulated" })
+            } else {
+                Ok(())
+            }
+        };
         self.wait(10).await;
         may_fail()?;
         let outcome = apply.await.inspect_err(|error| world.violated(error.to_string()));

@@ -80,9 +80,10 @@ impl Client {
         if is_ranged && self.chance(0..3) == 0 {
             return Box::pin(ranges::drive(self)).await;
         }
-        let (at, register) = match is_ranged {
-            true => self.world.workload.lock().ranged_register(),
-            false => self.world.workload.lock().any_register(),
+        let (at, register) = if is_ranged {
+            self.world.workload.lock().ranged_register()
+        } else {
+            self.world.workload.lock().any_register()
         };
         let kind = self.chance(0..12);
         if register.group == 0 && kind == 0 {

@@ -132,12 +132,10 @@ async fn propose(
         };
         let group = map.group_of(&register.key);
         is_shared |= write.is_some_and(|write| write.group != group);
-        let outcome = match is_shared {
-            true => {
-                ranges::commit_shared(&*client.metadata, group, command.clone(), Origin::NewWrite)
-                    .await
-            }
-            false => client.metadata.propose_index(group, command.clone()).await,
+        let outcome = if is_shared {
+            ranges::commit_shared(&*client.metadata, group, command.clone(), Origin::NewWrite).await
+        } else {
+            client.metadata.propose_index(group, command.clone()).await
         };
         let reason = match outcome {
             Ok(Committed::Committed(_) | Committed::Deleted(_)) => return Outcome::Done,

@@ -182,9 +182,10 @@ impl Merge<'_> {
         if row.enabled {
             row.expires_ms = earlier(old.expires_ms, row.expires_ms);
             // A key without a policy has all rights of its owner.
-            let policy = match old.policy.is_empty() || row.policy.is_empty() {
-                true => format!("{}{}", old.policy, row.policy),
-                false => intersect(&old.policy, &row.policy, Statements::user_policy),
+            let policy = if old.policy.is_empty() || row.policy.is_empty() {
+                format!("{}{}", old.policy, row.policy)
+            } else {
+                intersect(&old.policy, &row.policy, Statements::user_policy)
             };
             if policy != row.policy {
                 row.revision = revision_of(&policy);
@@ -326,9 +327,10 @@ impl Merge<'_> {
         }
         if row != new {
             row.revision = old.revision.max(new.revision);
-            match row.policy.is_empty() && row.public_access_block.is_none() {
-                true => self.set(key, None)?,
-                false => self.put(key, &row)?,
+            if row.policy.is_empty() && row.public_access_block.is_none() {
+                self.set(key, None)?
+            } else {
+                self.put(key, &row)?
             };
             self.note(tag::BUCKET_ACCESS, bucket, false);
         }

@@ -132,9 +132,10 @@ impl Merge<'_> {
     /// Returns whether the row differs from the primary's.
     fn set(&mut self, key: &[u8], value: Option<Bytes>) -> Result<bool> {
         let differs = value != self.new.row(key)?;
-        match differs {
-            true => self.result.rows.insert(Bytes::copy_from_slice(key), value),
-            false => self.result.rows.remove(key),
+        if differs {
+            self.result.rows.insert(Bytes::copy_from_slice(key), value)
+        } else {
+            self.result.rows.remove(key)
         };
         Ok(differs)
     }
@@ -188,8 +189,9 @@ fn common_limit(
     new: &[String],
     covers: fn(&str, &str) -> bool,
 ) -> Option<Vec<String>> {
-    match old.is_empty() || new.is_empty() {
-        true => Some([old, new].concat()),
-        false => Some(common(old, new, covers)).filter(|both| !both.is_empty()),
+    if old.is_empty() || new.is_empty() {
+        Some([old, new].concat())
+    } else {
+        Some(common(old, new, covers)).filter(|both| !both.is_empty())
     }
 }

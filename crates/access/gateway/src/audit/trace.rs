@@ -117,9 +117,10 @@ impl Trace {
             event.version = number(&response, "delta-table-version").or(event.version);
         }
         let has_no_body = event.method == Method::HEAD || matches!(event.status, Some(204 | 304));
-        let length = match has_no_body {
-            true => Some(0),
-            false => number(&response, "content-length").or(response.body().size_hint().exact()),
+        let length = if has_no_body {
+            Some(0)
+        } else {
+            number(&response, "content-length").or(response.body().size_hint().exact())
         };
         if kind == Kind::Admin {
             event.bytes = length.unwrap_or(0);

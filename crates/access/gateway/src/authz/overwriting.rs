@@ -60,9 +60,10 @@ impl Gateway {
             location.map_err(|_| Denied::unavailable("failed to read table metadata"))?;
         let is_table_file =
             matches!(location, Location::Table(table) if table.owns(request.resource));
-        match is_table_file && !is_allowed(self.decide(request).await)? {
-            true => Err(Denied::of_table()),
-            false => Ok(()),
+        if is_table_file && !is_allowed(self.decide(request).await)? {
+            Err(Denied::of_table())
+        } else {
+            Ok(())
         }
     }
 }

@@ -129,11 +129,12 @@ impl ShortRead {
         let rest = async move {
             self.all.steps.remove(&self.url);
             let rest = read(parts).await;
-            match (rest.status(), rest.headers().get(ETAG), file_size(&rest))
+            if (rest.status(), rest.headers().get(ETAG), file_size(&rest))
                 == (StatusCode::PARTIAL_CONTENT, etag.as_ref(), Some(size))
             {
-                true => Ok(rest.into_body().into_data_stream()),
-                false => Err(axum::Error::new("the file has changed, or can no longer be read")),
+                Ok(rest.into_body().into_data_stream())
+            } else {
+                Err(axum::Error::new("the file has changed, or can no longer be read"))
             }
         };
         response.map(|body| {

@@ -77,10 +77,10 @@ impl Apis {
             let path = request.uri().path();
             let is_of_bucket = !is_reserved(path) || apis.names_bucket(&request);
             let format = ErrorFormat::of(request.method(), (!is_of_bucket).then_some(path));
-            let api = match is_of_bucket || is_virtual(path) {
-                true if is_file_url(request.uri().query()) => Api::File,
-                true => Api::S3,
-                false => Api::of_reserved(path),
+            let api = if is_of_bucket || is_virtual(path) {
+                if is_file_url(request.uri().query()) { Api::File } else { Api::S3 }
+            } else {
+                Api::of_reserved(path)
             };
             let trace = apis.trace(&request, api);
             let caller = caller_of(&request);

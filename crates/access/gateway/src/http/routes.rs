@@ -361,9 +361,12 @@ async fn whole(body: Body, max: usize) -> Result<Bytes, AuthError> {
     tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
         .await
         .map_err(|_| AuthError::Malformed("timed out reading the request body"))?
-        .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
-            true => AuthError::TooLarge { max },
-            false => AuthError::Malformed("the request body is incomplete"),
+        .map_err(|error| {
+            if error.into_inner().is::<LengthLimitError>() {
+                AuthError::TooLarge { max }
+            } else {
+                AuthError::Malformed("the request body is incomplete")
+            }
         })
 }
 

@@ -37,12 +37,13 @@ pub(crate) async fn refusal(
     };
     let context = gateway.context(info);
     let allowed = gateway.authorize(&principal, Action::Prometheus, &Resource::Server, &context);
-    let response = match allowed.await.err()?.is_unavailable {
-        true => (StatusCode::SERVICE_UNAVAILABLE, "permissions can't be checked now\n".to_owned()),
-        false => (
+    let response = if allowed.await.err()?.is_unavailable {
+        (StatusCode::SERVICE_UNAVAILABLE, "permissions can't be checked now\n".to_owned())
+    } else {
+        (
             StatusCode::FORBIDDEN,
             format!("reading metrics needs the permission admin:Prometheus; {REMEDY}\n"),
-        ),
+        )
     };
     Some(response.into_response())
 }

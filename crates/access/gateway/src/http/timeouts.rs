@@ -65,11 +65,10 @@ pub(crate) fn count(kind: &'static str) {
 
 /// S3's `RequestTimeout` is a 400, which would promise that nothing changed.
 fn timed_out(method: &Method) -> Response<Body> {
-    let message = match method.is_safe() {
-        true => "The request timed out on the server. Please retry.",
-        false => {
-            "The request timed out on the server, and its outcome is unknown: it may or may not take effect. Please retry."
-        }
+    let message = if method.is_safe() {
+        "The request timed out on the server. Please retry."
+    } else {
+        "The request timed out on the server, and its outcome is unknown: it may or may not take effect. Please retry."
     };
     let body = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\

@@ -89,9 +89,10 @@ impl Ledger {
             }
         }
         let slots = policy.global.concurrency;
-        let reserved = match n_active > 1 && own[1].1.in_flight >= slots.div_ceil(n_active) {
-            true => slots.div_ceil(RESERVED_PART),
-            false => 0,
+        let reserved = if n_active > 1 && own[1].1.in_flight >= slots.div_ceil(n_active) {
+            slots.div_ceil(RESERVED_PART)
+        } else {
+            0
         };
         if slots > 0 && global.in_flight + reserved >= slots {
             return Err(Refusal::Concurrency(Scope::Global, slots));

@@ -132,14 +132,15 @@ impl Eraser<'_> {
 /// Builds a permanent delete of exactly this version. It is conditional because a null version can
 /// be overwritten at any time.
 pub fn delete_exact_version(object: &ObjectInfo) -> Option<DeleteItem> {
-    let precondition = match object.delete_marker {
-        true => Precondition { if_none_match_any: true, ..Precondition::default() },
-        false => Precondition {
+    let precondition = if object.delete_marker {
+        Precondition { if_none_match_any: true, ..Precondition::default() }
+    } else {
+        Precondition {
             if_match: vec![object.etag.clone()],
             has_if_match_modified: true,
             if_match_modified_s: object.modified.secs(),
             ..Precondition::default()
-        },
+        }
     };
     Some(DeleteItem {
         key: ObjectKey::new(object.key.clone()).ok()?,
@@ -173,12 +174,10 @@ impl<'a> Choice<'a> {
         if version.commit_order < *self.own.start() || !(self.should_delete)(version) {
             self.markers.clear();
         } else if self.own.contains(&version.commit_order) {
-            match version.delete_marker {
-                false => self.chosen.extend(delete_exact_version(version)),
-                true if self.markers.len() < MARKERS_MAX => {
-                    self.markers.extend(delete_exact_version(version))
-                }
-                true => {}
+            if !version.delete_marker {
+                self.chosen.extend(delete_exact_version(version))
+            } else if self.markers.len() < MARKERS_MAX {
+                self.markers.extend(delete_exact_version(version))
             }
         }
     }

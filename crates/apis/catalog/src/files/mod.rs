@@ -265,15 +265,14 @@ impl MetadataFiles {
         owner: &str,
     ) -> Result<Written, Error> {
         let url = file.location.url();
-        let body = match file.is_compressed {
-            false => file.text.clone(),
-            true => {
-                let text = file.text.clone();
-                let compress = move || gzip::compress(&text);
-                let compressed = self.workers.run(file.text.len(), compress).await?;
-                let failed = |_| Error::new(Kind::Internal, "the metadata can't be compressed");
-                compressed.map_err(failed)?.into()
-            }
+        let body = if file.is_compressed {
+            let text = file.text.clone();
+            let compress = move || gzip::compress(&text);
+            let compressed = self.workers.run(file.text.len(), compress).await?;
+            let failed = |_| Error::new(Kind::Internal, "the metadata can't be compressed");
+            compressed.map_err(failed)?.into()
+        } else {
+            file.text.clone()
         };
         let key = ObjectKey::new(file.location.key());
         let key = key.map_err(|error| Error::invalid(format!("{url}: {error}")))?;

@@ -32,11 +32,13 @@ pub(super) async fn open(
         let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
         let loaded = published::table(api, view, table, (&warehouse, &row)).await?;
-        let own = match SnapshotChain::has_own_snapshots(view, table) {
+        let own = if !SnapshotChain::has_own_snapshots(view, table) {
+            None
+        } else if table.is_held_back() {
             // It may have been dropped, so that its metadata file is only retained.
-            true if table.is_held_back() => if_readable(api.table(&warehouse, &row).await)?,
-            true => Some(api.table(&warehouse, &row).await.map_err(unnamed)?),
-            false => None,
+            if_readable(api.table(&warehouse, &row).await)?
+        } else {
+            Some(api.table(&warehouse, &row).await.map_err(unnamed)?)
         };
         let live = own.iter().flat_map(|own| own.metadata.snapshots()).map(|one| one.id).collect();
         if at == At::Latest && !table.is_held_back() {

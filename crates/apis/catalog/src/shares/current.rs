@@ -207,9 +207,10 @@ pub(super) async fn metadata(
     };
     if let Some(served) = served {
         let copies = Copies { site, table, snapshot, list };
-        let folder = match Box::pin(copies.store(api, &served)).await? {
-            true => served.folder.clone(),
-            false => copies.generated_folder()?,
+        let folder = if Box::pin(copies.store(api, &served)).await? {
+            served.folder.clone()
+        } else {
+            copies.generated_folder()?
         };
         json["snapshots"][0]["manifest-list"] =
             with_scheme_of(table.location(), &format!("{}/{LIST}", folder.url())).into();
@@ -674,9 +675,10 @@ impl CurrentFiles for CatalogApi {
                 });
             return found?.ok_or(ErrorClass::Forbidden);
         }
-        let bytes = match is_generated_metadata(key) {
-            true => Box::pin(metadata_file::generate(self, view, (grant, table), key)).await,
-            false => Box::pin(self.generated_file(view, (grant, table), key)).await,
+        let bytes = if is_generated_metadata(key) {
+            Box::pin(metadata_file::generate(self, view, (grant, table), key)).await
+        } else {
+            Box::pin(self.generated_file(view, (grant, table), key)).await
         };
         if is_generated_metadata(key)
             && let Ok(json) = &bytes

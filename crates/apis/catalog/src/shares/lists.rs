@@ -35,9 +35,10 @@ fn name_in_paths(share: &Share) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     // This excludes `.` and `..`, which clients would resolve.
     let begins_well = share.name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    match begins_well && share.name.chars().all(is_plain) {
-        true => share.name.clone(),
-        false => share.id.to_string(),
+    if begins_well && share.name.chars().all(is_plain) {
+        share.name.clone()
+    } else {
+        share.id.to_string()
     }
 }
 

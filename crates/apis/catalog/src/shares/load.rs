@@ -206,9 +206,10 @@ async fn access(
     let recipient = req.recipient()?;
     let gateway = &req.api.gateway;
     let context = req.caller.context();
-    let made = match found.table.shares_everything() {
-        true => gateway.vend_shared(recipient, &context, found.share, &found.table),
-        false => gateway.vend_pinned(recipient, &context, found.share, &found.table, pin),
+    let made = if found.table.shares_everything() {
+        gateway.vend_shared(recipient, &context, found.share, &found.table)
+    } else {
+        gateway.vend_pinned(recipient, &context, found.share, &found.table, pin)
     };
     let renewal = renewal(req, "shares/", req.param("table"));
     let config = config(req, view, &made.await?, &renewal);

@@ -93,9 +93,10 @@ impl MetadataFile<'_> {
             Some(record) => record,
             None => state.conversion(api, self.version).await?.record.clone(),
         };
-        match is_named(&record) {
-            true => Ok(record.metadata_for(false)?.to_string()),
-            false => Err(no_such_file()),
+        if is_named(&record) {
+            Ok(record.metadata_for(false)?.to_string())
+        } else {
+            Err(no_such_file())
         }
     }
 }

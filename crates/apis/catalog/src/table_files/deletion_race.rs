@@ -123,9 +123,10 @@ impl Target<'_> {
         let Some(mark) = marks.find(of_file) else {
             return Ok(FileStatus::Stays);
         };
-        Ok(match api.removal.may_remove(self, mark, site).await? {
-            true => FileStatus::Swept,
-            false => FileStatus::Stays,
+        Ok(if api.removal.may_remove(self, mark, site).await? {
+            FileStatus::Swept
+        } else {
+            FileStatus::Stays
         })
     }
 }

@@ -167,9 +167,10 @@ async fn execute(
         }
         false
     };
-    let commit_lock = match arrived_stale {
-        true => None,
-        false => api.lock_for_commit(warehouse.id, &names, has_become_stale).await?,
+    let commit_lock = if arrived_stale {
+        None
+    } else {
+        api.lock_for_commit(warehouse.id, &names, has_become_stale).await?
     };
     let request = Commits { req, warehouse, commits: &commits, commit_lock: commit_lock.as_ref() };
     let once = req.once.as_ref();

@@ -177,9 +177,10 @@ impl CatalogRequest {
         location: &Location,
         is_file: bool,
     ) -> Result<TableLocation, Error> {
-        let (on, kind) = match is_file {
-            true => (On::File(location), LocationAddedFile),
-            false => (On::Files(location), LocationAddedFolder),
+        let (on, kind) = if is_file {
+            (On::File(location), LocationAddedFile)
+        } else {
+            (On::Files(location), LocationAddedFolder)
         };
         let url = location.url();
         self.may(A::GetObject, on).await.map_err(|error| match error.kind {

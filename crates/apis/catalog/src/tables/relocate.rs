@@ -80,9 +80,10 @@ impl Relocation<'_> {
         let url = self.to.url();
         let mut there = view.entries_within(warehouse, &url, TABLE_LOCATIONS_MAX + 2)?;
         there.extend(view.entry_at(warehouse, &url)?);
-        match there.iter().any(|other| other.uuid != self.row.uuid) {
-            true => Err(location_taken(&url)),
-            false => Ok(()),
+        if there.iter().any(|other| other.uuid != self.row.uuid) {
+            Err(location_taken(&url))
+        } else {
+            Ok(())
         }
     }
 

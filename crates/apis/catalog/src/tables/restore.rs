@@ -54,9 +54,10 @@ impl CatalogApi {
                 let bytes = files.read(key_of(row, file)?, *at_ms).await?;
                 let size = bytes.len();
                 let parse = move || -> Result<TableMetadata, Error> {
-                    Ok(match gzip::is_compressed(&bytes) {
-                        true => TableMetadata::parse(&gzip::decompress(&bytes)?)?,
-                        false => TableMetadata::parse(&bytes)?,
+                    Ok(if gzip::is_compressed(&bytes) {
+                        TableMetadata::parse(&gzip::decompress(&bytes)?)?
+                    } else {
+                        TableMetadata::parse(&bytes)?
                     })
                 };
                 Ok::<_, Failure>(self.files.workers().run(size, parse).await??)

@@ -246,9 +246,10 @@ pub(crate) async fn undrop_table(req: CatalogRequest) -> Result<Response, Error>
     let warehouse = req.warehouse(&req.api.view().await?).await?;
     let is_empty = |body: Value| body.as_object().is_some_and(serde_json::Map::is_empty);
     let destination =
-        match req.body.is_empty() || serde_json::from_slice(&req.body).is_ok_and(is_empty) {
-            true => None,
-            false => Some(Body::parse(&req.body)?.identifier("destination")?),
+        if req.body.is_empty() || serde_json::from_slice(&req.body).is_ok_and(is_empty) {
+            None
+        } else {
+            Some(Body::parse(&req.body)?.identifier("destination")?)
         };
     let request = Undrop { req: &req, warehouse: &warehouse, destination };
     let principal = req.principal();

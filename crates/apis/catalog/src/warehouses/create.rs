@@ -120,9 +120,10 @@ fn checked_name(name: &str) -> Result<BucketName, Error> {
         return Err(Error::malformed(format!("{name} is reserved and can't be a warehouse name")));
     }
     // Some engines treat a dot as the end of the name.
-    match name.contains('.') {
-        true => Err(Error::malformed("a warehouse name must not contain a dot")),
-        false => Ok(bucket),
+    if name.contains('.') {
+        Err(Error::malformed("a warehouse name must not contain a dot"))
+    } else {
+        Ok(bucket)
     }
 }
 

@@ -66,9 +66,10 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     let engine = &req.api.engine;
     let bucket = if keeps_bucket { None } else { Some(req.api.bucket(&warehouse).await?) };
     if let Some(bucket) = &bucket {
-        match force {
-            true => empty_bucket(engine, bucket, &principal).await?,
-            false => check_empty(engine, bucket).await?,
+        if force {
+            empty_bucket(engine, bucket, &principal).await?
+        } else {
+            check_empty(engine, bucket).await?
         }
     }
     let view = req.api.view().await?;

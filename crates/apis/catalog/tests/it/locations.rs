@@ -116,10 +116,7 @@ async fn no_table_lies_in_another() {
             let mut table = new_table(&location.replace('/', "_"));
             (table["location"], table["stage-create"]) = (json!(location), json!(staged));
             let answer = world.post("/lake/namespaces/n/tables", table).await;
-            match is_free {
-                true => drop(answer.ok()),
-                false => refused(&answer, location),
-            }
+            if is_free { drop(answer.ok()) } else { refused(&answer, location) }
         }
     }
     let view = json!({"name": "v", "schema": schema(), "properties": {}, "location": "s3://lake/place",

@@ -50,9 +50,12 @@ pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
     let mut input = "-".to_owned();
     let mut table = None;
     for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
-        let in_store = || match value.split('/').any(|part| matches!(part, "" | "." | "..")) {
-            true => Err(invalid(format!("'{value}' has a part that is empty, '.' or '..'"))),
-            false => Ok(format!("{ALIAS}/{value}")),
+        let in_store = || {
+            if value.split('/').any(|part| matches!(part, "" | "." | "..")) {
+                Err(invalid(format!("'{value}' has a part that is empty, '.' or '..'")))
+            } else {
+                Ok(format!("{ALIAS}/{value}"))
+            }
         };
         match &*name {
             _ if value.contains('\0') => {

@@ -87,9 +87,10 @@ impl Authenticator {
         }
         // Version 4 signs the whole query. Version 2 signs these values as the headers they become.
         let hoisted = hoist(query, &mut parts.headers)?;
-        let authenticated = match is_v2 {
-            true => v2::verify(self, parts, query, target, is_url).await?,
-            false => v4::verify(self, parts, query, &hoisted, is_url).await?,
+        let authenticated = if is_v2 {
+            v2::verify(self, parts, query, target, is_url).await?
+        } else {
+            v4::verify(self, parts, query, &hoisted, is_url).await?
         };
         drop_placeholder_checksum(&hoisted, &mut parts.headers);
         parts.headers.remove(AUTHORIZATION);
@@ -104,13 +105,14 @@ impl Authenticator {
     }
 
     fn check_v2(&self) -> S3Result<()> {
-        match self.accepts_v2 {
-            true => Ok(()),
-            false => Err(s3_error!(
+        if self.accepts_v2 {
+            Ok(())
+        } else {
+            Err(s3_error!(
                 InvalidRequest,
                 "Signature Version 2 is turned off on this server. Use AWS4-HMAC-SHA256; in boto3, \
                  Config(signature_version=\"s3v4\")."
-            )),
+            ))
         }
     }
 

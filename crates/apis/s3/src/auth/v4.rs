@@ -32,9 +32,10 @@ pub(super) async fn verify(
     hoisted: &HeaderMap,
     is_url: bool,
 ) -> S3Result<Authenticated> {
-    let claim = match is_url {
-        true => check_lifetime(query).map(|()| parse_presigned(query))?,
-        false => parse_header(&parts.headers),
+    let claim = if is_url {
+        check_lifetime(query).map(|()| parse_presigned(query))?
+    } else {
+        parse_header(&parts.headers)
     };
     let claim = claim.map_err(from_auth)?;
     if !SERVICES.contains(&claim.scope.service.as_str()) {
@@ -108,9 +109,10 @@ fn matches_any(
         let authority = || Some(parts.uri.authority().filter(|_| name == "host")?.to_string());
         let value = joined(&parts.headers, name).or_else(authority);
         let value = value.unwrap_or_default();
-        match value.bytes().all(|byte| byte.is_ascii_graphic()) {
-            true => value,
-            false => value.split_whitespace().collect::<Vec<_>>().join(" "),
+        if value.bytes().all(|byte| byte.is_ascii_graphic()) {
+            value
+        } else {
+            value.split_whitespace().collect::<Vec<_>>().join(" ")
         }
     };
     let names = claim.signed_headers.iter();

@@ -105,11 +105,10 @@ fn key_in(headers: &HeaderMap, names: [&str; 3]) -> S3Result<Option<CustomerKey>
     let key = key.ok_or_else(|| {
         s3_error!(InvalidArgument, "The SSE-C key must be 256 bits, base64-encoded.")
     })?;
-    match STANDARD.encode(Md5::digest(&key).0) == md5 {
-        true => Ok(Some(CustomerKey(Secret::new(key)))),
-        false => {
-            Err(s3_error!(InvalidArgument, "The MD5 of the SSE-C key does not match the key."))
-        }
+    if STANDARD.encode(Md5::digest(&key).0) == md5 {
+        Ok(Some(CustomerKey(Secret::new(key))))
+    } else {
+        Err(s3_error!(InvalidArgument, "The MD5 of the SSE-C key does not match the key."))
     }
 }
 

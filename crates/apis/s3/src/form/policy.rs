@@ -25,13 +25,13 @@ struct Condition {
 
 impl Condition {
     fn holds(&self, sent: &str) -> bool {
-        match self.is_prefix {
+        if !self.is_prefix {
+            sent == self.value
+        } else if self.field == "content-type" {
             // A browser uses the last type of a list.
-            true if self.field == "content-type" => {
-                sent.split(',').all(|kind| kind.trim().starts_with(&self.value))
-            }
-            true => sent.starts_with(&self.value),
-            false => sent == self.value,
+            sent.split(',').all(|kind| kind.trim().starts_with(&self.value))
+        } else {
+            sent.starts_with(&self.value)
         }
     }
 }
@@ -86,9 +86,10 @@ impl Policy {
                 invalid("a condition must be {FIELD: VALUE}, [\"eq\" or \"starts-with\", $FIELD, VALUE] or [\"content-length-range\", MIN, MAX]")
             })?;
         }
-        match now < from_timestamp(&expiration.into()) {
-            true => Ok(policy),
-            false => Err(denied("Policy expired")),
+        if now < from_timestamp(&expiration.into()) {
+            Ok(policy)
+        } else {
+            Err(denied("Policy expired"))
         }
     }
 

@@ -109,14 +109,15 @@ fn disabled() -> S3Error {
 }
 
 async fn check_not_blocked(api: &Operations, bucket: &BucketHandle, canned: &str) -> S3Result<()> {
-    match PUBLIC.contains(&canned)
+    if PUBLIC.contains(&canned)
         && public_access_block(api, bucket.name.as_str()).await?.block_public_acls
     {
-        true => Err(s3_error!(
+        Err(s3_error!(
             AccessDenied,
             "The ACL is public, and the bucket's public access block has BlockPublicAcls."
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -166,12 +167,13 @@ pub(super) async fn check_upload(
     let resource = object_resource(bucket.name.as_str(), key);
     let is_public =
         api.gateway.allows(&Principal::Anonymous, Action::GetObject, &resource, &context);
-    match is_public.await.map_err(from_denied)? {
-        true => Ok(()),
-        false => Err(s3_error!(
+    if is_public.await.map_err(from_denied)? {
+        Ok(())
+    } else {
+        Err(s3_error!(
             NotImplemented,
             "An ACL can't make an object public. Remove 'public-read', or let the bucket's policy allow s3:GetObject on this key to everybody."
-        )),
+        ))
     }
 }
 

@@ -78,9 +78,9 @@ fn validate(rule: &CORSRule) -> S3Result<()> {
             "AllowedOrigin and AllowedHeader can't be empty or have more than one wildcard."
         ));
     }
-    match rule.expose_headers.iter().flatten().all(|name| http::HeaderName::try_from(name).is_ok())
-    {
-        true => Ok(()),
-        false => Err(s3_error!(InvalidRequest, "ExposeHeader must be the name of a header.")),
+    if rule.expose_headers.iter().flatten().all(|name| http::HeaderName::try_from(name).is_ok()) {
+        Ok(())
+    } else {
+        Err(s3_error!(InvalidRequest, "ExposeHeader must be the name of a header."))
     }
 }

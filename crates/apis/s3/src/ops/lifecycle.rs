@@ -31,9 +31,10 @@ const LOGS_CACHED_FOR: Duration = Duration::from_secs(2);
 const SIZE_VARIES: &str = "TransitionSizeVaries";
 
 fn transition_size(varies: bool) -> TransitionDefaultMinimumObjectSize {
-    TransitionDefaultMinimumObjectSize::from_static(match varies {
-        true => TransitionDefaultMinimumObjectSize::VARIES_BY_STORAGE_CLASS,
-        false => TransitionDefaultMinimumObjectSize::ALL_STORAGE_CLASSES_128K,
+    TransitionDefaultMinimumObjectSize::from_static(if varies {
+        TransitionDefaultMinimumObjectSize::VARIES_BY_STORAGE_CLASS
+    } else {
+        TransitionDefaultMinimumObjectSize::ALL_STORAGE_CLASSES_128K
     })
 }
 
@@ -144,9 +145,10 @@ pub(crate) async fn expiration(
         if catalog_table_at(&view, bucket, key, api.gateway.clock().wall()).ok()?.is_some() {
             return None;
         }
-        match cache.is_in_delta_table(&api.engine, bucket, key).await? {
-            true => cache.header(bucket, key, written, tags, true),
-            false => Some(header),
+        if cache.is_in_delta_table(&api.engine, bucket, key).await? {
+            cache.header(bucket, key, written, tags, true)
+        } else {
+            Some(header)
         }
     })
     .await

@@ -56,9 +56,12 @@ pub(crate) async fn run(
     };
     // Clients rely on one order, by key and newest first: `mc undo` deletes the wrong versions without it.
     listing::response("ListVersionsResult", &summary, |writer| {
-        entries.iter().try_for_each(|info| match info.delete_marker {
-            true => listing::entry(writer, "DeleteMarker", &marker(info, encoding), info),
-            false => listing::entry(writer, "Version", &version(info, encoding), info),
+        entries.iter().try_for_each(|info| {
+            if info.delete_marker {
+                listing::entry(writer, "DeleteMarker", &marker(info, encoding), info)
+            } else {
+                listing::entry(writer, "Version", &version(info, encoding), info)
+            }
         })
     })
 }

@@ -61,9 +61,10 @@ async fn with_metadata(
     is_all: bool,
 ) -> S3Result<ObjectInfo> {
     let version_id = by_version.then(|| entry.version_id.clone());
-    let [get, get_tags] = match by_version {
-        true => [Action::GetObjectVersion, Action::GetObjectVersionTagging],
-        false => [Action::GetObject, Action::GetObjectTagging],
+    let [get, get_tags] = if by_version {
+        [Action::GetObjectVersion, Action::GetObjectVersionTagging]
+    } else {
+        [Action::GetObject, Action::GetObjectTagging]
     };
     let resource = object_resource(bucket.name.as_str(), &entry.key);
     let context = s3_caller.context_of(version_id.as_ref());

@@ -82,9 +82,10 @@ async fn check_conditions_early(
         Err(error) => return Err(from_engine(error)),
     };
     let is_excluded = wanted.if_none_match_any || wanted.if_none_match.contains(&etag);
-    match is_excluded || !(wanted.if_match.is_empty() || wanted.if_match.contains(&etag)) {
-        true => Err(s3_error!(PreconditionFailed)),
-        false => Ok(()),
+    if is_excluded || !(wanted.if_match.is_empty() || wanted.if_match.contains(&etag)) {
+        Err(s3_error!(PreconditionFailed))
+    } else {
+        Ok(())
     }
 }
 

@@ -228,11 +228,10 @@ pub(crate) async fn put_hold(
 }
 
 fn check_future(s3_caller: &S3Caller, wanted: &ObjectLock) -> S3Result<()> {
-    match wanted.mode() == RetentionMode::NoRetention
-        || wanted.is_retained(s3_caller.context.now_ms)
-    {
-        true => Ok(()),
-        false => Err(s3_error!(InvalidArgument, "The retain until date must be in the future.")),
+    if wanted.mode() == RetentionMode::NoRetention || wanted.is_retained(s3_caller.context.now_ms) {
+        Ok(())
+    } else {
+        Err(s3_error!(InvalidArgument, "The retain until date must be in the future."))
     }
 }
 

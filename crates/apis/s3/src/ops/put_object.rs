@@ -114,10 +114,11 @@ pub(crate) async fn admit(
         return Ok(s3_caller.principal.name());
     };
     Box::pin(acl::check_upload(api, s3_caller, (bucket, key), canned)).await?;
-    match canned == ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL
+    if canned == ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL
         && ownership::prefers_bucket_owner(bucket)
     {
-        true => Ok(bucket.owner.clone()),
-        false => Ok(s3_caller.principal.name()),
+        Ok(bucket.owner.clone())
+    } else {
+        Ok(s3_caller.principal.name())
     }
 }

@@ -180,12 +180,11 @@ impl From<AuthError> for StsError {
 
 impl From<Denied> for StsError {
     fn from(denied: Denied) -> Self {
-        match denied.is_unavailable {
-            true => {
-                let message = "permissions can't be checked now, try again";
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
-            }
-            false => Self::new(StatusCode::FORBIDDEN, "AccessDenied", denied.to_string()),
+        if denied.is_unavailable {
+            let message = "permissions can't be checked now, try again";
+            Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
+        } else {
+            Self::new(StatusCode::FORBIDDEN, "AccessDenied", denied.to_string())
         }
     }
 }

@@ -91,11 +91,14 @@ impl Sts {
         let body = Limited::new(body, FORM_MAX).collect();
         let body = tokio::time::timeout(BODY_TIME_MAX, body).await;
         let body = body.map_err(|_| StsError::invalid("timed out reading the request body"))?;
-        let body = body.map_err(|error| match error.is::<LengthLimitError>() {
-            true => StsError::invalid(&format!(
-                "the request body exceeds the limit of {FORM_MAX} bytes"
-            )),
-            false => StsError::invalid("the request body is incomplete"),
+        let body = body.map_err(|error| {
+            if error.is::<LengthLimitError>() {
+                StsError::invalid(&format!(
+                    "the request body exceeds the limit of {FORM_MAX} bytes"
+                ))
+            } else {
+                StsError::invalid("the request body is incomplete")
+            }
         });
         let body = body?.to_bytes();
         let form = parts.uri.query().map_or(&body[..], str::as_bytes);

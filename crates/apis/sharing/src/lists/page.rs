@@ -98,9 +98,10 @@ impl Page {
     ) -> Response {
         let found = items.into_iter().map(|item| (position(&item), item));
         let page = self.answer(found.collect());
-        match self.omits_empty && page.items.is_empty() && page.next_page_token.is_none() {
-            true => json(StatusCode::OK, &serde_json::Map::new()),
-            false => json(StatusCode::OK, &page),
+        if self.omits_empty && page.items.is_empty() && page.next_page_token.is_none() {
+            json(StatusCode::OK, &serde_json::Map::new())
+        } else {
+            json(StatusCode::OK, &page)
         }
     }
 

@@ -36,9 +36,10 @@ pub(super) fn metadata(
     json::string(out, &retain_metadata(&metadata.schema_string, is_comment)?);
     out.extend_from_slice(b",\"partitionColumns\":");
     serde_json::to_writer(&mut *out, &metadata.partition_columns).expect("memory takes everything");
-    out.extend_from_slice(match has_feed {
-        true => b",\"configuration\":{\"enableChangeDataFeed\":\"true\"}",
-        false => b",\"configuration\":{}".as_slice(),
+    out.extend_from_slice(if has_feed {
+        b",\"configuration\":{\"enableChangeDataFeed\":\"true\"}"
+    } else {
+        b",\"configuration\":{}".as_slice()
     });
     for (name, number) in facts.fields() {
         out.extend_from_slice(format!(",\"{name}\":{number}").as_bytes());

@@ -53,9 +53,12 @@ impl Prepared {
         let under = Under { first: self.first, lines: Some(self.lines), observed, is_whole: false };
         let lines = stream::unfold(under, Under::next);
         let lines = api.gateway.watch_grant(lines, grant);
-        self.head.map(|()| match self.reports_errors {
-            true => Body::from_stream(with_error_line(lines)),
-            false => Body::from_stream(lines),
+        self.head.map(|()| {
+            if self.reports_errors {
+                Body::from_stream(with_error_line(lines))
+            } else {
+                Body::from_stream(lines)
+            }
         })
     }
 }

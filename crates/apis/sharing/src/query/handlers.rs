@@ -69,8 +69,11 @@ pub(crate) async fn read_body(body: Body, max: usize) -> Result<Bytes, Error> {
     tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
         .await
         .map_err(|_| Error::malformed("timed out reading the request body"))?
-        .map_err(|error| match error.into_inner().is::<LengthLimitError>() {
-            true => Error::too_large(max),
-            false => Error::malformed("the request body is incomplete"),
+        .map_err(|error| {
+            if error.into_inner().is::<LengthLimitError>() {
+                Error::too_large(max)
+            } else {
+                Error::malformed("the request body is incomplete")
+            }
         })
 }

@@ -119,9 +119,10 @@ impl Selection {
         files.skip_unmatched(&source_pruning);
         Self {
             source_pruning,
-            view_pruning: match view.is_identity() {
-                true => Pruning::new(schema, &[], None),
-                false => Pruning::new(schema, sql, json),
+            view_pruning: if view.is_identity() {
+                Pruning::new(schema, &[], None)
+            } else {
+                Pruning::new(schema, sql, json)
             },
             table: table.clone(),
             at_hand: None,

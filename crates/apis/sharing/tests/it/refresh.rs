@@ -104,9 +104,10 @@ async fn without_history_an_old_version_is_renewed_for_a_day() {
         }
         hours(2);
         let late = ask(&world, TOKEN, &path, &last).await;
-        match has_history {
-            true => assert_eq!(late.files().len(), 1),
-            false => assert_refused(&late, "expired"),
+        if has_history {
+            assert_eq!(late.files().len(), 1)
+        } else {
+            assert_refused(&late, "expired")
         }
     }
 }

@@ -162,13 +162,15 @@ fn newly_shared(object: &Object, new: &Access) -> String {
         _ => source.to_owned(),
     };
     let mut terms = vec![
-        match new.columns.is_empty() {
-            true => "all columns".to_owned(),
-            false => format!("columns {}", new.columns.join(", ")),
+        if new.columns.is_empty() {
+            "all columns".to_owned()
+        } else {
+            format!("columns {}", new.columns.join(", "))
         },
-        match new.restrictions().filters.withholds_rows() {
-            true => "filtered rows".to_owned(),
-            false => "all rows".to_owned(),
+        if new.restrictions().filters.withholds_rows() {
+            "filtered rows".to_owned()
+        } else {
+            "all rows".to_owned()
         },
     ];
     terms.extend(new.excluded_columns.iter().map(|column| format!("{column} excluded")));

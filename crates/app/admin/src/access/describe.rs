@@ -46,9 +46,10 @@ impl Scope {
             Kind::GrantShare(c) => Self::Recipient(id(&c.recipient_id)?),
             Kind::RevokeShare(c) => Self::Recipient(id(&c.recipient_id)?),
             Kind::CreateToken(c) | Kind::IssueToken(IssueToken { token: Some(c), .. }) => {
-                match c.share_id.is_empty() {
-                    true => Self::Recipient(id(&c.recipient_id)?),
-                    false => Self::Token(id(&c.token_id)?),
+                if c.share_id.is_empty() {
+                    Self::Recipient(id(&c.recipient_id)?)
+                } else {
+                    Self::Token(id(&c.token_id)?)
                 }
             }
             Kind::UpdateToken(c) => Self::Token(id(&c.token_id)?),

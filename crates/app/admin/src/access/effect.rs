@@ -114,11 +114,10 @@ impl Effect {
         };
         let old = in_words(&old);
         let new = in_words(&new);
-        match is_narrower {
-            true => self.narrows.push(format!("changes from {old} to {new}")),
-            false => {
-                self.widens.push(format!("changes from {old} to {new}, which may give more access"))
-            }
+        if is_narrower {
+            self.narrows.push(format!("changes from {old} to {new}"))
+        } else {
+            self.widens.push(format!("changes from {old} to {new}, which may give more access"))
         }
     }
 
@@ -148,9 +147,10 @@ impl Effect {
             }
             Object::IdentityProvider(_) => self.widens.extend(differences(&old, &new)),
             Object::AccessKey(_) if old["policy"].is_null() != new["policy"].is_null() => {
-                match new["policy"].is_null() {
-                    true => self.widens.push("gets all permissions of its user".to_owned()),
-                    false => self.narrows.push("is limited by a policy".to_owned()),
+                if new["policy"].is_null() {
+                    self.widens.push("gets all permissions of its user".to_owned())
+                } else {
+                    self.narrows.push("is limited by a policy".to_owned())
                 }
             }
             _ => {

@@ -92,9 +92,10 @@ pub(crate) fn add_readers(
         if wanted.as_ref().is_some_and(|wanted| !names.any(|name| name == *wanted)) {
             continue;
         }
-        let blocked = match recipient.is_suspended {
-            true => Some("suspended"),
-            false => tokens.iter().all(|t| is_over(t, now)).then_some("no valid token"),
+        let blocked = if recipient.is_suspended {
+            Some("suspended")
+        } else {
+            tokens.iter().all(|t| is_over(t, now)).then_some("no valid token")
         };
         let description = own.map(|t| t.description.clone()).filter(|d| !d.is_empty());
         holders.push((name, description, blocked));

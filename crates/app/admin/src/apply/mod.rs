@@ -258,12 +258,11 @@ struct Names(BTreeSet<String>);
 
 impl Names {
     fn add(&mut self, what: &str, name: &str, path: &str) -> Result<(), AdminError> {
-        match self.0.insert(fold_name(name)) {
-            true => Ok(()),
-            false => Err(AdminError::invalid(format!(
-                "{what} '{name}' is listed twice (names ignore case)"
-            ))
-            .at(path)),
+        if self.0.insert(fold_name(name)) {
+            Ok(())
+        } else {
+            Err(AdminError::invalid(format!("{what} '{name}' is listed twice (names ignore case)"))
+                .at(path))
         }
     }
 

@@ -234,9 +234,10 @@ pub(crate) fn find_drive<'a>(map: &'a ClusterMap, id: &str) -> Result<&'a Drive,
     let uuid = uuid
         .map_err(|_| AdminError::invalid(format!("'{id}' is not a drive ID: expected a UUID")))?;
     let drive = map.drives.get(&uuid).ok_or_else(|| no_such_drive(id))?;
-    match drive.is_gone() {
-        true => Err(wrong_state(format!("drive {id} was removed or replaced"))),
-        false => Ok(drive),
+    if drive.is_gone() {
+        Err(wrong_state(format!("drive {id} was removed or replaced")))
+    } else {
+        Ok(drive)
     }
 }
 

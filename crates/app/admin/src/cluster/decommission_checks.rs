@@ -44,12 +44,11 @@ impl Decommission {
             obstacles.extend(self.too_few_nodes(node));
             obstacles.extend(self.no_majority());
         }
-        match self.lost {
-            true => obstacles.extend(data_lost(left)),
-            false => {
-                obstacles.extend(self.drive_down(drives));
-                obstacles.extend(self.no_space(drives, bytes));
-            }
+        if self.lost {
+            obstacles.extend(data_lost(left))
+        } else {
+            obstacles.extend(self.drive_down(drives));
+            obstacles.extend(self.no_space(drives, bytes));
         }
         obstacles
     }

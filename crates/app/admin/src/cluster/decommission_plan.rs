@@ -73,9 +73,10 @@ impl Decommission {
         for stuck in moves.into_iter().flat_map(|plan| plan.stuck) {
             // Stuck positions do not block declaring a loss: their shards are gone already, and a
             // node that is added later can take them.
-            match self.lost {
-                true => plan.notes.push(stuck.to_string()),
-                false => plan.obstacles.push(no_place(stuck)),
+            if self.lost {
+                plan.notes.push(stuck.to_string())
+            } else {
+                plan.obstacles.push(no_place(stuck))
             }
         }
         plan

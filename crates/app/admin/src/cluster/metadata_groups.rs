@@ -224,12 +224,11 @@ impl GroupState {
     /// Looks up a node, and refuses one that is down or being removed.
     fn eligible_node(&self, node: u64) -> Result<NodeId, AdminError> {
         let node = find_node(&self.map, &node.to_string())?;
-        match node.may_take() {
-            true => Ok(node.id),
-            false => {
-                let message = format!("node {} is down or being removed", node.id);
-                Err(refused("NotAble", message).with_remedy("choose another node"))
-            }
+        if node.may_take() {
+            Ok(node.id)
+        } else {
+            let message = format!("node {} is down or being removed", node.id);
+            Err(refused("NotAble", message).with_remedy("choose another node"))
         }
     }
 

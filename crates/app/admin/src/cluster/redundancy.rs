@@ -55,9 +55,10 @@ impl<'a> Redundancy<'a> {
             // which would hold up rebuilds.
             let is_lost = shards.count_ones() < u32::from(group.geometry.data)
                 && backlog.has(group.id, shards);
-            least = least.min(match is_lost {
-                true => Tolerance { drives: 0, nodes: 0 },
-                false => self.tolerance_among(group, shards, &copy_counts)?,
+            least = least.min(if is_lost {
+                Tolerance { drives: 0, nodes: 0 }
+            } else {
+                self.tolerance_among(group, shards, &copy_counts)?
             });
         }
         Some(least)
@@ -103,9 +104,10 @@ impl<'a> Redundancy<'a> {
 
     /// Explains unreadable groups if all of them are closed. The text continues a sentence.
     pub(super) fn closed_layouts_note(&self) -> String {
-        match self.unreadable().any(|group| group.open) {
-            true => String::new(),
-            false => format!("; {}", closed_layouts(self.map)),
+        if self.unreadable().any(|group| group.open) {
+            String::new()
+        } else {
+            format!("; {}", closed_layouts(self.map))
         }
     }
 

@@ -116,9 +116,10 @@ fn read_risk(store: &Redundancy<'_>, backlog: &HealBacklog) -> Option<String> {
         let (zone, lost) = fullest.map_or((Zone::NONE, 0), |(zone, n)| (*zone, *n));
         (live.values().sum::<usize>() - lost < group.geometry.k()).then(|| {
             let help = help(map, group, group.geometry.parity);
-            match zone.is_none() {
-                true => format!("some data can't be read even now; {help}"),
-                false => format!("without zone {zone} some data can't be read; {help}"),
+            if zone.is_none() {
+                format!("some data can't be read even now; {help}")
+            } else {
+                format!("without zone {zone} some data can't be read; {help}")
             }
         })
     })

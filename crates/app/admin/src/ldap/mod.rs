@@ -180,9 +180,10 @@ pub(crate) async fn change_policies(
     drop(view);
     let changed = match (change.user.is_empty(), change.group.is_empty()) {
         (false, true) => {
-            let name = match change.attach.is_empty() {
-                true => resolve_user(admin, &change.user).await?,
-                false => register_user(admin, &change.user).await?,
+            let name = if change.attach.is_empty() {
+                resolve_user(admin, &change.user).await?
+            } else {
+                register_user(admin, &change.user).await?
             };
             users::edit(admin, &name, &|row| apply(change, &mut row.policies)).await?;
             let user = users::find(&admin.control(Freshness::Linearizable).await?, &name)?;

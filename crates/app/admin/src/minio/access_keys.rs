@@ -91,9 +91,10 @@ pub(super) async fn add(
     if wanted.target_user == parse_header(&headers)?.access_key {
         wanted.target_user.clear();
     }
-    let user = match uri.path().contains("/idp/ldap/") {
-        true => super::ldap::owner(&admin, &caller, &wanted.target_user).await?,
-        false => user_or_caller(&admin, &caller, wanted.target_user.clone()),
+    let user = if uri.path().contains("/idp/ldap/") {
+        super::ldap::owner(&admin, &caller, &wanted.target_user).await?
+    } else {
+        user_or_caller(&admin, &caller, wanted.target_user.clone())
     };
     authorize_issuing(&caller, Action::CreateAccessKey, &user).await?;
     let user = access_keys::registered(&admin, user).await?;

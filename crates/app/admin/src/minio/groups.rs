@@ -32,17 +32,15 @@ pub(super) async fn update_members(
     caller.authorize_also(action, &Resource::Server).await?;
     let members = members.unwrap_or_default();
     let mut change = UserGroupChange::default();
-    match is_remove {
-        true if members.is_empty() => {
-            lakeport_gateway::audit::detail(&format_args!("group={group} removed"));
-            user_groups::remove(admin, caller, Path(group)).await?;
-            return Ok(StatusCode::OK);
-        }
-        true => {
-            user_groups::find(&admin, &group).await?;
-            change.remove_members = members;
-        }
-        false => change.add_members = members,
+    if !is_remove {
+        change.add_members = members;
+    } else if members.is_empty() {
+        lakeport_gateway::audit::detail(&format_args!("group={group} removed"));
+        user_groups::remove(admin, caller, Path(group)).await?;
+        return Ok(StatusCode::OK);
+    } else {
+        user_groups::find(&admin, &group).await?;
+        change.remove_members = members;
     }
     user_groups::change(&admin, &caller, &group, &HeaderMap::new(), change).await?;
     Ok(StatusCode::OK)

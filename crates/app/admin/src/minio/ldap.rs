@@ -191,9 +191,10 @@ pub(super) async fn list_keys_bulk(
     if wants_all {
         // On exactly this message mc asks again, for the caller's own keys.
         caller.authorize(&Resource::Server).await.map_err(|denied| {
-            match denied.is_unavailable {
-                true => AdminError::from(denied),
-                false => AdminError::new(ErrorClass::Forbidden, "AccessDenied", "Access Denied."),
+            if denied.is_unavailable {
+                AdminError::from(denied)
+            } else {
+                AdminError::new(ErrorClass::Forbidden, "AccessDenied", "Access Denied.")
             }
         })?;
         let names = view.users(None, usize::MAX)?.into_iter().map(|user| user.name);

@@ -92,9 +92,10 @@ impl Refusal {
             Self::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "INTERNAL_ERROR"),
         };
         let message = self.to_string();
-        let mut response = match is_browser {
-            true => (status, refusal_page(&message)).into_response(),
-            false => (status, Json(json!({"errorCode": code, "message": message}))).into_response(),
+        let mut response = if is_browser {
+            (status, refusal_page(&message)).into_response()
+        } else {
+            (status, Json(json!({"errorCode": code, "message": message}))).into_response()
         };
         if let Self::Guessing(wait) = self {
             response.headers_mut().insert(http::header::RETRY_AFTER, wait.as_secs().into());

@@ -321,12 +321,13 @@ fn check_not_shadowed(
             && other.audiences.iter().any(|audience| policy.audiences.contains(audience))
             && policy.subjects.iter().any(|subject| other.allows_subject(subject))
     });
-    match is_shadowed {
-        false => Ok(()),
-        true => Err(AdminError::invalid(
+    if is_shadowed {
+        Err(AdminError::invalid(
             "another recipient already accepts this issuer, audience and subject",
         )
-        .with_remedy("use a different audience, or grant the shares to that recipient")),
+        .with_remedy("use a different audience, or grant the shares to that recipient"))
+    } else {
+        Ok(())
     }
 }
 

@@ -115,12 +115,11 @@ impl ShareDiscovery {
             loop {
                 job.round_after(TICK, async {
                     let view = discovery.gateway.metadata().control(Freshness::Confirmed);
-                    match is_leader() && !view.await?.is_read_only() {
-                        true => {
-                            Box::pin(discovery.poll_successors(&mut followed)).await?;
-                            Box::pin(discovery.poll(&mut watched, &mut revision)).await
-                        }
-                        false => Ok(()),
+                    if is_leader() && !view.await?.is_read_only() {
+                        Box::pin(discovery.poll_successors(&mut followed)).await?;
+                        Box::pin(discovery.poll(&mut watched, &mut revision)).await
+                    } else {
+                        Ok(())
                     }
                 })
                 .await;
@@ -454,9 +453,10 @@ impl ShareDiscovery {
                 continue;
             }
             let location = format!("{prefix}{name}");
-            let table = match self.has_log(&bucket, &format!("{location}/")).await? {
-                true => Ok(TableSource::Delta { bucket: source.bucket.clone(), location }),
-                false => Err(NO_LOG.to_owned()),
+            let table = if self.has_log(&bucket, &format!("{location}/")).await? {
+                Ok(TableSource::Delta { bucket: source.bucket.clone(), location })
+            } else {
+                Err(NO_LOG.to_owned())
             };
             found.insert(name, table);
         }

@@ -389,9 +389,10 @@ impl<'a> Edit<'a> {
         // A rule opens a closed table no more readily than the options of a source do.
         let by_rule = is_by_rule.then(|| new.change_from(&old));
         let request = by_rule.as_ref().map_or((change, addressed), |c| (c, Addressed::Implicitly));
-        let followed = match old.options.by_name {
-            true => table.source.clone(),
-            false => self.renamed(table.source.clone())?,
+        let followed = if old.options.by_name {
+            table.source.clone()
+        } else {
+            self.renamed(table.source.clone())?
         };
         self.authorize(&name, &followed, &old, &new).await?;
         let find = || Source::find(self.view, &table.schema, &table.name, table.source.clone());

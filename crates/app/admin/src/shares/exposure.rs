@@ -115,11 +115,16 @@ impl Folders {
             return Ok(folders);
         }
         for table in tables {
-            let list = match table.shares_everything() {
-                true if table.options.directory_access => &mut folders.opened,
-                true => continue,
-                false if table.is_filtered() || table.is_held_back() => &mut folders.filtered,
-                false => &mut folders.current,
+            let list = if table.shares_everything() {
+                if table.options.directory_access {
+                    &mut folders.opened
+                } else {
+                    continue;
+                }
+            } else if table.is_filtered() || table.is_held_back() {
+                &mut folders.filtered
+            } else {
+                &mut folders.current
             };
             if view.lost_bucket(table)?.is_none() {
                 let of = |url: &String| Folder::new(Kind::Table, (&table.schema, &table.name), url);

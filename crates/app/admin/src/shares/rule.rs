@@ -104,15 +104,16 @@ pub(super) fn warnings(
     let is_restricted = |o: &TableOptions| Restrictions::of(o).withholds_columns_or_rows();
     let remedy = "Restrict it, give the share a rule for all its tables (`--rule`), or mark it as exempt (`--exempt on`)";
     let mut warnings = Vec::new();
-    let (is_covered, what): (fn(&TableOptions) -> bool, _) = match members
+    let (is_covered, what): (fn(&TableOptions) -> bool, _) = if members
         .iter()
         .any(|(_, options)| depends_on_recipient(options))
     {
-        true => (
+        (
             depends_on_recipient,
             "all recipients read the same rows, while other tables of the share are restricted for each recipient",
-        ),
-        false => (is_restricted, "unrestricted, while other tables of the share are restricted"),
+        )
+    } else {
+        (is_restricted, "unrestricted, while other tables of the share are restricted")
     };
     let open = members.iter().filter(|(_, options)| !options.exempt && !is_covered(options));
     let open: Vec<String> = open.map(|(name, _)| name.clone()).collect();

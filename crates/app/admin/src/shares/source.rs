@@ -67,11 +67,10 @@ pub(crate) fn exclude(source: &mut SchemaSource, patterns: &[String]) -> Result<
             let message = format!("an exclusion must have 1 to {PATTERN_BYTES_MAX} bytes");
             return Err(AdminError::invalid(message));
         }
-        let is_qualified = match is_delta(source) {
-            true => pattern.contains('/'),
-            false => {
-                pattern.strip_prefix(&namespace).is_some_and(|rest| rest.starts_with(['.', '/']))
-            }
+        let is_qualified = if is_delta(source) {
+            pattern.contains('/')
+        } else {
+            pattern.strip_prefix(&namespace).is_some_and(|rest| rest.starts_with(['.', '/']))
         };
         if is_qualified {
             let message = format!(

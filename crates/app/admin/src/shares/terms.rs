@@ -335,12 +335,13 @@ impl Terms {
             (true, start) => format!("history is on from version {start}"),
             (false, _) => "history is off: recipients can read only the current version".to_owned(),
         };
-        match lakeport_table_read::rewrites_files(&self.options) {
-            true => versions,
-            false => format!(
+        if lakeport_table_read::rewrites_files(&self.options) {
+            versions
+        } else {
+            format!(
                 "{versions}. Data files are served as stored, so they may still contain rows marked as deleted \
                  (deletion vectors, delete files) and dropped columns. Withhold those with `--rewrite on`"
-            ),
+            )
         }
     }
 }

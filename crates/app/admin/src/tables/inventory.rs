@@ -257,9 +257,10 @@ impl Walk {
             return Ok(None);
         }
         Ok(self.view.buckets("", after.as_deref(), 1)?.pop().map(|bucket| {
-            match bucket.is_visible() && !BucketName::is_internal(&bucket.name) {
-                true => search(bucket.name),
-                false => Step::Bucket(Some(bucket.name)),
+            if bucket.is_visible() && !BucketName::is_internal(&bucket.name) {
+                search(bucket.name)
+            } else {
+                Step::Bucket(Some(bucket.name))
             }
         }))
     }

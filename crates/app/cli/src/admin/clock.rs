@@ -86,13 +86,12 @@ async fn confirm_time(alias: &str, yes: bool, context: &Context) -> Result<(), C
         );
         confirm(&question, "--yes").await?;
     }
-    let after = match before.paused {
-        true => {
-            let time = before.node_time;
-            let request = api::ClockConfirmation { time };
-            client.call(&api::CONFIRM_CLOCK, [], &request).await?
-        }
-        false => before,
+    let after = if before.paused {
+        let time = before.node_time;
+        let request = api::ClockConfirmation { time };
+        client.call(&api::CONFIRM_CLOCK, [], &request).await?
+    } else {
+        before
     };
     if let Some(reason) = &after.reason {
         return Err(ClientError::refused(412, "WrongState", reason));

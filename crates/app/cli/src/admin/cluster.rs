@@ -113,18 +113,20 @@ pub(super) async fn run(args: ClusterArgs, context: &Context) -> Result<(), Clie
             let request = api::SigningKeyRotation { end_urls };
             let rotated = api.call(&api::ROTATE_SIGNING_KEY, [], &request).await?;
             let key = &rotated.signing_key;
-            let rest = match end_urls {
-                true => "All earlier URLs are revoked.",
-                false => "Earlier URLs stay valid until they expire.",
+            let rest = if end_urls {
+                "All earlier URLs are revoked."
+            } else {
+                "Earlier URLs stay valid until they expire."
             };
             let done = format!("Key '{key}' now signs the URLs of shared files. {rest}");
             context.out.done("SigningKeyRotated", &rotated, &done)
         }
         Verb::Expand { alias, apply, force } => {
             let api = context.api(&parse_alias(&alias)?)?;
-            let plan = match apply {
-                true => api.call(&api::EXPAND_CLUSTER, [], &api::LeaveOrder { force }).await?,
-                false => api.get(&api::PLAN_EXPANSION, []).await?,
+            let plan = if apply {
+                api.call(&api::EXPAND_CLUSTER, [], &api::LeaveOrder { force }).await?
+            } else {
+                api.get(&api::PLAN_EXPANSION, []).await?
             };
             context.out.result("Expansion", &plan, || expansion_text(&plan, apply))
         }
@@ -279,16 +281,18 @@ fn expansion_text(plan: &api::Expansion, is_applied: bool) -> String {
         failures => format!("{failures} may be lost"),
     };
     lines.push(format!("New objects: {}, {tolerance}", plan.geometry));
-    let existing = match plan.closes_older {
-        true => "are re-encoded in the background (see `lakeport admin job list`)",
-        false => "stay in their placement groups, which are rebalanced over all drives",
+    let existing = if plan.closes_older {
+        "are re-encoded in the background (see `lakeport admin job list`)"
+    } else {
+        "stay in their placement groups, which are rebalanced over all drives"
     };
     lines.push(format!("Existing objects: {existing}"));
     let obstacles = plan.obstacles.iter();
     lines.extend(obstacles.map(|o| format!("! {}: {}", o.message, o.remedy)));
-    lines.push(match is_applied {
-        true => "The new placement groups were created and accept writes.".to_owned(),
-        false => "Nothing was changed; pass --apply to apply this plan.".to_owned(),
+    lines.push(if is_applied {
+        "The new placement groups were created and accept writes.".to_owned()
+    } else {
+        "Nothing was changed; pass --apply to apply this plan.".to_owned()
     });
     lines.join("\n")
 }

@@ -125,9 +125,10 @@ fn group_row(group: &api::MetadataGroup) -> Vec<String> {
 
 fn health_text(health: &HealthResponse, lists_all_jobs: bool) -> String {
     let summary = |health: &api::Health| {
-        let state = match health.cluster_ok {
-            true => "all data can be read and written",
-            false => "NOT all data can be read and written",
+        let state = if health.cluster_ok {
+            "all data can be read and written"
+        } else {
+            "NOT all data can be read and written"
         };
         format!("Store: {state}\nCan lose: {}", can_lose(health, 2))
     };

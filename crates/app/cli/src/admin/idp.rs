@@ -209,9 +209,10 @@ fn provider_text(provider: &IdentityProvider) -> String {
         format!("Provider: {}", provider.name),
         format!("Enabled: {}", yes_no(provider.enabled)),
         format!("Issuer: {}", provider.issuer),
-        match provider.jwks.is_empty() {
-            true => format!("Configuration: {}", provider.config_url),
-            false => "Configuration: stored keys".to_owned(),
+        if provider.jwks.is_empty() {
+            format!("Configuration: {}", provider.config_url)
+        } else {
+            "Configuration: stored keys".to_owned()
         },
         format!("Client ids: {}", list_text(&provider.client_ids)),
         format!("Policies: {}", policies_text(provider)),

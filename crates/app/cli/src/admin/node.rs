@@ -102,12 +102,13 @@ async fn set_zone(args: ZoneArgs, context: &Context) -> Result<(), ClientError> 
     let request = api::NodeZone { zone: args.zone.unwrap_or_default() };
     let api = context.api_for(&alias, "node", &node)?;
     api.call(&api::SET_NODE_ZONE, [&node], &request).await?;
-    let done = match args.clear {
-        true => format!("Node {node} has no zone now."),
-        false => format!(
+    let done = if args.clear {
+        format!("Node {node} has no zone now.")
+    } else {
+        format!(
             "Node {node} is now in zone {}; `lakeport admin info {alias}` shows whether a zone can be lost.",
             request.zone
-        ),
+        )
     };
     context.out.done("NodeZone", &request, &done)
 }

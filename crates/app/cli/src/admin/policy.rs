@@ -132,9 +132,10 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<(), ClientError
             let policy = matched.policy.clone().unwrap_or_else(|| "(bucket policy)".to_owned());
             vec![policy, matched.statement.clone(), matched.effect.clone()]
         });
-        match found.statements.is_empty() {
-            true => head,
-            false => format!("{}\n\n{}", head, table(&["POLICY", "STATEMENT", "EFFECT"], rows)),
+        if found.statements.is_empty() {
+            head
+        } else {
+            format!("{}\n\n{}", head, table(&["POLICY", "STATEMENT", "EFFECT"], rows))
         }
     })
 }

@@ -76,14 +76,11 @@ pub(super) async fn run(args: PrometheusArgs, context: &Context) -> Result<(), C
         "scrape_interval": "15s",
         "static_configs": [{ "targets": urls.iter().map(authority).collect::<Vec<_>>() }],
     });
-    match basic_auth {
-        true => {
-            job["basic_auth"] = json!({ "username": key.access_key, "password": key.secret_key })
-        }
-        false => {
-            job["authorization"] =
-                json!({ "credentials": format!("{}:{}", key.access_key, key.secret_key) })
-        }
+    if basic_auth {
+        job["basic_auth"] = json!({ "username": key.access_key, "password": key.secret_key })
+    } else {
+        job["authorization"] =
+            json!({ "credentials": format!("{}:{}", key.access_key, key.secret_key) })
     }
     let ca_file = context.trust.ca_file.as_ref().or(alias.ca_file.as_ref());
     if let Some(file) = ca_file.filter(|_| urls[0].scheme() == "https") {

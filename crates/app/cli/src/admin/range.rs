@@ -139,14 +139,15 @@ async fn wait(
             continue;
         }
         let range = now.ranges.iter().rfind(|range| range.start <= ours.start);
-        return match range.is_some_and(|range| range.group == ours.target) {
-            true => Ok(now),
-            false => Err(ClientError::refused(
+        return if range.is_some_and(|range| range.group == ours.target) {
+            Ok(now)
+        } else {
+            Err(ClientError::refused(
                 412,
                 "WrongState",
                 "the move was cancelled, by an operator or because it stalled",
             )
-            .with_remedy("check `lakeport admin cluster health ALIAS`, and start the move again")),
+            .with_remedy("check `lakeport admin cluster health ALIAS`, and start the move again"))
         };
     }
 }

@@ -170,16 +170,18 @@ pub(crate) fn erasure_text(erasure: &api::Erasure, alias: &str) -> String {
     if let Some((n, bytes)) = erasure.erased_versions.zip(erasure.erased_bytes) {
         text = format!("{text}: {n} erased in this store ({})", human_bytes(bytes));
     }
-    match erasure.complete {
-        true if erasure.remains.is_empty() => format!("{text}. It is complete."),
-        true => format!(
-            "{text}.\nNobody can read them now. Their bytes remain in:{}\nSee `lakeport admin erase {alias} --list`.",
-            remains(erasure)
-        ),
-        false => format!(
+    if !erasure.complete {
+        format!(
             "{text}.\nStill to do it: {}. See `lakeport admin erase {alias} --list`.",
             pending(erasure)
-        ),
+        )
+    } else if erasure.remains.is_empty() {
+        format!("{text}. It is complete.")
+    } else {
+        format!(
+            "{text}.\nNobody can read them now. Their bytes remain in:{}\nSee `lakeport admin erase {alias} --list`.",
+            remains(erasure)
+        )
     }
 }
 

@@ -240,12 +240,13 @@ pub(super) async fn run(args: WebhookArgs, context: &Context) -> Result<(), Clie
                 .call(&api::SKIP_EVENTS, [&name], &wanted)
                 .await?;
             let behind = if all { ", with those that wait behind them" } else { "" };
-            let text = match found.events.is_empty() {
-                true => "No key with this prefix is failing.".to_owned(),
-                false => format!(
+            let text = if found.events.is_empty() {
+                "No key with this prefix is failing.".to_owned()
+            } else {
+                format!(
                     "These events are set aside{behind}:\n{}",
                     table(&EVENT_HEADINGS, found.events.iter().map(event_row))
-                ),
+                )
             };
             context.out.done("EventsSkipped", &found, &text)
         }

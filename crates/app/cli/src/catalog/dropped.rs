@@ -205,9 +205,10 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
     let body = json!({ "destination": to.identifier() });
     let done = catalog.change(Method::POST, &path, &[], &body).await;
     done.map_err(|error| {
-        match error.diagnostics().iter().any(|one| one.is(Code::UndropNameUnavailable)) {
-            true => error.with_remedy("pass --to-name or --to-namespace for another name"),
-            false => error,
+        if error.diagnostics().iter().any(|one| one.is(Code::UndropNameUnavailable)) {
+            error.with_remedy("pass --to-name or --to-namespace for another name")
+        } else {
+            error
         }
     })?;
     let mut object = to.identifier();

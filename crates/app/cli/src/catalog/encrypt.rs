@@ -76,9 +76,10 @@ pub(crate) async fn run(args: EncryptArgs, context: &Context) -> Result<(), Clie
         Verb::Clear(target) => (Method::DELETE, target, Value::Null),
     };
     let form = format!("table encrypt set|info|clear ... {TARGET}");
-    let warehouse = match is_location(&target.words) {
-        true => None,
-        false => Some(parse(&target.words, &form)?).filter(|parsed| parsed.levels.is_empty()),
+    let warehouse = if is_location(&target.words) {
+        None
+    } else {
+        Some(parse(&target.words, &form)?).filter(|parsed| parsed.levels.is_empty())
     };
     let (catalog, table, route);
     let (mut path, name): (Vec<&str>, String) = if let Some(parsed) = &warehouse {

@@ -17,9 +17,10 @@ const FORM: &str = "table maintenance status ALIAS/WAREHOUSE[/NAMESPACE[/TABLE]]
 const ROWS_MAX: usize = 1_000;
 
 pub(super) async fn status(args: &LookArgs, context: &Context) -> Result<(), ClientError> {
-    match is_location(&args.words) || parse_entry(&args.words, FORM).is_ok() {
-        true => of_table(args, context).await,
-        false => of_many(&parse(&args.words, FORM)?, &args.jobs(), context).await,
+    if is_location(&args.words) || parse_entry(&args.words, FORM).is_ok() {
+        of_table(args, context).await
+    } else {
+        of_many(&parse(&args.words, FORM)?, &args.jobs(), context).await
     }
 }
 
@@ -108,9 +109,10 @@ fn purge_row(purge: &Value) -> Value {
 
 /// When something happened; what goes on comes first.
 fn moment(row: &Value) -> u64 {
-    match row["running"].is_null() {
-        true => row["lastRun"]["startedMs"].as_u64().unwrap_or(0),
-        false => u64::MAX,
+    if row["running"].is_null() {
+        row["lastRun"]["startedMs"].as_u64().unwrap_or(0)
+    } else {
+        u64::MAX
     }
 }
 
@@ -140,12 +142,11 @@ fn cells(row: &Value) -> Vec<String> {
     let running = &row["running"];
     let last = &row["lastRun"];
     let mut details = Vec::new();
-    details.push(match running.is_null() {
-        true => result(last),
-        false => {
-            let since = local_ms(&running["startedMs"]);
-            format!("since {since}: {}", how_far(running))
-        }
+    details.push(if running.is_null() {
+        result(last)
+    } else {
+        let since = local_ms(&running["startedMs"]);
+        format!("since {since}: {}", how_far(running))
     });
     details.extend(["failureMessage", "warningMessage"].map(|name| text(row, name)));
     details.extend(items(row, "sinks").iter().map(|sink| {

@@ -153,13 +153,12 @@ async fn update_table(
     let mut lines = effects.changes;
     lines.extend(uses.listed().map(|shares| format!("Its shares keep their rules: {shares}.")));
     let text = lines.join("\n");
-    match args.dry_run {
-        true => context
+    if args.dry_run {
+        context
             .out
-            .result("TableUpdated", &object, || format!("{text}\nDry run: nothing was written.")),
-        false => {
-            context.out.done("TableUpdated", &object, &format!("{text}\nTable '{name}' updated."))
-        }
+            .result("TableUpdated", &object, || format!("{text}\nDry run: nothing was written."))
+    } else {
+        context.out.done("TableUpdated", &object, &format!("{text}\nTable '{name}' updated."))
     }
 }
 

@@ -46,9 +46,10 @@ async fn import_files(
         Format::Delta => (import::Format::Delta, 3),
     };
     let is_alias = |name: &str| alias_of(name).is_ok();
-    let (inputs, table) = match args.dry_run {
-        true => words::split_optional(&words, n_parts, is_alias),
-        false => words::split(&words, n_parts, is_alias),
+    let (inputs, table) = if args.dry_run {
+        words::split_optional(&words, n_parts, is_alias)
+    } else {
+        words::split(&words, n_parts, is_alias)
     };
     // Removed with its contents, also when the command is interrupted.
     let scratch = tempfile::tempdir().map_err(|e| ClientError::local("temporary folder", e))?;

@@ -101,12 +101,12 @@ pub(super) fn result(
     let rows = counted(summary.n_rows, "row");
     let files = counted(imported.n_files as u64, "file");
     let size = human_bytes(imported.n_bytes);
-    let text = match is_append {
-        true => format!("Appended to table '{name}': {rows} in {files}, {size}."),
-        false if imported.is_overwrite => {
-            format!("Table '{name}' overwritten: {rows} in {files}, {size}.")
-        }
-        false => format!("Table '{name}' created: {rows} in {files}, {size}."),
+    let text = if is_append {
+        format!("Appended to table '{name}': {rows} in {files}, {size}.")
+    } else if imported.is_overwrite {
+        format!("Table '{name}' overwritten: {rows} in {files}, {size}.")
+    } else {
+        format!("Table '{name}' created: {rows} in {files}, {size}.")
     };
     terminal.out.done("TableImported", &terminal.complete(object, summary), &text)
 }

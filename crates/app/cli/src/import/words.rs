@@ -39,9 +39,10 @@ pub(super) fn split_optional(
     let alias = name.split('/').next().unwrap_or_default();
     let is_table = is_alias(alias)
         || (name.split('/').count() >= n_parts && Path::new(&name).extension().is_none());
-    match !files.is_empty() && is_table && !is_input(&name) && !is_data_file(&name) {
-        true => (files, table),
-        false => (words, &[]),
+    if !files.is_empty() && is_table && !is_input(&name) && !is_data_file(&name) {
+        (files, table)
+    } else {
+        (words, &[])
     }
 }
 

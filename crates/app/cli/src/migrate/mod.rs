@@ -185,10 +185,11 @@ impl Migration {
             )));
         }
         if !self.args.verify_only {
-            self.report.out.note(match self.args.is_final {
-                true => "The migration is complete. Point your applications at Lakeport.",
-                false => "To switch over, stop all writes to MinIO and run this again with --final, which sets lifecycle rules and quotas.",
-            });
+            self.report.out.note(if self.args.is_final {
+"The migration is complete. Point your applications at Lakeport."
+} else {
+"To switch over, stop all writes to MinIO and run this again with --final, which sets lifecycle rules and quotas."
+});
         }
         Ok(())
     }

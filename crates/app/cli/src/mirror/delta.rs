@@ -320,9 +320,10 @@ impl DeltaTable<'_> {
             .filter_map(|path| parse_name(path))
             .filter(|(version, _)| named["version"] == *version);
         // The hint must never name a checkpoint that is incomplete here, or that a vacuum may delete.
-        match parts.count() as u64 >= named["parts"].as_u64().unwrap_or(1) {
-            true => folder.write(LAST_CHECKPOINT, hint, true).await,
-            false => folder.delete(&[LAST_CHECKPOINT.to_owned()], &Round::default()).await,
+        if parts.count() as u64 >= named["parts"].as_u64().unwrap_or(1) {
+            folder.write(LAST_CHECKPOINT, hint, true).await
+        } else {
+            folder.delete(&[LAST_CHECKPOINT.to_owned()], &Round::default()).await
         }
     }
 

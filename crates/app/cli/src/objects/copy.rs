@@ -62,11 +62,13 @@ fn local_error(path: &Path) -> impl Fn(io::Error) -> ClientError + use<> {
 
 pub(super) async fn run(args: CopyArgs, context: &Context) -> Result<(), ClientError> {
     let aliases = AliasFile::of_this_user()?.read()?;
-    let parse_location =
-        |text: &str| match aliases.contains_key(text.split('/').next().unwrap_or_default()) {
-            true => Remote::parse(text, context)?.in_bucket().map(Location::Remote),
-            false => Ok(Location::Local(text.into())),
-        };
+    let parse_location = |text: &str| {
+        if aliases.contains_key(text.split('/').next().unwrap_or_default()) {
+            Remote::parse(text, context)?.in_bucket().map(Location::Remote)
+        } else {
+            Ok(Location::Local(text.into()))
+        }
+    };
     let target = parse_location(&args.target)?;
     let is_into_folder = args.target.ends_with('/')
         || match &target {
@@ -169,9 +171,10 @@ impl Found {
     }
 
     fn local(&mut self, path: &Path, source: &str, is_recursive: bool) -> Result<(), ClientError> {
-        let name = match fs::metadata(path).map_err(local_error(path))?.is_dir() {
-            true => self.enter(source, is_recursive)?,
-            false => last_segment(source).to_owned(),
+        let name = if fs::metadata(path).map_err(local_error(path))?.is_dir() {
+            self.enter(source, is_recursive)?
+        } else {
+            last_segment(source).to_owned()
         };
         self.walk(path.to_owned(), name)
     }

@@ -97,30 +97,33 @@ impl Remote {
     }
 
     fn in_bucket(self) -> Result<Self, ClientError> {
-        match self.bucket.is_empty() {
-            true => Err(ClientError::usage(
+        if self.bucket.is_empty() {
+            Err(ClientError::usage(
                 format!("'{}' names no bucket", self.alias),
                 "write ALIAS/BUCKET",
-            )),
-            false => Ok(self),
+            ))
+        } else {
+            Ok(self)
         }
     }
 
     fn bucket_only(self) -> Result<Self, ClientError> {
-        match self.key.is_empty() {
-            true => self.in_bucket(),
-            false => Err(ClientError::usage(
+        if self.key.is_empty() {
+            self.in_bucket()
+        } else {
+            Err(ClientError::usage(
                 format!("'{self}' is not a bucket"),
                 "write ALIAS/BUCKET; folders need not be created",
-            )),
+            ))
         }
     }
 
     /// The prefix of the objects in it, taken as a folder.
     fn folder(&self) -> String {
-        match self.key.is_empty() || self.key.ends_with('/') {
-            true => self.key.clone(),
-            false => format!("{}/", self.key),
+        if self.key.is_empty() || self.key.ends_with('/') {
+            self.key.clone()
+        } else {
+            format!("{}/", self.key)
         }
     }
 

@@ -253,9 +253,10 @@ async fn change_shares(
     context: &Context,
 ) -> Result<(), ClientError> {
     let (alias, name) = args.named.parts()?;
-    let (route, verb) = match is_grant {
-        true => (&api::GRANT_SHARES, "may now read"),
-        false => (&api::REVOKE_SHARES, "may no longer read"),
+    let (route, verb) = if is_grant {
+        (&api::GRANT_SHARES, "may now read")
+    } else {
+        (&api::REVOKE_SHARES, "may no longer read")
     };
     // ALIAS/SHARE, as other commands take it.
     let prefix = format!("{alias}/");

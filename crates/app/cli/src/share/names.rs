@@ -17,10 +17,10 @@ pub(crate) async fn replace_paths(
             let path = item.trim();
             let below_alias = path.strip_prefix(&format!("{}/", share.alias));
             names.push(
-                match path.starts_with(SCHEME) || below_alias.is_some_and(|rest| rest.contains('/'))
-                {
-                    true => name_of(path, share, context).await?,
-                    false => with_slash(item, &share.share),
+                if path.starts_with(SCHEME) || below_alias.is_some_and(|rest| rest.contains('/')) {
+                    name_of(path, share, context).await?
+                } else {
+                    with_slash(item, &share.share)
                 },
             );
         }

@@ -251,9 +251,12 @@ impl Backups {
                     return Ok(Some(Finding::Dropped));
                 };
                 let failure = self.catalog.require_files(files, &row).await.err();
-                Ok(failure.map(|error| match files.is_inconclusive.load(Ordering::Relaxed) {
-                    true => Finding::Unknown(error.to_string()),
-                    false => Finding::Invalid(error.to_string()),
+                Ok(failure.map(|error| {
+                    if files.is_inconclusive.load(Ordering::Relaxed) {
+                        Finding::Unknown(error.to_string())
+                    } else {
+                        Finding::Invalid(error.to_string())
+                    }
                 }))
             }
             Source::Delta(table) => {

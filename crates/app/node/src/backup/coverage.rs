@@ -64,18 +64,18 @@ impl Retention {
             return warnings;
         };
         if every > self.grace {
-            let effect = match self.hold() > every {
-                true => {
-                    "only the newest backup keeps the shards of deleted objects, and only while it is on schedule"
-                }
-                false => "a restore may lack large objects that were deleted after the backup",
+            let effect = if self.hold() > every {
+                "only the newest backup keeps the shards of deleted objects, and only while it is on schedule"
+            } else {
+                "a restore may lack large objects that were deleted after the backup"
             };
-            let remedy = match every <= HOLD_MAX {
-                true => format!(
+            let remedy = if every <= HOLD_MAX {
+                format!(
                     "run `lakeport admin config set ALIAS garbage.grace {}`, or shorten --every",
                     print(every)
-                ),
-                false => format!("shorten --every to {grace}"),
+                )
+            } else {
+                format!("shorten --every to {grace}")
             };
             warnings.push(format!(
                 "the backup interval ({}) exceeds garbage.grace ({grace}), so {effect}: {remedy}",

@@ -150,9 +150,10 @@ impl Frozen {
             self.last = next.map_err(|error| error.to_string())?.unwrap_or_default();
             self.sent += 1;
         }
-        match self.sent.checked_sub(1) == Some(number) {
-            true => Ok(self.last.clone()),
-            false => Err(format!("frame {number} is not the next one")),
+        if self.sent.checked_sub(1) == Some(number) {
+            Ok(self.last.clone())
+        } else {
+            Err(format!("frame {number} is not the next one"))
         }
     }
 }

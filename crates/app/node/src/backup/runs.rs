@@ -145,9 +145,10 @@ impl Backups {
             for slot in [&mut status.running, &mut status.last_failure] {
                 slot.take_if(|other| other.id == run.id);
             }
-            match is_good {
-                true => status.last_success = Some(run.clone()),
-                false => status.last_failure = Some(run.clone()),
+            if is_good {
+                status.last_success = Some(run.clone());
+            } else {
+                status.last_failure = Some(run.clone());
             }
             Ok(status)
         });

@@ -379,9 +379,10 @@ fn difference(other: &Offer, own: &Offer) -> Option<String> {
     if other.list != own.list {
         let theirs = &other.listed;
         let ours = &own.listed;
-        return Some(match theirs == ours {
-            true => format!("was started with another list of {ours}"),
-            false => format!("was started with another list: {theirs}, here {ours}"),
+        return Some(if theirs == ours {
+            format!("was started with another list of {ours}")
+        } else {
+            format!("was started with another list: {theirs}, here {ours}")
         });
     }
     if other.zone.is_empty() != own.zone.is_empty() {

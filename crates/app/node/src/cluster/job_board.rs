@@ -17,16 +17,18 @@ pub(crate) struct ClusterJobs {
 #[async_trait]
 impl JobBoard for ClusterJobs {
     async fn jobs_of(&self, node: NodeId) -> Result<Vec<Value>, String> {
-        match node == self.node {
-            true => self.healer.jobs_of(node).await,
-            false => jobs_on(&self.peers, node).await,
+        if node == self.node {
+            self.healer.jobs_of(node).await
+        } else {
+            jobs_on(&self.peers, node).await
         }
     }
 
     async fn stop(&self, node: NodeId, job: JobId) -> Result<Option<NotStopped>, String> {
-        match node == self.node {
-            true => Ok(self.healer.stop(job).err()),
-            false => stop_on(&self.peers, node, job).await,
+        if node == self.node {
+            Ok(self.healer.stop(job).err())
+        } else {
+            stop_on(&self.peers, node, job).await
         }
     }
 }

@@ -79,9 +79,10 @@ impl Links {
             )
         })?;
         let bound = server.address()?;
-        let host = match bound.ip().is_unspecified() {
-            true => nodes.own().host.clone(),
-            false => address::host(bound),
+        let host = if bound.ip().is_unspecified() {
+            nodes.own().host.clone()
+        } else {
+            address::host(bound)
         };
         let raft = PeerService::default();
         services.add(PeerService::NAME, Arc::new(raft.clone()));

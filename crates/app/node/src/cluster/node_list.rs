@@ -207,9 +207,10 @@ fn port_fits(node: &NodeUrl, address: Option<SocketAddr>) -> bool {
 fn who_is_here(nodes: &[NodeUrl], address: Option<SocketAddr>) -> Vec<usize> {
     let mut here: Vec<(usize, Vec<IpAddr>)> = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
-        let own = match port_fits(node, address) {
-            true => node.addresses().unwrap_or_default(),
-            false => Vec::new(),
+        let own = if port_fits(node, address) {
+            node.addresses().unwrap_or_default()
+        } else {
+            Vec::new()
         };
         if own.iter().any(is_own) {
             here.push((index, own));

@@ -99,9 +99,10 @@ impl MetaReconciler {
         let (map, needed) = self.known.clone().ok_or("the cluster map is not known yet")?;
         let drives = self.own_drives(&map);
         self.adopt_all(&drives, &report).await;
-        match self.named.is_empty() {
-            true => self.keep_on_drives(&map, needed, drives, &report).await,
-            false => self.report_named(&map, &report).await,
+        if self.named.is_empty() {
+            self.keep_on_drives(&map, needed, drives, &report).await
+        } else {
+            self.report_named(&map, &report).await
         }
         Ok(())
     }

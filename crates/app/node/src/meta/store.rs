@@ -159,9 +159,10 @@ impl MetaStore<'_> {
         // A directory that hangs is reported when it is opened.
         drop(wait_for_drives(named));
         let clean = on_drives(self.present, move |layout| {
-            match sets_on(layout).any(|set| superseded.contains(&set)) {
-                true => clear_metadata(layout).context("could not delete superseded metadata"),
-                false => Ok(()),
+            if sets_on(layout).any(|set| superseded.contains(&set)) {
+                clear_metadata(layout).context("could not delete superseded metadata")
+            } else {
+                Ok(())
             }
         });
         clean.into_iter().map(|(layout, ())| layout).collect()

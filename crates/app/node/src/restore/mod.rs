@@ -58,9 +58,10 @@ async fn survey_with_journal(node: &OpenNode) -> Result<Survey, Error> {
 
 async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     let own = node.survey().await?;
-    let mut surveys = match request.surveys.is_empty() {
-        true => vec![survey_with_journal(node).await?],
-        false => request.surveys.clone(),
+    let mut surveys = if request.surveys.is_empty() {
+        vec![survey_with_journal(node).await?]
+    } else {
+        request.surveys.clone()
     };
     let id = match &request.id {
         Some(id) => id.clone(),

@@ -265,16 +265,18 @@ impl Disk {
 
 fn check_name(name: &str) -> Result<()> {
     let fits = (1..=MAX_NAME_BYTES).contains(&name.len());
-    match fits && !name.starts_with('.') && !name.contains(['/', '\0']) {
-        true => Ok(()),
-        false => Err(ErrorKind::InvalidInput.into()),
+    if fits && !name.starts_with('.') && !name.contains(['/', '\0']) {
+        Ok(())
+    } else {
+        Err(ErrorKind::InvalidInput.into())
     }
 }
 
 fn check_aligned(offset: u64, len: u64) -> Result<()> {
-    match offset.is_multiple_of(ALIGN as u64) && len.is_multiple_of(ALIGN as u64) {
-        true => Ok(()),
-        false => Err(ErrorKind::InvalidInput.into()),
+    if offset.is_multiple_of(ALIGN as u64) && len.is_multiple_of(ALIGN as u64) {
+        Ok(())
+    } else {
+        Err(ErrorKind::InvalidInput.into())
     }
 }
 

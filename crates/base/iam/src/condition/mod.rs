@@ -164,9 +164,10 @@ impl Condition {
             });
         }
         let each = values.iter().map(|v| self.test.verdict(v, context));
-        let quantifier = match WITH_SPELLINGS.contains(&self.key.as_str()) {
-            true => Quantifier::None,
-            false => self.quantifier,
+        let quantifier = if WITH_SPELLINGS.contains(&self.key.as_str()) {
+            Quantifier::None
+        } else {
+            self.quantifier
         };
         match quantifier {
             // Of a negated operator no value may match: that is all of the negations.

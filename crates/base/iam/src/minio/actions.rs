@@ -39,9 +39,10 @@ pub(super) fn names(actions: &[Action], scopes: &[Scope]) -> Vec<String> {
     for service in ["s3:", "admin:", "sts:"] {
         let all = Action::ALL.iter().copied();
         let all = all.filter(|action| action.as_str().starts_with(service));
-        match all.clone().all(|action| is_wanted(&action)) {
-            true => names.push(format!("{service}*")),
-            false => names.extend(all.filter(is_wanted).map(|action| action.to_string())),
+        if all.clone().all(|action| is_wanted(&action)) {
+            names.push(format!("{service}*"))
+        } else {
+            names.extend(all.filter(is_wanted).map(|action| action.to_string()))
         }
     }
     names

@@ -42,9 +42,10 @@ impl Resources {
         let mut objects = BTreeSet::new();
         for arn in &self.arns {
             let path = path(arn)?;
-            match of_bucket {
-                true => buckets.extend((!path.contains('/')).then(|| path.to_owned())),
-                false => buckets.extend(bucket_patterns(path).map(str::to_owned)),
+            if of_bucket {
+                buckets.extend((!path.contains('/')).then(|| path.to_owned()))
+            } else {
+                buckets.extend(bucket_patterns(path).map(str::to_owned))
             }
             if is_literal(path) && path.contains('/') && !path.ends_with('/') {
                 objects.insert(format!("{path}/"));
@@ -54,9 +55,10 @@ impl Resources {
         let can_merge = !buckets.is_empty()
             && buckets.difference(&objects).all(|path| is_literal(path))
             && objects.difference(&buckets).all(|path| path.contains('/'));
-        let parts: Vec<(&[Scope], _)> = match can_merge {
-            true => vec![(&[Scope::Bucket, Scope::Object], &buckets | &objects)],
-            false => vec![(&[Scope::Bucket], buckets), (&[Scope::Object], objects)],
+        let parts: Vec<(&[Scope], _)> = if can_merge {
+            vec![(&[Scope::Bucket, Scope::Object], &buckets | &objects)]
+        } else {
+            vec![(&[Scope::Bucket], buckets), (&[Scope::Object], objects)]
         };
         let parts = parts.into_iter();
         Ok(parts.filter_map(|(scopes, paths)| Some((scopes, self.element(&paths)?))).collect())

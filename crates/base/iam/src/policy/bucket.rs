@@ -114,9 +114,10 @@ fn statement(
     if named.len() > NAMED_USERS_MAX {
         return Err(format!("it names more than {NAMED_USERS_MAX} users; use a group's policy"));
     }
-    let users = match named.iter().any(|name| name == "*") {
-        true => None,
-        false => Some(named.iter().map(|name| user_name(name)).collect::<Result<_, _>>()?),
+    let users = if named.iter().any(|name| name == "*") {
+        None
+    } else {
+        Some(named.iter().map(|name| user_name(name)).collect::<Result<_, _>>()?)
     };
     let resources =
         raw.resource.as_ref().or(raw.not_resource.as_ref()).ok_or("Resource is missing")?;

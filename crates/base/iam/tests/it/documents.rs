@@ -63,9 +63,12 @@ fn built_in_policies() {
             (' ', Action::GetObject, KEY),
         ],
     );
-    let everywhere = |action: &Action| match action.as_str().starts_with("s3tables:") {
-        true => ('+', *action, WAREHOUSES),
-        false => ('+', *action, SERVER),
+    let everywhere = |action: &Action| {
+        if action.as_str().starts_with("s3tables:") {
+            ('+', *action, WAREHOUSES)
+        } else {
+            ('+', *action, SERVER)
+        }
     };
     check(&[of("consoleAdmin")], &Action::ALL.iter().map(everywhere).collect::<Vec<_>>());
 }

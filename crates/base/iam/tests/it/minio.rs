@@ -20,9 +20,10 @@ fn resources_select_what_they_do_in_minio() {
             let arns = pair.map(|pattern| format!("arn:aws:s3:::{pattern}"));
             let policy = translated(&json!({ "Effect": "Allow", "Action": "s3:*", element: arns }));
             for path in ["a", "ab", "abc", "cb", "ab/b", "ab/b/", "ab/c", "c/b", "c/ab"] {
-                let (action, seen) = match path.contains('/') {
-                    true => ("s3:GetObject", path.to_owned()),
-                    false => ("s3:ListBucket", format!("{path}/")),
+                let (action, seen) = if path.contains('/') {
+                    ("s3:GetObject", path.to_owned())
+                } else {
+                    ("s3:ListBucket", format!("{path}/"))
                 };
                 let is_named =
                     pair.iter().any(|p| matches(p, &seen) || *p == seen.trim_end_matches('/'));

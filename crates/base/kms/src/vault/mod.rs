@@ -98,14 +98,15 @@ impl Vault {
         let data = self.send(Method::POST, &path, Some(&body)).await;
         let data = data.map_err(|failure| {
             let mut texts = MISSING_KEY_ERRORS.iter();
-            match failure.is_refusal() && texts.any(|text| failure.message.contains(text)) {
-                true => Error::Missing(format!(
+            if failure.is_refusal() && texts.any(|text| failure.message.contains(text)) {
+Error::Missing(format!(
                     "Vault does not have the version of master key '{name}' that the store needs ({}): restore the \
                      key, or lower its min_decryption_version",
                     failure.message
-                )),
-                false => failure.into(),
-            }
+                ))
+} else {
+failure.into()
+}
         })?;
         let data = data.ok_or_else(unexpected)?;
         let key =

@@ -238,10 +238,7 @@ impl<'a> Parser<'a> {
         } else {
             Predicate::equals(column, true)
         };
-        Ok(match is_negated {
-            true => predicate.negated(),
-            false => predicate,
-        })
+        Ok(if is_negated { predicate.negated() } else { predicate })
     }
 
     /// What follows `IS [NOT]`.

@@ -26,9 +26,10 @@ impl AddressBook {
     }
 
     pub(super) fn discover(&mut self, node: NodeId, address: &str) {
-        match self.recorded.get(&node).map(String::as_str) == Some(address) {
-            true => self.discovered.remove(&node),
-            false => self.discovered.insert(node, address.to_owned()),
+        if self.recorded.get(&node).map(String::as_str) == Some(address) {
+            self.discovered.remove(&node)
+        } else {
+            self.discovered.insert(node, address.to_owned())
         };
     }
 

@@ -127,10 +127,11 @@ impl<C: Closable> Link<C> {
         let n = usize::try_from(n % self.slots.len() as u64).unwrap_or_default();
         let slot = Arc::clone(&self.slots[n]);
         let is_silent = pulse.is_silent();
-        let mut slot = match is_silent {
-            false => slot.lock_owned().await,
+        let mut slot = if is_silent {
             // Who holds it is trying.
-            true => slot.try_lock_owned().map_err(|_| NoConnection::silent())?,
+            slot.try_lock_owned().map_err(|_| NoConnection::silent())?
+        } else {
+            slot.lock_owned().await
         };
         // Cloned before the check: a connection that expires when it is idle counts its handles.
         let held = slot.connection.clone();

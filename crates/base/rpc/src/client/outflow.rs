@@ -103,9 +103,10 @@ impl Outflow {
         if frame.body.is_empty() {
             return frame;
         }
-        let priority = match std::mem::replace(&mut self.has_admitted_body, true) {
-            true => Priority::current(),
-            false => Priority::current().deferred(Priority::NEW_TRANSFER),
+        let priority = if std::mem::replace(&mut self.has_admitted_body, true) {
+            Priority::current()
+        } else {
+            Priority::current().deferred(Priority::NEW_TRANSFER)
         };
         let bytes = frame.len() as u64;
         let stopwatch = Stopwatch::current();
@@ -136,10 +137,11 @@ impl Outflow {
             }
             left -= pause;
             let on_link = async move {
-                match is_drained {
-                    false => self.drain().await,
+                if is_drained {
                     // The response may be waiting for a retransmission.
-                    true => self.ping().await,
+                    self.ping().await
+                } else {
+                    self.drain().await
                 }
             };
             let stopwatch = Stopwatch::current();

@@ -125,14 +125,11 @@ pub fn rule(written: &LifecycleRule) -> S3Result<Rule> {
             "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker can't be combined with a tag or size filter."
         ));
     }
-    match written.expiration.is_some()
-        || rule.noncurrent_days.is_some()
-        || rule.upload_days.is_some()
+    if written.expiration.is_some() || rule.noncurrent_days.is_some() || rule.upload_days.is_some()
     {
-        true => Ok(rule),
-        false => {
-            Err(s3_error!(InvalidRequest, "At least one action needs to be specified in a rule."))
-        }
+        Ok(rule)
+    } else {
+        Err(s3_error!(InvalidRequest, "At least one action needs to be specified in a rule."))
     }
 }
 

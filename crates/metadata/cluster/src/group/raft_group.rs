@@ -246,9 +246,10 @@ impl RaftGroup {
         let rows = self.state.view().map_err(|e| self.unreadable(&e))?;
         // A copy that is given up loses its rows, and what is missing in it would be a wrong "no". That
         // begins after it was told to stop, so a view that was taken before the question is whole.
-        match self.is_stopping() {
-            false => Ok(rows),
-            true => Err(self.stopped("the replica is being removed".into())),
+        if self.is_stopping() {
+            Err(self.stopped("the replica is being removed".into()))
+        } else {
+            Ok(rows)
         }
     }
 
@@ -270,9 +271,10 @@ impl RaftGroup {
 
     /// Waits until this copy has applied everything acknowledged before this call. Cancel safe.
     pub(crate) async fn confirm(&self, allowed: Duration) -> Result<(), MetadataError> {
-        match self.is_unconfirmed() {
-            true => self.check_alive(),
-            false => self.confirm_by(&self.copy_reads, allowed).await,
+        if self.is_unconfirmed() {
+            self.check_alive()
+        } else {
+            self.confirm_by(&self.copy_reads, allowed).await
         }
     }
 
@@ -432,9 +434,10 @@ impl RaftGroup {
     /// Why this copy gives no answer. One that was told to stop is no failure: others can be asked.
     fn stopped(&self, reason: String) -> MetadataError {
         let plane = self.plane;
-        match self.is_stopping() {
-            false => MetadataError::Fatal { plane, reason },
-            true => MetadataError::Unavailable { plane, reason: "shutting_down" },
+        if self.is_stopping() {
+            MetadataError::Unavailable { plane, reason: "shutting_down" }
+        } else {
+            MetadataError::Fatal { plane, reason }
         }
     }
 

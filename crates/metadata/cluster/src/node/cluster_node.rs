@@ -244,13 +244,14 @@ impl ClusterNode {
             .iter()
             .map(|group| group.purge_log(std::time::Duration::from_secs(30)))
             .collect();
-        match futures::future::try_join_all(purges)
+        if futures::future::try_join_all(purges)
             .await
             .map_err(|error| error.to_string())?
             .contains(&false)
         {
-            true => Err("a node that is catching up still needs the Raft log".to_owned()),
-            false => Ok(()),
+            Err("a node that is catching up still needs the Raft log".to_owned())
+        } else {
+            Ok(())
         }
     }
 

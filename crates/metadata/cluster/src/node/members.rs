@@ -195,10 +195,11 @@ fn votes(before: &BTreeSet<NodeId>, present: &[&Node]) -> BTreeSet<NodeId> {
             after.insert(node.id);
         }
     }
-    match after.is_empty() {
+    if after.is_empty() {
         // The last node can't leave.
-        true => before.clone(),
-        false => after,
+        before.clone()
+    } else {
+        after
     }
 }
 
@@ -222,9 +223,10 @@ async fn reconcile_index_voters(groups: &Groups, map: &ClusterMap, rebalance: bo
     let index_groups = map.index_groups.values();
     let now: Vec<_> = index_groups.map(|group| (group.id, group.voters.clone())).collect();
     let staying = nodes.iter().filter(|node| !node.leaves).count();
-    let plan = match rebalance {
-        true => plan_votes(&nodes, &now, n_voters(staying)),
-        false => plan_needed_votes(&nodes, &now, n_voters(staying)),
+    let plan = if rebalance {
+        plan_votes(&nodes, &now, n_voters(staying))
+    } else {
+        plan_needed_votes(&nodes, &now, n_voters(staying))
     };
     for (id, voters) in plan {
         let row = &map.index_groups[&id];

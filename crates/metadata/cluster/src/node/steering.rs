@@ -55,9 +55,10 @@ impl Groups {
         if !group.is_caught_up(to) {
             return Err(format!("node {to} is still behind in {plane}"));
         }
-        match group.hand_over_to(to).await {
-            true => Ok(()),
-            false => Err(format!("node {to} did not become the leader of {plane}")),
+        if group.hand_over_to(to).await {
+            Ok(())
+        } else {
+            Err(format!("node {to} did not become the leader of {plane}"))
         }
     }
 

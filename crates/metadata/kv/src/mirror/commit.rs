@@ -81,9 +81,10 @@ impl Shared {
         commit.live = good;
         let suspects: Vec<Member> = suspects;
         let with_reason = |member: Member| {
-            let reason = match self.locations[member.location].moved.load(Ordering::Acquire) {
-                false => "a read failed",
-                true => "its directory was removed, unmounted or replaced",
+            let reason = if self.locations[member.location].moved.load(Ordering::Acquire) {
+                "its directory was removed, unmounted or replaced"
+            } else {
+                "a read failed"
             };
             (member, reason.to_owned())
         };

@@ -106,9 +106,10 @@ fn on_locations<T: Send + 'static>(
     options: &MirrorOptions,
     work: impl Iterator<Item = (String, impl FnOnce() -> T + Send + 'static)>,
 ) -> Vec<io::Result<T>> {
-    match options.inline {
-        true => work.map(|(_, work)| Ok(work())).collect(),
-        false => wait_for_drives(work.map(|(name, work)| DriveCall::start(name, work))),
+    if options.inline {
+        work.map(|(_, work)| Ok(work())).collect()
+    } else {
+        wait_for_drives(work.map(|(name, work)| DriveCall::start(name, work)))
     }
 }
 

@@ -62,9 +62,10 @@ impl Shared {
         }
         let mut full = Vec::new();
         for (member, level) in std::mem::take(&mut commit.live).into_iter().zip(levels) {
-            match level >= least_kept(best) {
-                true => commit.live.push(member),
-                false => full.push((member, "out of space: its drive is full".to_owned())),
+            if level >= least_kept(best) {
+                commit.live.push(member)
+            } else {
+                full.push((member, "out of space: its drive is full".to_owned()))
             }
         }
         self.continue_without(commit, full)

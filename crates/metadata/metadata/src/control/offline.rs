@@ -29,9 +29,10 @@ impl Default for OfflineControl {
 impl OfflineControl {
     /// Adds or replaces a row. That does not count as a change. Fails if the row is too large.
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), ApplyError> {
-        match key.first().is_some_and(|tag| *tag < key::WAREHOUSE) {
-            true => self.write(key, Some(value)),
-            false => Ok(()),
+        if key.first().is_some_and(|tag| *tag < key::WAREHOUSE) {
+            self.write(key, Some(value))
+        } else {
+            Ok(())
         }
     }
 

@@ -89,9 +89,10 @@ pub const PLAIN_BLOCK_BYTES: usize = 64 * 1024 - TAG_BYTES;
 
 /// Bytes that a body of `size` bytes takes, with the tags of its blocks if it is encrypted.
 pub fn stored_size(size: u64, is_encrypted: bool) -> u64 {
-    match is_encrypted {
-        true => size.saturating_add(size.div_ceil(PLAIN_BLOCK_BYTES as u64) * TAG_BYTES as u64),
-        false => size,
+    if is_encrypted {
+        size.saturating_add(size.div_ceil(PLAIN_BLOCK_BYTES as u64) * TAG_BYTES as u64)
+    } else {
+        size
     }
 }
 

@@ -155,9 +155,10 @@ pub async fn prepare_quota(
     let mut own = BucketUsage::default();
     let mut bytes = 0u64;
     for (host, usage) in map.hosts().iter().zip(usages) {
-        match *host == group {
-            true => own = usage,
-            false => bytes = bytes.saturating_add(usage.bytes.max(usage.bytes_before)),
+        if *host == group {
+            own = usage;
+        } else {
+            bytes = bytes.saturating_add(usage.bytes.max(usage.bytes_before));
         }
     }
     let at_most = own.bytes.saturating_add(size).saturating_add(bytes.max(own.bytes_elsewhere));

@@ -32,9 +32,10 @@ fn upgraded(mut world: World) -> World {
 fn edit(entry: u128, add: &[&str], remove: &[&str]) -> Change {
     let added = |key: &&str| TableLocation {
         location: url(key),
-        kind: match key.contains('.') {
-            true => TableLocationKind::LocationAddedFile.into(),
-            false => TableLocationKind::LocationAddedFolder.into(),
+        kind: if key.contains('.') {
+            TableLocationKind::LocationAddedFile.into()
+        } else {
+            TableLocationKind::LocationAddedFolder.into()
         },
         added_by: "anna".to_owned(),
         added_ms: 0,

@@ -82,9 +82,10 @@ fn why(pool: &Pool, group: usize, room: usize) -> WhyStuck {
     if pool.groups[group].on_one_node {
         let home = members.first().map_or(0, |member| pool.drives[*member].node);
         let leaves = |drive: &usize| pool.drives[*drive].leaves;
-        return match pool.nodes[home].iter().all(leaves) {
-            true => WhyStuck::ItsNodeLeaves,
-            false => WhyStuck::NoFreeDriveOnItsNode,
+        return if pool.nodes[home].iter().all(leaves) {
+            WhyStuck::ItsNodeLeaves
+        } else {
+            WhyStuck::NoFreeDriveOnItsNode
         };
     }
     let mut free = pool.by_load.iter().filter(|(_, drive)| !members.contains(drive));

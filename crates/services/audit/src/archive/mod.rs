@@ -250,9 +250,10 @@ impl Audit {
         let lacking = |segment: &Segment| {
             let key = (segment.stream, segment.id);
             let n_archived = archived.get(&key).copied().unwrap_or(0);
-            match own.adopted.contains(&key) {
-                true => 0,
-                false => segment.extent.n_records.saturating_sub(n_archived),
+            if own.adopted.contains(&key) {
+                0
+            } else {
+                segment.extent.n_records.saturating_sub(n_archived)
             }
         };
         let mut segments = self.0.journal.segments(|segment| lacking(segment) > 0);

@@ -75,9 +75,10 @@ impl Drives {
 pub(crate) fn check_room(dir: &Path) -> io::Result<()> {
     let space = rustix::fs::statvfs(dir)?;
     let floor = (space.f_blocks.saturating_mul(space.f_frsize) / 16).min(FLOOR_BYTES_MAX);
-    match space.f_bavail.saturating_mul(space.f_frsize) >= floor + floor / 3 {
-        true => Ok(()),
-        false => Err(io::Error::new(ErrorKind::StorageFull, "the drive is nearly full")),
+    if space.f_bavail.saturating_mul(space.f_frsize) >= floor + floor / 3 {
+        Ok(())
+    } else {
+        Err(io::Error::new(ErrorKind::StorageFull, "the drive is nearly full"))
     }
 }
 

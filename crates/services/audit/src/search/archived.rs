@@ -47,9 +47,10 @@ impl Audit {
             if seen_ms.is_some_and(|seen_ms| seen_ms < filter.period.since_ms) {
                 continue;
             }
-            let listed = match has_archive {
-                true => timeout_at(deadline, self.list_node(node.id.0)).await,
-                false => Ok(Ok(Default::default())),
+            let listed = if has_archive {
+                timeout_at(deadline, self.list_node(node.id.0)).await
+            } else {
+                Ok(Ok(Default::default()))
             };
             let listed = listed.map_err(|_| "it does not respond".to_owned());
             let listed = listed.and_then(|listed| listed.map_err(|error| error.to_string()));

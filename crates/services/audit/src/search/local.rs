@@ -144,9 +144,10 @@ impl Audit {
             if found.is_page_full(&request, max_ms) {
                 break;
             }
-            let read = match Instant::now() < deadline {
-                true => timeout_at(deadline, self.read_part(&part, &mut response)).await.ok(),
-                false => None,
+            let read = if Instant::now() < deadline {
+                timeout_at(deadline, self.read_part(&part, &mut response)).await.ok()
+            } else {
+                None
             };
             let content = match read {
                 Some(Ok(content)) => content,

@@ -185,9 +185,10 @@ impl Audit {
         let state = node.state;
         let node = node.id;
         let peers = self.0.peers.as_ref().ok_or("this node is not in a cluster")?;
-        let limit = match state == NodeState::NodeDown || matches!(request, Request::Status) {
-            true => SHORT_CALL_TIME_MAX,
-            false => CALL_TIME_MAX,
+        let limit = if state == NodeState::NodeDown || matches!(request, Request::Status) {
+            SHORT_CALL_TIME_MAX
+        } else {
+            CALL_TIME_MAX
         };
         let response = SEARCH.call(peers, node, &request, limit).await;
         let response = response.map_err(|error| error.to_string())?;

@@ -203,9 +203,12 @@ impl Replication {
             if spec.table.is_some() {
                 spec.at = record.status.at;
             }
-            let resource = |place: Place| match place.is_key() {
-                true => Resource::Object { bucket: place.bucket, key: place.prefix },
-                false => Resource::Folder { bucket: place.bucket, prefix: place.prefix },
+            let resource = |place: Place| {
+                if place.is_key() {
+                    Resource::Object { bucket: place.bucket, key: place.prefix }
+                } else {
+                    Resource::Folder { bucket: place.bucket, prefix: place.prefix }
+                }
             };
             Ok((resource(from), resource(to)))
         })

@@ -99,12 +99,13 @@ impl Area {
 
     pub(super) fn check_erasures(&self, item: &Item) -> Result<()> {
         let modified_ms = item.object.as_ref().map_or(0, |record| record.modified_ms);
-        match self.erasures.iter().any(|row| row.covers(&item.key) && modified_ms <= row.at_ms) {
-            true => Err(Error::conflict(
+        if self.erasures.iter().any(|row| row.covers(&item.key) && modified_ms <= row.at_ms) {
+            Err(Error::conflict(
                 "an erasure covers it that the replica has not carried out yet",
                 "let replication catch up, and repeat the restore",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -200,9 +201,10 @@ impl Run {
                     from.prefix,
                     time(self.at_ms)
                 ),
-                match from.is_key() {
-                    true => "choose another time, or end the path with '/' if it is a prefix",
-                    false => "check the path, or choose another time",
+                if from.is_key() {
+                    "choose another time, or end the path with '/' if it is a prefix"
+                } else {
+                    "check the path, or choose another time"
                 },
             )
         })
@@ -211,12 +213,15 @@ impl Run {
     /// What the source released meanwhile was missing from its listing.
     async fn check_time(&self, area: &Area) -> Result<()> {
         let bucket = retrying(|| self.source.bucket(&area.from.bucket, self.at_ms)).await;
-        let same = bucket.and_then(|bucket| match BucketRef::from(&bucket) == area.source {
-            true => Ok(()),
-            false => Err(Error::conflict(
-                "the source has deleted the bucket meanwhile",
-                "repeat the restore with a time before the deletion",
-            )),
+        let same = bucket.and_then(|bucket| {
+            if BucketRef::from(&bucket) == area.source {
+                Ok(())
+            } else {
+                Err(Error::conflict(
+                    "the source has deleted the bucket meanwhile",
+                    "repeat the restore with a time before the deletion",
+                ))
+            }
         });
         same.map_err(|error| error.about("objects may be missing from this restore"))
     }

@@ -29,12 +29,11 @@ fn is_same(live: &ObjectVersion, past: &ObjectVersion, sse: Option<&Option<Sse>>
         Some(own) if own.mode() == EncryptionMode::SseC => Err(own.key_check.clone()),
         other => Ok(other.as_ref().and_then(Sse::of)),
     };
-    let has_same_bytes = match live.has_crc64nvme && past.has_crc64nvme {
+    let has_same_bytes = if live.has_crc64nvme && past.has_crc64nvme {
         // The ETag of an imported multipart object can't be computed again.
-        true => {
-            live.crc64nvme == past.crc64nvme && (live.etag == past.etag || live.etag.contains('-'))
-        }
-        false => live.etag == past.etag,
+        live.crc64nvme == past.crc64nvme && (live.etag == past.etag || live.etag.contains('-'))
+    } else {
+        live.etag == past.etag
     };
     let has = protection(live);
     let had = protection(past);

@@ -231,9 +231,10 @@ impl Session<'_> {
         let own = &self.checkpoint;
         let is_same = (&theirs.source, &theirs.deletes, theirs.buckets_revision, theirs.revision)
             == (&own.source, &own.deletes, own.buckets_revision, own.revision);
-        match is_same && !theirs.lacks_removals() {
-            true => Ok(()),
-            false => Err(Error::failed("the replica has lost changes that it had")),
+        if is_same && !theirs.lacks_removals() {
+            Ok(())
+        } else {
+            Err(Error::failed("the replica has lost changes that it had"))
         }
     }
 
@@ -249,9 +250,10 @@ impl Session<'_> {
 
     /// The earlier values of the rows that changed since the last step.
     async fn changed_rows(&self, at: &mut Tracker, own: &SiteRows<'_>) -> Result<Overlay> {
-        let logged = match at.state.source == self.source {
-            true => changed_keys(own.view, Lane::Access, at.state.position)?,
-            false => None,
+        let logged = if at.state.source == self.source {
+            changed_keys(own.view, Lane::Access, at.state.position)?
+        } else {
+            None
         };
         if let (Some(seen), Some(keys)) = (&at.seen, &logged) {
             let before = SiteRows::new(self.node, seen, Some(self.config()))?;

@@ -58,9 +58,10 @@ impl Session<'_> {
         let logs = heads.0.values().filter_map(|head| head.log);
         let (bytes, n_versions) =
             logs.fold((0, 0), |sum, log| (sum.0 + log.retained_bytes, sum.1 + log.n_retained));
-        match bytes >= SKIPPED_MIN.0 || n_versions >= SKIPPED_MIN.1 || self.is_full() {
-            true => self.align_orders(&heads).await,
-            false => Ok(0),
+        if bytes >= SKIPPED_MIN.0 || n_versions >= SKIPPED_MIN.1 || self.is_full() {
+            self.align_orders(&heads).await
+        } else {
+            Ok(0)
         }
     }
 

@@ -87,9 +87,12 @@ impl Session<'_> {
             while !open.is_empty()
                 && let Some(mut page) = reader.next().await?
             {
-                page.changes.retain(|change| match only_settings {
-                    true => change.number > sent && change.kind() == ChangeKind::Bucket,
-                    false => change.number > sent || !adds_data(change),
+                page.changes.retain(|change| {
+                    if only_settings {
+                        change.number > sent && change.kind() == ChangeKind::Bucket
+                    } else {
+                        change.number > sent || !adds_data(change)
+                    }
                 });
                 for change in page.changes {
                     let id = change.bucket_id.wrapping_sub(offset);

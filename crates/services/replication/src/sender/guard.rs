@@ -268,9 +268,10 @@ impl Session<'_> {
         let guard = self.guard().await;
         let mut found = self.call(Call::State(self.lane.into())).await?;
         let now = Guard::of(self.lane, &mut found);
-        match found.state.session == self.state.session && now.held == guard.held {
-            true => Ok(()),
-            false => Err(Error::timeline_changed()),
+        if found.state.session == self.state.session && now.held == guard.held {
+            Ok(())
+        } else {
+            Err(Error::timeline_changed())
         }
     }
 

@@ -252,9 +252,10 @@ impl Session<'_> {
         self.narrow_access().await?;
         let view = &cut.view;
         self.flow.deleted.clear();
-        let mut gone = match view.buckets_revision() == self.checkpoint.buckets_revision {
-            true => Vec::new(),
-            false => Box::pin(self.send_buckets(view, Some(&cut).filter(|_| !is_full))).await?,
+        let mut gone = if view.buckets_revision() == self.checkpoint.buckets_revision {
+            Vec::new()
+        } else {
+            Box::pin(self.send_buckets(view, Some(&cut).filter(|_| !is_full))).await?
         };
         self.checkpoint.last_order = cut.data.last_order();
         if is_full {

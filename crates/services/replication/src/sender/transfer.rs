@@ -77,11 +77,14 @@ impl Session<'_> {
         // The items of a batch that has failed go alone, which tells the bad ones.
         let mut together = Vec::new();
         let mut alone = Vec::new();
-        let group = |items| match is_ordered {
-            true => lanes(BATCHES_PER_NODE * nodes.len(), items, |item: &Item| {
-                pointer_folder(&item.key).unwrap_or_default()
-            }),
-            false => batches(items),
+        let group = |items| {
+            if is_ordered {
+                lanes(BATCHES_PER_NODE * nodes.len(), items, |item: &Item| {
+                    pointer_folder(&item.key).unwrap_or_default()
+                })
+            } else {
+                batches(items)
+            }
         };
         for item in items {
             if !self.is_suspect(&item) {
@@ -194,9 +197,10 @@ impl Session<'_> {
             let lag_ms = self.node.now_ms().saturating_sub(self.checkpoint.as_of_ms);
             transfer.pause_max_ms = (lag_max.as_secs() * 1_000).saturating_sub(lag_ms);
         }
-        let result = match node == self.node.deps.node {
-            true => self.node.transfer(transfer).await,
-            false => self.node.ask(node, TRANSFER, &transfer, TRANSFER_TIME_MAX).await,
+        let result = if node == self.node.deps.node {
+            self.node.transfer(transfer).await
+        } else {
+            self.node.ask(node, TRANSFER, &transfer, TRANSFER_TIME_MAX).await
         };
         result.inspect_err(|error| {
             if error.code == UNREADABLE || !is_about_item(error) {
@@ -241,22 +245,25 @@ impl Replication {
             if item.is_put() && item.size > SMALL_BYTES {
                 // A copy rewrites in place, so it can't tell the new bytes from the damaged ones.
                 let is_in_place = item.rewrites && link.config.value.location.is_some();
-                item.resume_at = Some(match transfer.is_retry && !is_in_place {
-                    true => {
-                        let ask = Call::Resume(Box::new(self.load(item.clone()).await?.item));
-                        link.target.call(transfer.batch.session, ask).await?.resume_at
-                    }
-                    false => 0,
+                item.resume_at = Some(if transfer.is_retry && !is_in_place {
+                    let ask = Call::Resume(Box::new(self.load(item.clone()).await?.item));
+                    link.target.call(transfer.batch.session, ask).await?.resume_at
+                } else {
+                    0
                 });
             }
             items.push(item);
         }
         let n_items = items.len() as u64;
         let bytes = items.iter().filter(|item| item.is_put()).map(|item| item.size).sum();
-        let reread = items.iter().map(|item| match item.resume_at > Some(0) {
-            _ if item.rewrites => item.size,
-            true => item.size.min(BODY_BYTES_MAX),
-            false => 0,
+        let reread = items.iter().map(|item| {
+            if item.rewrites {
+                item.size
+            } else if item.resume_at > Some(0) {
+                item.size.min(BODY_BYTES_MAX)
+            } else {
+                0
+            }
         });
         let batch = Batch { n_items, reread_bytes: reread.max().unwrap_or(0), ..transfer.batch };
         let fault = Arc::new(OnceLock::new());

@@ -19,9 +19,10 @@ impl Standby<'_> {
             .engine
             .bucket(&BucketName::new(&wanted.name).map_err(Error::invalid)?)
             .await?;
-        match found.id.0 == wanted.id.wrapping_add(self.site.bucket_offset) {
-            true => Ok(found),
-            false => Err(Error::failed(format!("bucket {} is being replaced", wanted.name))),
+        if found.id.0 == wanted.id.wrapping_add(self.site.bucket_offset) {
+            Ok(found)
+        } else {
+            Err(Error::failed(format!("bucket {} is being replaced", wanted.name)))
         }
     }
 

@@ -117,14 +117,11 @@ impl Standby<'_> {
 
     /// For changes that no single command can check.
     fn check_session(&self, session: u64) -> Result<()> {
-        match self
-            .site
-            .catalog
-            .as_ref()
-            .is_some_and(|state| state.session == session && session != 0)
+        if self.site.catalog.as_ref().is_some_and(|state| state.session == session && session != 0)
         {
-            true => Ok(()),
-            false => Err(Error::failed("the replication session has ended")),
+            Ok(())
+        } else {
+            Err(Error::failed("the replication session has ended"))
         }
     }
 }

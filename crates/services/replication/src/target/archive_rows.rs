@@ -101,9 +101,10 @@ impl Archive {
             return self.compact(lane, self.readable_rows(&stored).await?.0, stored).await;
         }
         self.write(name_of(lane), &stored).await?;
-        match stored.segments.len() as u64 > 2 * stored.n_compacted + SEGMENTS_MAX {
-            true => self.compact(lane, self.rows(&stored).await?, stored).await,
-            false => Ok(()),
+        if stored.segments.len() as u64 > 2 * stored.n_compacted + SEGMENTS_MAX {
+            self.compact(lane, self.rows(&stored).await?, stored).await
+        } else {
+            Ok(())
         }
     }
 

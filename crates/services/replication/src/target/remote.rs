@@ -107,9 +107,10 @@ impl Remote {
 
     fn unreachable(&self, error: reqwest::Error) -> Error {
         let cause = causes(&error.without_url());
-        let remedy = match cause.contains("certificate") {
-            true => "start this store's nodes with --ca-file",
-            false => "",
+        let remedy = if cause.contains("certificate") {
+            "start this store's nodes with --ca-file"
+        } else {
+            ""
         };
         Error::new("Unavailable", format!("{}: {cause}", self.endpoint), remedy)
     }

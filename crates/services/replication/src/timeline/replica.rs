@@ -44,9 +44,10 @@ pub(crate) async fn inherited_from(replica: &dyn Target) -> Timelines {
 
 impl Swap {
     fn check(&self, held: &Timeline) -> Result<()> {
-        match [self.previous.as_sent(), self.next.as_sent()].contains(&held.as_sent()) {
-            true => Ok(()),
-            false => Err(Error::timeline_changed()),
+        if [self.previous.as_sent(), self.next.as_sent()].contains(&held.as_sent()) {
+            Ok(())
+        } else {
+            Err(Error::timeline_changed())
         }
     }
 }
@@ -132,9 +133,10 @@ impl Standby<'_> {
     /// A session does not outlive a restart, since the store may have lost what it had acknowledged in it.
     pub(crate) fn check_not_restarted(&self, session: u64) -> Result<()> {
         let last_old = self.node.own_runs.last_old_session.get().copied().unwrap_or(0);
-        match (1..=last_old).contains(&session) {
-            true => Err(Error::failed("the replication session has ended")),
-            false => Ok(()),
+        if (1..=last_old).contains(&session) {
+            Err(Error::failed("the replication session has ended"))
+        } else {
+            Ok(())
         }
     }
 }

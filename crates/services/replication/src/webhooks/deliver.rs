@@ -356,11 +356,10 @@ impl Delivery<'_> {
             request = request.header(AUTHORIZATION, authorization(token)?);
         }
         let mut response = request.send().await.map_err(|error| {
-            match error.is_timeout() && !error.is_connect() {
-                true => {
-                    format!("the request timed out after {allowed:?} (see `webhook add --timeout`)")
-                }
-                false => causes(&error.without_url()),
+            if error.is_timeout() && !error.is_connect() {
+                format!("the request timed out after {allowed:?} (see `webhook add --timeout`)")
+            } else {
+                causes(&error.without_url())
             }
         })?;
         // So that the connection is used again.

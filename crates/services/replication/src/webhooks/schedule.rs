@@ -84,9 +84,10 @@ impl Subject {
     }
 
     fn next(&self) -> Option<&Event> {
-        match self.has_held() {
-            true => self.loaded.front(),
-            false => self.fresh.front().map(|(_, event)| event),
+        if self.has_held() {
+            self.loaded.front()
+        } else {
+            self.fresh.front().map(|(_, event)| event)
         }
     }
 }
@@ -250,9 +251,10 @@ impl Schedule {
     /// An event to post now. [`Self::finish`] must follow.
     pub(super) fn start(&mut self) -> Option<Event> {
         while self.n_posting < self.posting_max() {
-            let name = match self.next_retry().is_some_and(|due| due <= Instant::now()) {
-                true => self.retries.pop_first()?.1,
-                false => self.ready.pop_front()?,
+            let name = if self.next_retry().is_some_and(|due| due <= Instant::now()) {
+                self.retries.pop_first()?.1
+            } else {
+                self.ready.pop_front()?
             };
             let subject = self.subjects.get_mut(&name)?;
             let Some(event) = subject.next().cloned() else {

@@ -40,9 +40,12 @@ impl Replication {
         Box::pin(async move {
             let (queues, _) = self.queues_of(name).await?;
             let mut failing = read_all(&queues, FAILING).await?;
-            failing.retain(|row| match wanted.prefix {
-                true => row.key.starts_with(wanted.key.as_bytes()),
-                false => row.key == wanted.key,
+            failing.retain(|row| {
+                if wanted.prefix {
+                    row.key.starts_with(wanted.key.as_bytes())
+                } else {
+                    row.key == wanted.key
+                }
             });
             if failing.is_empty() && !wanted.prefix {
                 return Err(Error::conflict(

@@ -117,9 +117,10 @@ impl LeftFiles {
                 "{n_files} equality delete files, because they apply to data files that this run has left"
             ));
         }
-        Ok(match lines.is_empty() {
-            true => String::new(),
-            false => format!("not compacted: {}", lines.join("; ")),
+        Ok(if lines.is_empty() {
+            String::new()
+        } else {
+            format!("not compacted: {}", lines.join("; "))
         })
     }
 }

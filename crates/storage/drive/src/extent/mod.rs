@@ -33,9 +33,10 @@ pub(crate) use trailer::{check_trailer, decode_trailer, encode_trailer};
 pub fn small_shard_footprint(shard_len: usize, width: usize, n_hashes: usize) -> usize {
     let n_lists = if n_hashes == 0 { 0 } else { width };
     let trailer_len = trailer::encoded_len(width, n_lists, n_hashes);
-    match can_pack(shard_len, trailer_len) {
-        true => lakeport_env::round_up(shard_len),
-        false => lakeport_env::ALIGN + lakeport_env::round_up(shard_len),
+    if can_pack(shard_len, trailer_len) {
+        lakeport_env::round_up(shard_len)
+    } else {
+        lakeport_env::ALIGN + lakeport_env::round_up(shard_len)
     }
 }
 

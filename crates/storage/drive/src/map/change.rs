@@ -32,9 +32,10 @@ impl<'a> Change<'a> {
 
     pub(super) fn store(&mut self, shard: ShardId, row: &ShardRow) {
         let key = keys::shard(shard);
-        match row.is_void() {
-            true => self.batch.delete(keys::SHARDS, key),
-            false => self.batch.put(keys::SHARDS, key, row.encode()),
+        if row.is_void() {
+            self.batch.delete(keys::SHARDS, key)
+        } else {
+            self.batch.put(keys::SHARDS, key, row.encode())
         }
     }
 
@@ -181,9 +182,10 @@ impl<'a> Change<'a> {
             if old.location == copy.location {
                 continue;
             }
-            match copy.relocation > old.relocation && copy.len == old.len {
-                true => self.move_extent(row, &old, copy, live.shard_len),
-                false => self.add_stale(row, std::slice::from_ref(copy)),
+            if copy.relocation > old.relocation && copy.len == old.len {
+                self.move_extent(row, &old, copy, live.shard_len)
+            } else {
+                self.add_stale(row, std::slice::from_ref(copy))
             }
         }
         Ok(())

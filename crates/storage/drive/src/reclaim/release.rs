@@ -29,10 +29,11 @@ impl Drive {
         }
         self.segments.remove(segment.number());
         segment.all_unpinned().await;
-        let reused = match row.has_holes() || !self.space.wants_ready() {
+        let reused = if row.has_holes() || !self.space.wants_ready() {
             // A write into a hole could find no space.
-            true => None,
-            false => self.renew(segment).await,
+            None
+        } else {
+            self.renew(segment).await
         };
         if reused.is_none() {
             if let Err(error) = self.device.remove(&file_name(segment.number())).await {

@@ -37,9 +37,10 @@ impl Drive {
                     let number = record.instance;
                     let asking = self.map.ask(move |map| map.needs_tombstone(&shards, number));
                     let needed = asking.await?;
-                    match needed.is_empty() {
-                        true => survey.dead.push(record),
-                        false => survey.tombstones.push((number, needed)),
+                    if needed.is_empty() {
+                        survey.dead.push(record)
+                    } else {
+                        survey.tombstones.push((number, needed))
                     }
                 }
                 // Punched, or damaged: nothing is left to be kept.

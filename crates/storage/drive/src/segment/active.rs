@@ -147,16 +147,13 @@ impl Segment {
 
     fn settle(&self, offset: u64, written: bool) {
         let mut state = self.state.lock();
-        match written {
-            true => {
-                if let Some(slot) = state.slots.get_mut(&offset) {
-                    slot.written = true;
-                }
+        if written {
+            if let Some(slot) = state.slots.get_mut(&offset) {
+                slot.written = true;
             }
-            false => {
-                if let Some(slot) = state.slots.remove(&offset) {
-                    state.directory_bytes -= slot.record.encoded_len();
-                }
+        } else {
+            if let Some(slot) = state.slots.remove(&offset) {
+                state.directory_bytes -= slot.record.encoded_len();
             }
         }
         drop(state);

@@ -99,17 +99,19 @@ impl Scanner<'_> {
     ) -> Result<Found, Error> {
         let len = record.len as usize;
         // The header page is read again only if it holds a part of the payload.
-        let (at, stored_len) = match record.packed {
-            true => (record.location.offset, record.footprint_len()),
-            false => (record.payload_offset(), round_up(len)),
+        let (at, stored_len) = if record.packed {
+            (record.location.offset, record.footprint_len())
+        } else {
+            (record.payload_offset(), round_up(len))
         };
         let mut found = Found { record, whole: false, tombstones: Vec::new() };
         let Some(stored) = self.bytes(window, at, stored_len).await? else {
             return Ok(found);
         };
-        let payload = match found.record.packed {
-            true => payload_of(&found.record, stored),
-            false => stored[..len].into(),
+        let payload = if found.record.packed {
+            payload_of(&found.record, stored)
+        } else {
+            stored[..len].into()
         };
         let payload = &payload[..];
         found.whole = payload_is_whole(&found.record, payload);

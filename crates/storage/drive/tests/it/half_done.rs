@@ -131,10 +131,7 @@ async fn a_delete_counts_for_a_shard_that_the_map_did_not_take() {
                 drive.maintenance_once().await.unwrap();
             }
             drive.checkpoint().await.unwrap();
-            let found = match map_is_lost {
-                true => MemKv::with_crashes(),
-                false => mem.crash(),
-            };
+            let found = if map_is_lost { MemKv::with_crashes() } else { mem.crash() };
             let drive = open(&disk.crash(0), &found).await.unwrap();
             assert_gone(&drive, id(2)).await;
             assert_here(&drive, id(1), 100).await;

@@ -57,9 +57,10 @@ impl Shared {
                     return Ok(());
                 }
                 let (view, map) = self.control(Freshness::Linearizable).await?;
-                match map.drives.values().any(|drive| is_missing(drive, &map)) {
-                    true => missing_since = missing_since.or_else(|| Some(Instant::now())),
-                    false => missing_since = None,
+                if map.drives.values().any(|drive| is_missing(drive, &map)) {
+                    missing_since = missing_since.or_else(|| Some(Instant::now()));
+                } else {
+                    missing_since = None;
                 }
                 let basis = Basis {
                     revision: map.revision,

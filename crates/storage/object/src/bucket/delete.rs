@@ -114,9 +114,10 @@ impl Engine {
         let attempt = self.claim_delete(name, id).await?;
         if let Some(map) = self.ranges_of_claimed(name, id).await? {
             let reopen = Box::pin(ranges::reopen_bucket(self.metadata(), &map, attempt));
-            return match reopen.await? {
-                true => self.cancel_delete(name, id, attempt).await,
-                false => self.end_delete(name, id, map.hosts()).await,
+            return if reopen.await? {
+                self.cancel_delete(name, id, attempt).await
+            } else {
+                self.end_delete(name, id, map.hosts()).await
             };
         }
         let ask = index::query::Kind::GetBucket(index::GetBucket { bucket_id: id.0 });

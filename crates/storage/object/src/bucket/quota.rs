@@ -64,9 +64,10 @@ impl Engine {
     pub async fn usage(&self, bucket: &BucketHandle) -> Result<Option<BucketUsage>, Error> {
         let map = self.range_map(bucket).await?;
         let at_home = self.bucket_settings(bucket).await?.usage;
-        match map.is_single() || at_home.is_none() {
-            true => Ok(at_home),
-            false => Ok(ranges::usage(self.metadata(), &map).await?),
+        if map.is_single() || at_home.is_none() {
+            Ok(at_home)
+        } else {
+            Ok(ranges::usage(self.metadata(), &map).await?)
         }
     }
 

@@ -103,9 +103,10 @@ impl Engine {
             .map_err(|error| Error::Corrupt { what: error.to_string() })?;
         let handle = self.bucket(&name).await?;
         key.is_forgotten = true;
-        match handle.id == bucket.id {
-            true => self.set_bucket_settings(&handle, 0, SettingsChange::Key(key)).await,
-            false => Ok(()),
+        if handle.id == bucket.id {
+            self.set_bucket_settings(&handle, 0, SettingsChange::Key(key)).await
+        } else {
+            Ok(())
         }
     }
 

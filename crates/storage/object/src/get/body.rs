@@ -206,9 +206,10 @@ impl ObjectBody {
         if self.pieces.is_empty() {
             return;
         }
-        let window = match self.engine.queue_delay().reads < PREFETCH_DELAY_MAX {
-            true => self.engine.settings().prefetch_cells.max(1),
-            false => 1,
+        let window = if self.engine.queue_delay().reads < PREFETCH_DELAY_MAX {
+            self.engine.settings().prefetch_cells.max(1)
+        } else {
+            1
         };
         let window = window.max(self.pieces.front().map_or(0, Piece::n_small_cells));
         while self.fetching.get_mut().len() < window && self.n_stripes < STRIPES_AHEAD {
@@ -263,9 +264,10 @@ impl ObjectBody {
 
     /// What of a piece is fetched next, with memory for it; `None` while there is none. The first has a place of its own.
     fn take_next(&self, piece: &Piece, is_first: bool) -> Option<Next> {
-        let slice_max = match self.is_narrow {
-            true => Some(NARROW_BYTES as u64),
-            false => self.read_ahead.after(self.bytes_ahead).slice_max(),
+        let slice_max = if self.is_narrow {
+            Some(NARROW_BYTES as u64)
+        } else {
+            self.read_ahead.after(self.bytes_ahead).slice_max()
         };
         let take = |len: u64| {
             if !is_first && self.bytes_ahead + len > self.read_ahead.window() {

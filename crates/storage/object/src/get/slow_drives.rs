@@ -67,12 +67,13 @@ impl SlowDrives {
         let mut state = self.state.lock();
         let state = &mut *state;
         state.usual += WEIGHT * (f32::from(u8::from(late)) - state.usual);
-        let breaker = match late {
-            true => state.breakers.entry(drive).or_default(),
-            false => match state.breakers.get_mut(&drive) {
+        let breaker = if late {
+            state.breakers.entry(drive).or_default()
+        } else {
+            match state.breakers.get_mut(&drive) {
                 Some(breaker) => breaker,
                 None => return,
-            },
+            }
         };
         let before = breaker.is_shunned();
         breaker.learn(Outcome { began, late }, state.usual, apart, Instant::now());
@@ -80,13 +81,11 @@ impl SlowDrives {
         if before == is_shunned {
             return;
         }
-        match is_shunned {
-            true => {
-                metrics::counter!("lakeport_object_slow_drives_total", "op" => self.at)
-                    .increment(1);
-                tracing::warn!(%drive, op = self.at, "a drive is much slower than the others; bypassing it");
-            }
-            false => tracing::info!(%drive, op = self.at, "a slow drive has recovered"),
+        if is_shunned {
+            metrics::counter!("lakeport_object_slow_drives_total", "op" => self.at).increment(1);
+            tracing::warn!(%drive, op = self.at, "a drive is much slower than the others; bypassing it");
+        } else {
+            tracing::info!(%drive, op = self.at, "a slow drive has recovered")
         }
     }
 }

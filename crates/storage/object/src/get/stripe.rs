@@ -35,9 +35,12 @@ impl Target {
             return Vec::new();
         };
         let slices: Vec<CellSlice> = slices.take_while(|slice| slice.stripe == stripe).collect();
-        let alone = slices.iter().map(|slice| match self.is_lost(slice.shard) {
-            true => u64::from(k) * u64::from(slice.len),
-            false => u64::from(slice.len),
+        let alone = slices.iter().map(|slice| {
+            if self.is_lost(slice.shard) {
+                u64::from(k) * u64::from(slice.len)
+            } else {
+                u64::from(slice.len)
+            }
         });
         let together = u64::from(k) * u64::from(layout.parity_cell_len(stripe));
         if slices.len() > 1 && alone.sum::<u64>() >= together { slices } else { Vec::new() }

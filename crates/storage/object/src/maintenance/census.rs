@@ -189,9 +189,8 @@ impl Engine {
             // Only an error that repeats is a bad sector.
             verified = store.verify(drive, id).await;
         }
-        verified.map_err(|answer| match self.is_unreadable(drive, &answer) {
-            true => Miss::Damaged,
-            false => miss_of(&answer),
+        verified.map_err(|answer| {
+            if self.is_unreadable(drive, &answer) { Miss::Damaged } else { miss_of(&answer) }
         })?;
         let trailer = store.trailer(drive, id).await.map_err(|a| miss_of(&a))?;
         let is_right = trailer.shard_len == expected

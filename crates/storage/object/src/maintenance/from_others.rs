@@ -93,12 +93,13 @@ impl Engine {
     ) -> Result<(), Error> {
         let shards: Vec<u8> = repairs.iter().map(|repair| repair.shard).collect();
         let n_stripes = target.stripes.layout.n_stripes();
-        let make = async |stripe| match stripe < n_stripes {
-            true => {
+        let make = async |stripe| {
+            if stripe < n_stripes {
                 let made = self.make_stripe(target, trailer, stripe, &shards);
                 made.await.map(Some)
+            } else {
+                Ok(None)
             }
-            false => Ok(None),
         };
         let mut made = make(0).await?;
         while let Some(stripe) = made {

@@ -130,9 +130,6 @@ impl Busy {
     }
 
     fn elapsed(&self) -> Duration {
-        match self.is_waiting.load(Ordering::Acquire) {
-            true => self.watch.elapsed(),
-            false => Duration::ZERO,
-        }
+        if self.is_waiting.load(Ordering::Acquire) { self.watch.elapsed() } else { Duration::ZERO }
     }
 }

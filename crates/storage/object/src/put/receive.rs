@@ -202,9 +202,10 @@ impl Engine {
         let written = writer.finish().await?;
         self.learn_of_drives(&group, &written.flushed, began);
         self.await_quorum(&group, &written.flushed).await?;
-        let flushed = match Mutant::ClaimedShards.is_on() {
-            true => all_bits(group.geometry),
-            false => written.flushed.bits,
+        let flushed = if Mutant::ClaimedShards.is_on() {
+            all_bits(group.geometry)
+        } else {
+            written.flushed.bits
         };
         let stripes = Stripes {
             write,

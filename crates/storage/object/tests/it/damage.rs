@@ -84,9 +84,10 @@ async fn more_than_m_losses_are_an_error_and_the_right_one() {
         };
         // Silence is not loss: the drives may come back.
         let silent = matches!(fault, ReadFault::Unknown | ReadFault::Failed);
-        let expected = match silent {
-            true => lakeport_types::ErrorClass::Unavailable,
-            false => lakeport_types::ErrorClass::Corruption,
+        let expected = if silent {
+            lakeport_types::ErrorClass::Unavailable
+        } else {
+            lakeport_types::ErrorClass::Corruption
         };
         assert_eq!(error.class(), expected, "{fault:?}: {error}");
     }

@@ -153,9 +153,10 @@ async fn a_silent_drive_has_nobody_else_asked_again() {
     world.shards.reset_counters();
     let found = findings(&world, write, Depth::Verify).await;
     for (drive, found) in world.drives.iter().zip(found) {
-        let expected = match *drive == world.drives[1] {
-            true => (ShardFinding::Unknown, 0),
-            false => (ShardFinding::Good, 1),
+        let expected = if *drive == world.drives[1] {
+            (ShardFinding::Unknown, 0)
+        } else {
+            (ShardFinding::Good, 1)
         };
         assert_eq!((found, world.shards.counters(*drive).trailers), expected);
     }

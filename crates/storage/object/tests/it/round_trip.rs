@@ -11,9 +11,10 @@ const MIB: usize = 1024 * 1024;
 async fn check(world: &World, len: usize, piece: usize, announced: bool) {
     let bytes = pattern(len as u64 + 1, len);
     let name = format!("{len}/{piece}/{announced}");
-    let committed = match announced {
-        true => world.put(&name, &bytes).await,
-        false => world.put_stream(&name, in_pieces(&bytes, piece)).await,
+    let committed = if announced {
+        world.put(&name, &bytes).await
+    } else {
+        world.put_stream(&name, in_pieces(&bytes, piece)).await
     };
     let committed = committed.unwrap();
     assert_eq!(committed.size, len as u64, "{name}");

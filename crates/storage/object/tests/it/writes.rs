@@ -333,9 +333,10 @@ async fn an_unknown_outcome_is_told_and_deletes_nothing() {
             let error = world.put("o", &bytes).await.unwrap_err();
             assert_eq!(error.class(), ErrorClass::OutcomeUnknown, "{error}");
             world.settle().await;
-            match is_there {
-                true => assert!(world.get("o").await.unwrap() == bytes),
-                false => assert!(matches!(world.get("o").await, Err(Error::NoSuchKey { .. }))),
+            if is_there {
+                assert!(world.get("o").await.unwrap() == bytes)
+            } else {
+                assert!(matches!(world.get("o").await, Err(Error::NoSuchKey { .. })))
             }
             // What was lost is found as orphans, and only that.
             world.collect_garbage().await;

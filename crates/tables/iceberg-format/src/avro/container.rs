@@ -159,9 +159,10 @@ fn read_sized(input: &mut impl Read, max: usize) -> Result<Vec<u8>, FileError> {
     }
     let mut bytes = Vec::new();
     input.take(len as u64).read_to_end(&mut bytes)?;
-    match bytes.len() == len {
-        true => Ok(bytes),
-        false => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
+    if bytes.len() == len {
+        Ok(bytes)
+    } else {
+        Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into())
     }
 }
 

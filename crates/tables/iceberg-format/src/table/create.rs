@@ -146,16 +146,18 @@ impl TableMetadata {
     pub(crate) fn check_versions(&self) -> Result<(), Error> {
         let columns = ColumnIndex::new(self.current_schema());
         for spec in &self.specs {
-            let checked = match spec.id() == self.default_spec_id {
-                true => spec.check(&columns),
-                false => spec.check_historical(&columns),
+            let checked = if spec.id() == self.default_spec_id {
+                spec.check(&columns)
+            } else {
+                spec.check_historical(&columns)
             };
             checked.map_err(|reason| Error::invalid("partition-spec", reason))?;
         }
         for order in &self.sort_orders {
-            let checked = match order.id() == self.default_sort_order_id {
-                true => order.check(&columns),
-                false => order.check_historical(&columns),
+            let checked = if order.id() == self.default_sort_order_id {
+                order.check(&columns)
+            } else {
+                order.check_historical(&columns)
             };
             checked.map_err(|reason| Error::invalid("sort-order", reason))?;
         }

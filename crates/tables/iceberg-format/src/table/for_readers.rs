@@ -12,9 +12,10 @@ impl TableMetadata {
     /// Never write the result as the table's metadata.
     #[must_use]
     pub fn for_readers(&self, history: bool) -> Self {
-        let kept = match history {
-            true => self.snapshots_of_main(),
-            false => self.current_snapshot_id().into_iter().collect(),
+        let kept = if history {
+            self.snapshots_of_main()
+        } else {
+            self.current_snapshot_id().into_iter().collect()
         };
         let mut table = self.clone();
         table.snapshots.retain(|s| kept.contains(&s.id));

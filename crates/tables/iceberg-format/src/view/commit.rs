@@ -25,9 +25,10 @@ pub fn commit_view(
         same_uuid("view UUID", *uuid, current.uuid)?;
     }
     let view = updated(current, updates, now)?;
-    Ok(match view == *current {
-        true => CommittedView::Unchanged,
-        false => CommittedView::Changed(Box::new(view)),
+    Ok(if view == *current {
+        CommittedView::Unchanged
+    } else {
+        CommittedView::Changed(Box::new(view))
     })
 }
 

@@ -58,9 +58,10 @@ impl<'a> Draft<'a> {
     }
 
     fn assign_uuid(&self, uuid: Uuid) -> Result<(), Error> {
-        match uuid == self.view.uuid {
-            true => Ok(()),
-            false => refused("assign-uuid", "the UUID of a view can't be changed"),
+        if uuid == self.view.uuid {
+            Ok(())
+        } else {
+            refused("assign-uuid", "the UUID of a view can't be changed")
         }
     }
 

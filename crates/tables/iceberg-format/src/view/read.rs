@@ -134,9 +134,10 @@ pub(super) fn check_queries(version: &Object) -> Result<(), Error> {
         Ok(is_sql)
     };
     let found = version.list(NAME, VERSIONS_MAX, is_query)?;
-    match found.contains(&true) {
-        true => Ok(()),
-        false => Err(Error::invalid(NAME, "a view needs a query: one of type \"sql\"")),
+    if found.contains(&true) {
+        Ok(())
+    } else {
+        Err(Error::invalid(NAME, "a view needs a query: one of type \"sql\""))
     }
 }
 

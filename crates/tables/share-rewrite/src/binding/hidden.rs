@@ -119,9 +119,10 @@ impl Hidden {
         for (name, path) in plan.projection.hidden.iter().filter(|(name, _)| is_checked(name)) {
             let bound = self.columns.get(name);
             let bound = set_of(bound.ok_or_else(|| format!("column '{name}' is not bound"))?);
-            let is_in_place = path.as_ref().is_some_and(|path| match bound.is_empty() {
-                true => plan.iceberg.is_none() && !plan.is_mapped,
-                false => {
+            let is_in_place = path.as_ref().is_some_and(|path| {
+                if bound.is_empty() {
+                    plan.iceberg.is_none() && !plan.is_mapped
+                } else {
                     bound.is_subset(&set_of(&identities(&leaves, path)))
                         || (bound.len() == 1
                             && leaves

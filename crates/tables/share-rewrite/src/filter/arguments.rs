@@ -148,9 +148,10 @@ impl Arguments {
             }
             Predicate::In(column, literals) => {
                 for literal in std::mem::take(literals) {
-                    match is_parameter(&literal) {
-                        true => literals.extend(values_of(column, &literal)?),
-                        false => literals.push(literal),
+                    if is_parameter(&literal) {
+                        literals.extend(values_of(column, &literal)?)
+                    } else {
+                        literals.push(literal)
                     }
                 }
             }

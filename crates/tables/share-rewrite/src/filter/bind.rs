@@ -61,10 +61,7 @@ pub(super) fn bind(predicate: &Predicate, fields: &[Field]) -> Result<Expr, Stri
             }
             literals.sort_by(|a, b| a.cell().order(b.cell()).unwrap_or(Ordering::Equal));
             let list = Expr::In(path, literals);
-            match has_null {
-                true => Expr::Or(vec![list, Expr::Constant(None)]),
-                false => list,
-            }
+            if has_null { Expr::Or(vec![list, Expr::Constant(None)]) } else { list }
         }
         Predicate::Like(column, pattern) => {
             let (path, field) = resolve(column, fields)?;

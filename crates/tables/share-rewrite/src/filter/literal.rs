@@ -182,9 +182,10 @@ fn scaled(text: &str, scale: i8) -> Option<Literal> {
     };
     let shift = i64::from(scale) - i64::from(written_scale);
     let factor = 10_i128.checked_pow(shift.unsigned_abs().try_into().ok()?)?;
-    let (value, has_remainder) = match shift >= 0 {
-        true => (digits.checked_mul(factor)?, false),
-        false => (digits.div_euclid(factor), digits % factor != 0),
+    let (value, has_remainder) = if shift >= 0 {
+        (digits.checked_mul(factor)?, false)
+    } else {
+        (digits.div_euclid(factor), digits % factor != 0)
     };
     Some(Literal { value: Value::Whole(value), has_remainder })
 }

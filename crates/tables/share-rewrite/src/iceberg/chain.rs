@@ -632,11 +632,12 @@ impl SnapshotChain {
                 };
             }
         }
-        let operation = match removing.is_empty() {
-            false if removing.is_disjoint(&adding) => "delete",
-            false => "overwrite",
-            true if (with_changes.len() as u64) < self.head.0 - last => "replace",
-            true => "",
+        let operation = if removing.is_empty() {
+            if (with_changes.len() as u64) < self.head.0 - last { "replace" } else { "" }
+        } else if removing.is_disjoint(&adding) {
+            "delete"
+        } else {
+            "overwrite"
         };
         Ok(Some(Step { adds_rows: !adding.is_subset(&removing), operation }))
     }

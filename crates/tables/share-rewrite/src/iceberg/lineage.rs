@@ -157,9 +157,10 @@ impl Lineage {
 
     /// Where a new chain begins. A share that holds commits back shows none from before the first load.
     fn start(&self, chain: &SnapshotChain) -> usize {
-        match chain.table.has_all_versions() {
-            true => self.first_live(),
-            false => self.ancestors.len().saturating_sub(1),
+        if chain.table.has_all_versions() {
+            self.first_live()
+        } else {
+            self.ancestors.len().saturating_sub(1)
         }
     }
 

@@ -38,10 +38,11 @@ fn first_intact_after(links: &[ChainLink], time: TimestampMs) -> u64 {
 /// How many generated links are dropped when a file is lost that may have been deleted before this grant.
 /// No promise retains files while a grant is revoked.
 pub(crate) fn n_links_before_grant(links: &[ChainLink], granted: TimestampMs) -> usize {
-    match links.first().is_some_and(|first| first.snapshot_id.is_none()) {
-        true => n_lost_links(links, first_intact_after(links, granted)),
+    if links.first().is_some_and(|first| first.snapshot_id.is_none()) {
+        n_lost_links(links, first_intact_after(links, granted))
+    } else {
         // A load drops the links to the table's own snapshots once their manifest lists are gone.
-        false => 0,
+        0
     }
 }
 
@@ -184,9 +185,10 @@ impl Rewriter {
         let mut end = versions.len();
         let mut next = 0;
         while n_lost < end {
-            match self.loses_files(table, versions[next], bucket, &mut objects).await? {
-                true => n_lost = next + 1,
-                false => end = next,
+            if self.loses_files(table, versions[next], bucket, &mut objects).await? {
+                n_lost = next + 1;
+            } else {
+                end = next;
             }
             next = n_lost.midpoint(end);
         }

@@ -84,12 +84,11 @@ impl Rewriter {
             .max(view.settings_revision())
             .max(view.counters().last_drop_revision);
         let is_swept = last.swept.is_some_and(|(at, old)| old == revision && at.elapsed() < every);
-        let buckets: Vec<String> = match is_swept {
-            true => self.locations(&view)?.buckets.keys().cloned().collect(),
-            false => {
-                last.kept.clear();
-                view.buckets("", None, usize::MAX)?.into_iter().map(|bucket| bucket.name).collect()
-            }
+        let buckets: Vec<String> = if is_swept {
+            self.locations(&view)?.buckets.keys().cloned().collect()
+        } else {
+            last.kept.clear();
+            view.buckets("", None, usize::MAX)?.into_iter().map(|bucket| bucket.name).collect()
         };
         let promises = view.history_revision();
         let mut result = Ok(());

@@ -91,9 +91,10 @@ impl Restriction {
     }
 
     fn shared_columns(&self, table: &Table) -> Vec<usize> {
-        match self.columns.is_empty() {
-            true => (0..table.columns.len()).collect(),
-            false => self.columns.clone(),
+        if self.columns.is_empty() {
+            (0..table.columns.len()).collect()
+        } else {
+            self.columns.clone()
         }
     }
 

@@ -101,9 +101,10 @@ impl Filter {
     }
 
     fn operand(&self, dice: &Dice, precedence: u8) -> String {
-        match self.precedence < precedence || dice.one_in(5) {
-            true => format!("({})", self.sql),
-            false => self.sql.clone(),
+        if self.precedence < precedence || dice.one_in(5) {
+            format!("({})", self.sql)
+        } else {
+            self.sql.clone()
         }
     }
 

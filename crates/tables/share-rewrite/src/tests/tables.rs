@@ -165,12 +165,13 @@ impl Column {
             }
         };
         let field = Field::new(self.name_for(side), kind, true);
-        match self.name == self.physical {
-            true => field,
-            false => field.with_metadata(std::collections::HashMap::from([(
+        if self.name == self.physical {
+            field
+        } else {
+            field.with_metadata(std::collections::HashMap::from([(
                 PARQUET_FIELD_ID_META_KEY.to_owned(),
                 self.id.to_string(),
-            )])),
+            )]))
         }
     }
 
@@ -185,11 +186,10 @@ impl Column {
             Shape::Map(value) => json!({"type": "map", "keyType": "string",
                 "valueType": value.to_delta()["type"], "valueContainsNull": true}),
         };
-        let metadata = match self.name == self.physical {
-            true => json!({}),
-            false => {
-                json!({"delta.columnMapping.id": self.id, "delta.columnMapping.physicalName": self.physical})
-            }
+        let metadata = if self.name == self.physical {
+            json!({})
+        } else {
+            json!({"delta.columnMapping.id": self.id, "delta.columnMapping.physicalName": self.physical})
         };
         json!({"name": self.name, "type": kind, "nullable": true, "metadata": metadata})
     }

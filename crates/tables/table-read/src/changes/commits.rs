@@ -193,9 +193,10 @@ impl Look {
     fn missing(&self, version: u64, next: u64) -> Error {
         // Retained commits are not released in their order.
         let first = &self.found.first;
-        match version == first.version || first.table.log_view != ReadView::Live {
-            true => Error::CleanedUp { version, earliest: next },
-            false => Error::InvalidLog { what: format!("version {version} is missing") },
+        if version == first.version || first.table.log_view != ReadView::Live {
+            Error::CleanedUp { version, earliest: next }
+        } else {
+            Error::InvalidLog { what: format!("version {version} is missing") }
         }
     }
 

@@ -171,10 +171,12 @@ impl<'a> CatalogTable<'a> {
     #[must_use]
     pub fn for_view(mut self, options: &TableOptions) -> Self {
         self.has_column_list = !options.columns.is_empty();
-        self.used = match needs_view(options) {
-            true if rewrites_files(options) => IcebergUse::Rewritten,
-            true => IcebergUse::Filtered,
-            false => IcebergUse::Readable,
+        self.used = if !needs_view(options) {
+            IcebergUse::Readable
+        } else if rewrites_files(options) {
+            IcebergUse::Rewritten
+        } else {
+            IcebergUse::Filtered
         };
         self
     }

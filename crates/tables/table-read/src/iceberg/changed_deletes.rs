@@ -118,9 +118,10 @@ impl ChangedDeletes {
                 let wider = in_partition.into_iter().flatten().chain(&self.everywhere);
                 let wider = wider.filter(|(_, deletes)| {
                     // Positions also apply to the files of their own commit.
-                    let is_later = match deletes.columns.is_empty() {
-                        true => deletes.sequence_number >= entry.sequence_number,
-                        false => deletes.sequence_number > entry.sequence_number,
+                    let is_later = if deletes.columns.is_empty() {
+                        deletes.sequence_number >= entry.sequence_number
+                    } else {
+                        deletes.sequence_number > entry.sequence_number
                     };
                     is_later && deletes.may_match(file, columns)
                 });

@@ -303,9 +303,10 @@ fn choose_schema<'a>(
         columns.iter().flatten().map(|column| column.id).collect()
     };
     // A schema with none of their columns would read the rows as nulls.
-    let candidates = match own.is_some_and(|own| ids(own).is_disjoint(&ids(latest))) {
-        true => [own, Some(latest)],
-        false => [Some(latest), own],
+    let candidates = if own.is_some_and(|own| ids(own).is_disjoint(&ids(latest))) {
+        [own, Some(latest)]
+    } else {
+        [Some(latest), own]
     };
     candidates.into_iter().flatten().find(reads_all).ok_or_else(|| {
         let is_break = |pair: &&[(u64, i32)]| !can_read(pair[1].1, pair[0].1);

@@ -240,9 +240,10 @@ impl DeleteIndex {
     /// All equality deletes for the same files as this one that compare the same columns, older ones
     /// too.
     pub(crate) fn siblings(&self, file: &DeleteFile) -> Vec<Arc<DeleteFile>> {
-        let all = match file.is_global {
-            true => Some(&self.everywhere),
-            false => self.by_partition.get(&file.scope).map(|group| &group.equalities),
+        let all = if file.is_global {
+            Some(&self.everywhere)
+        } else {
+            self.by_partition.get(&file.scope).map(|group| &group.equalities)
         };
         let is_same = |f: &&Arc<DeleteFile>| f.columns == file.columns;
         all.into_iter().flatten().filter(is_same).cloned().collect()

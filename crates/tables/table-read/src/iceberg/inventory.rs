@@ -148,9 +148,10 @@ impl Inventory {
             return Ok(());
         }
         self.groups.insert(key, group);
-        match self.memory() > GROUP_BYTES_MAX {
-            true => Err(remedies.rewrite("its data files have too many different schemas")),
-            false => Ok(()),
+        if self.memory() > GROUP_BYTES_MAX {
+            Err(remedies.rewrite("its data files have too many different schemas"))
+        } else {
+            Ok(())
         }
     }
 
@@ -349,9 +350,10 @@ impl Reader<'_> {
         let group = FileGroup {
             spec_id,
             partition: partition.collect(),
-            measured: match schema.lacks_ids {
-                true => entry.measured.into_iter().collect(),
-                false => BTreeSet::new(),
+            measured: if schema.lacks_ids {
+                entry.measured.into_iter().collect()
+            } else {
+                BTreeSet::new()
             },
             example: entry.uri,
             schema,

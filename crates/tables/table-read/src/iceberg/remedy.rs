@@ -19,14 +19,13 @@ impl Remedies {
         let command = format!("`lakeport table maintenance run {table} --rewrite-all`");
         let advice = Code::RewriteNeeded.advice();
         let by_option = format!("or share the table {advice}, which serves rewritten copies");
-        match self.is_past {
-            false => {
-                format!("{problem}; rewrite the table's data files with {command}, {by_option}")
-            }
-            true => format!(
+        if self.is_past {
+            format!(
                 "{problem}; the files of a past version can't be changed, so read the latest one, \
                  which {command} makes readable, {by_option}"
-            ),
+            )
+        } else {
+            format!("{problem}; rewrite the table's data files with {command}, {by_option}")
         }
     }
 

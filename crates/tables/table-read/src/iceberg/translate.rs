@@ -321,9 +321,10 @@ fn delta_type(kind: SimpleType) -> Option<String> {
 
 /// The name in Delta of a variant, a geometry or a geography.
 pub(super) fn newer_type(name: &str) -> Option<String> {
-    match name.eq_ignore_ascii_case("variant") {
-        true => Some("variant".to_owned()),
-        false => GeoType::parse(name).map(GeoType::delta_name),
+    if name.eq_ignore_ascii_case("variant") {
+        Some("variant".to_owned())
+    } else {
+        GeoType::parse(name).map(GeoType::delta_name)
     }
 }
 

@@ -55,9 +55,10 @@ impl<'a> Builder<'a> {
         next.hashes.push(path_hash(&decoded_path(row)));
         next.totals.add_file(row);
         next.has_vectors |= row.deletion_vector().is_some();
-        match next.hashes.len() >= CHUNK_FILES || next.records.len() >= CHUNK_BYTES {
-            true => self.close_chunk(),
-            false => Some(()),
+        if next.hashes.len() >= CHUNK_FILES || next.records.len() >= CHUNK_BYTES {
+            self.close_chunk()
+        } else {
+            Some(())
         }
     }
 

@@ -74,9 +74,10 @@ impl Chunk {
 
     /// Whether it may have a file with one of these sorted hashes.
     pub(super) fn may_have(&self, hashes: &[u32]) -> bool {
-        let (few, many) = match hashes.len() < self.hashes.len() {
-            true => (hashes, &*self.hashes),
-            false => (&*self.hashes, hashes),
+        let (few, many) = if hashes.len() < self.hashes.len() {
+            (hashes, &*self.hashes)
+        } else {
+            (&*self.hashes, hashes)
         };
         few.iter().any(|hash| many.binary_search(hash).is_ok())
     }

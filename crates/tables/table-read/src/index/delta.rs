@@ -127,9 +127,10 @@ fn apply(indexes: &FileIndexes, old: &FileIndex, commits: &[Commit]) -> Option<F
     let mut hashes: Vec<u32> = named.paths.iter().map(|path| path_hash(path)).collect();
     hashes.sort_unstable();
     for part in &old.parts {
-        builder.push_part(match part.chunk.may_have(&hashes) {
-            true => named.remove_from(part)?,
-            false => part.clone(),
+        builder.push_part(if part.chunk.may_have(&hashes) {
+            named.remove_from(part)?
+        } else {
+            part.clone()
         })?;
     }
     let mut unmatched = named.files.values();

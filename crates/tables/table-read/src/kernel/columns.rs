@@ -234,10 +234,7 @@ impl<'a> FileRow<'a> {
     /// When it was made, or removed where that is what a commit did with it, in milliseconds since the epoch; 0 when
     /// the log does not say.
     pub fn modification_time(&self) -> i64 {
-        match self.batch.modified.is_valid(self.row) {
-            true => self.batch.modified.value(self.row),
-            false => 0,
-        }
+        if self.batch.modified.is_valid(self.row) { self.batch.modified.value(self.row) } else { 0 }
     }
 
     /// Statistics, as JSON. Keys are physical names.

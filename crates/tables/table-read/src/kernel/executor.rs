@@ -32,10 +32,11 @@ impl Executor {
             let outcome = AssertUnwindSafe(task).catch_unwind().await;
             let _ = running.send(outcome);
         });
-        let outcome = match Handle::try_current().is_ok() {
+        let outcome = if Handle::try_current().is_ok() {
             // The other tasks of this thread go to others meanwhile.
-            true => tokio::task::block_in_place(|| ended.recv()),
-            false => ended.recv(),
+            tokio::task::block_in_place(|| ended.recv())
+        } else {
+            ended.recv()
         };
         match outcome {
             Ok(Ok(())) => {}

@@ -75,9 +75,12 @@ impl FileShape {
         let options = CastOptions { safe: false, ..CastOptions::default() };
         let columns = batch.columns().iter().zip(self.arrow.fields());
         let columns: Result<Vec<ArrayRef>, ArrowError> = columns
-            .map(|(column, field)| match column.data_type() == field.data_type() {
-                true => Ok(Arc::clone(column)),
-                false => cast_with_options(column, field.data_type(), &options),
+            .map(|(column, field)| {
+                if column.data_type() == field.data_type() {
+                    Ok(Arc::clone(column))
+                } else {
+                    cast_with_options(column, field.data_type(), &options)
+                }
             })
             .collect();
         RecordBatch::try_new(Arc::clone(&self.arrow), columns?)

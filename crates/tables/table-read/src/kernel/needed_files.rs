@@ -86,9 +86,10 @@ impl NeededFiles {
 
     /// The same for an object of any bucket, since a shallow clone can have files in others.
     pub fn contains_in(&self, bucket: &str, key: &str) -> bool {
-        match bucket == self.table.bucket {
-            true => self.contains(key),
-            false => self.keys.binary_search(&self.hasher.hash_one((bucket, key))).is_ok(),
+        if bucket == self.table.bucket {
+            self.contains(key)
+        } else {
+            self.keys.binary_search(&self.hasher.hash_one((bucket, key))).is_ok()
         }
     }
 

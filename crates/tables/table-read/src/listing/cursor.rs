@@ -46,10 +46,7 @@ impl TableReader {
             let listing = self.listing(id, subject, from.block(), client).await?;
             Ok(ListingCursor {
                 reader: Arc::clone(self),
-                next_state: match from == Position::default() {
-                    true => 0,
-                    false => listing.states.len(),
-                },
+                next_state: if from == Position::default() { 0 } else { listing.states.len() },
                 next_block: from.block(),
                 client,
                 listing,

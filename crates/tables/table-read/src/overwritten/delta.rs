@@ -67,9 +67,10 @@ impl TableReader {
                 found
             };
             let _permit = self.scan_limits.take(client).await?;
-            match self.pool.run(COMMITS_DEADLINE, scan).await? {
-                true => Err(Error::FilesOverwritten { version }),
-                false => Ok(()),
+            if self.pool.run(COMMITS_DEADLINE, scan).await? {
+                Err(Error::FilesOverwritten { version })
+            } else {
+                Ok(())
             }
         })
     }

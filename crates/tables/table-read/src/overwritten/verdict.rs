@@ -47,11 +47,13 @@ impl WriteOrder<'_> {
             return Verdict::Overwritten;
         };
         let order_suffices = self.is_trusted && (self.is_exact || !file.has_unique_name);
-        match is_earlier(&contents[original]) {
-            _ if former.get(original).is_some_and(differs) => Verdict::Overwritten,
-            true if self.is_exact => Verdict::Unchanged,
-            false if order_suffices => Verdict::Overwritten,
-            _ => Verdict::Unknown,
+        let is_in_order = is_earlier(&contents[original]);
+        if former.get(original).is_some_and(differs) || (!is_in_order && order_suffices) {
+            Verdict::Overwritten
+        } else if is_in_order && self.is_exact {
+            Verdict::Unchanged
+        } else {
+            Verdict::Unknown
         }
     }
 }

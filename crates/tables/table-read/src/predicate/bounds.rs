@@ -79,9 +79,10 @@ impl PrunedColumn {
     }
 
     pub(super) fn values(&self, file: &FileFacts<'_, '_>) -> Values {
-        match self.is_partition {
-            true => self.of_partition(file.row),
-            false => self.of_stats(file.stats.as_ref()),
+        if self.is_partition {
+            self.of_partition(file.row)
+        } else {
+            self.of_stats(file.stats.as_ref())
         }
     }
 

@@ -99,12 +99,13 @@ impl ColumnBounds {
     pub(super) fn compare(&self, comparison: Comparison, literal: &LiteralRange) -> Vec<MayBe> {
         let high = self.sorted.rank(&literal.high);
         let low = self.sorted.rank(&literal.low);
-        let test = |file: &FileBounds| match file.may_be_value {
-            true => {
+        let test = |file: &FileBounds| {
+            if file.may_be_value {
                 let bounds = (order_of(file.min, high), order_of(file.max, low));
                 verdict(bounds, file.may_be_nan, comparison)
+            } else {
+                MayBe::NULL
             }
-            false => MayBe::NULL,
         };
         self.files.iter().map(test).collect()
     }
@@ -170,9 +171,10 @@ impl Sorted {
             let mut high = self.len();
             while low < high {
                 let middle = low.midpoint(high);
-                match is_before(self.compare(middle, literal)?) {
-                    true => low = middle + 1,
-                    false => high = middle,
+                if is_before(self.compare(middle, literal)?) {
+                    low = middle + 1;
+                } else {
+                    high = middle;
                 }
             }
             Some(low)

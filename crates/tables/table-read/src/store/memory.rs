@@ -143,9 +143,10 @@ impl TableStore for MemoryTableStore {
         let objects = self.objects.lock();
         let bucket = request.bucket.to_owned();
         let after = request.after.max(request.prefix).to_owned();
-        let from = match request.after < request.prefix {
-            true => Bound::Included((bucket, after)),
-            false => Bound::Excluded((bucket, after)),
+        let from = if request.after < request.prefix {
+            Bound::Included((bucket, after))
+        } else {
+            Bound::Excluded((bucket, after))
         };
         let mut page = ListPage::default();
         if let Some(folder) = log_folder(request.prefix) {

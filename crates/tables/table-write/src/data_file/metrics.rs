@@ -102,9 +102,10 @@ pub(super) fn of_iceberg(
     let mut specs = Vec::with_capacity(primitives.len());
     for (rank, (column, kind)) in primitives.into_iter().enumerate() {
         let names = property_names(columns, column).to_vec();
-        let inferred = match rank < n_inferred.unwrap_or(ICEBERG_DEFAULT.1) {
-            true => ICEBERG_DEFAULT.0,
-            false => Mode::None,
+        let inferred = if rank < n_inferred.unwrap_or(ICEBERG_DEFAULT.1) {
+            ICEBERG_DEFAULT.0
+        } else {
+            Mode::None
         };
         let own = properties.of_column("write.metadata.metrics.column.", &names);
         let mode = match (own, default.unwrap_or(inferred)) {
@@ -131,9 +132,10 @@ fn property_names(columns: &[Column<'_>], column: &Column<'_>) -> [String; 2] {
     let [full, short] = property_names(columns, parent);
     let is_omitted =
         parent.kind != ColumnType::Struct && column.kind == ColumnType::Struct && name != "key";
-    match is_omitted {
-        true => [format!("{full}.{name}"), short],
-        false => [format!("{full}.{name}"), format!("{short}.{name}")],
+    if is_omitted {
+        [format!("{full}.{name}"), short]
+    } else {
+        [format!("{full}.{name}"), format!("{short}.{name}")]
     }
 }
 

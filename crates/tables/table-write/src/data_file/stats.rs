@@ -156,9 +156,10 @@ fn n_nulls(chunk: &ColumnChunkMetaData) -> Option<i64> {
 }
 
 fn n_nans(chunk: &ColumnChunkMetaData) -> Option<i64> {
-    match n_nulls(chunk) == Some(chunk.num_values()) {
-        true => Some(0),
-        false => chunk.statistics()?.nan_count_opt()?.try_into().ok(),
+    if n_nulls(chunk) == Some(chunk.num_values()) {
+        Some(0)
+    } else {
+        chunk.statistics()?.nan_count_opt()?.try_into().ok()
     }
 }
 

@@ -57,9 +57,10 @@ impl AddedManifests {
     pub(super) fn add(&mut self, file: &NewDataFile, partition: &[u8]) -> Result<(), Error> {
         let mut writer = self.open.take().map_or_else(|| self.table.manifest(self.sync), Ok)?;
         writer.add(file, partition, None);
-        match writer.len() >= MANIFEST_BYTES {
-            true => self.done.push(writer.finish(String::new(), SEQUENCE_NUMBER)),
-            false => self.open = Some(writer),
+        if writer.len() >= MANIFEST_BYTES {
+            self.done.push(writer.finish(String::new(), SEQUENCE_NUMBER))
+        } else {
+            self.open = Some(writer);
         }
         Ok(())
     }

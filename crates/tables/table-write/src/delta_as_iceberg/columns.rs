@@ -38,9 +38,10 @@ impl IdAssigner {
     /// All fields of a struct get their ids before the fields that are nested in them.
     fn fields(&mut self, fields: &mut [Field]) -> Result<(), Error> {
         for field in &mut *fields {
-            field.id = Some(match self.is_mapped {
-                true => field.mapping_id().filter(|id| *id > 0).ok_or_else(no_ids)?,
-                false => self.next_id()?,
+            field.id = Some(if self.is_mapped {
+                field.mapping_id().filter(|id| *id > 0).ok_or_else(no_ids)?
+            } else {
+                self.next_id()?
             });
         }
         for field in fields {

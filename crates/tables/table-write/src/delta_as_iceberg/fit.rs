@@ -252,10 +252,13 @@ fn stored(kind: SimpleType, field: &Type) -> Result<Stored, &'static str> {
             SimpleType::Timestamp | SimpleType::TimestampTz,
             Physical::INT64,
             ConvertedType::TIMESTAMP_MICROS,
-        ) => match is_local(field) == (kind == SimpleType::Timestamp) {
-            true => Stored::Same,
-            false => Stored::VagueTime,
-        },
+        ) => {
+            if is_local(field) == (kind == SimpleType::Timestamp) {
+                Stored::Same
+            } else {
+                Stored::VagueTime
+            }
+        }
         // Spark's default.
         (SimpleType::TimestampTz, Physical::INT96, _) => Stored::VagueTime,
         // Spark's vectorized reader takes the length from the schema, and there it has none.

@@ -126,11 +126,12 @@ impl HiddenColumns {
         if self.paths.insert(path) {
             self.n_bytes += n_bytes;
         }
-        match self.n_bytes > PATH_BYTES_MAX {
-            true => Err(unsupported(
+        if self.n_bytes > PATH_BYTES_MAX {
+            Err(unsupported(
                 "its files have too many columns that are not in its schema".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -90,9 +90,10 @@ impl<'a> Manifests<'a> {
     /// Takes over a file of an earlier version.
     pub(super) fn keep(&mut self, entry: &Entry<'_>, is_vague: bool) -> Result<(), Error> {
         self.count(entry.file.n_records, entry.file.size, is_vague);
-        match self.table.adds_all {
-            true => self.write_with(is_vague, |writer| writer.add_again(entry)),
-            false => self.write_with(is_vague, |writer| writer.keep(entry)),
+        if self.table.adds_all {
+            self.write_with(is_vague, |writer| writer.add_again(entry))
+        } else {
+            self.write_with(is_vague, |writer| writer.keep(entry))
         }
     }
 

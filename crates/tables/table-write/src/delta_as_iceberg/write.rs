@@ -49,9 +49,10 @@ pub(super) fn show(
     if let Some(earlier) = options.earlier.as_deref().filter(|_| !walk.kept.is_empty()) {
         see_earlier(files, earlier, |entry, is_vague| {
             let file = &entry.file;
-            match walk.kept.remove(&hash(file.path, file.size)) {
-                true => walk.manifests.keep(entry, is_vague),
-                false => Ok(()),
+            if walk.kept.remove(&hash(file.path, file.size)) {
+                walk.manifests.keep(entry, is_vague)
+            } else {
+                Ok(())
             }
         })?;
     }

@@ -67,10 +67,11 @@ pub(super) fn check_sweepable(snapshot: &TableSnapshot) -> Result<(), Maintenanc
 
 fn check_version(snapshot: &TableSnapshot) -> Result<(), MaintenanceError> {
     let version = snapshot.protocol.min_writer_version;
-    match version <= WRITER_VERSION_MAX {
-        true => Ok(()),
-        false => Err(MaintenanceError::refused(format!(
+    if version <= WRITER_VERSION_MAX {
+        Ok(())
+    } else {
+        Err(MaintenanceError::refused(format!(
             "the table requires writer version {version}, which is not supported"
-        ))),
+        )))
     }
 }

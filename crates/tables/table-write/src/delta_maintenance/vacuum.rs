@@ -217,13 +217,12 @@ impl DeltaMaintenance {
         seen: impl Fn(u64),
     ) -> Result<(u64, u64), MaintenanceError> {
         let latest = self.reader.open(&self.table, At::Latest).await?;
-        let needed = match latest.version == garbage.version {
-            true => Needed::default(),
+        let needed = if latest.version == garbage.version {
+            Needed::default()
+        } else {
             // What is gone was found out before.
-            false => {
-                let cutoff_ms = garbage.cutoff_ms;
-                self.needed(&latest, cutoff_ms, cutoff_ms).await?
-            }
+            let cutoff_ms = garbage.cutoff_ms;
+            self.needed(&latest, cutoff_ms, cutoff_ms).await?
         };
         let mut n_files = 0;
         let mut bytes = 0;

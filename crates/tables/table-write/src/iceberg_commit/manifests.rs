@@ -298,9 +298,10 @@ impl SnapshotBuilder {
     }
 
     fn put_back(&mut self, kind: &Kind, open: OpenManifest) {
-        match open.writer.len() < MANIFEST_BYTES {
-            true => drop(self.open.insert(kind.clone(), open)),
-            false => self.close(kind, open),
+        if open.writer.len() < MANIFEST_BYTES {
+            drop(self.open.insert(kind.clone(), open))
+        } else {
+            self.close(kind, open)
         }
     }
 

@@ -118,9 +118,10 @@ impl<'a> Inputs<'a> {
     /// unchanged.
     pub(super) fn open(&self, at: usize) -> Result<Input<'_>, Error> {
         let file = &self.survey.files[at];
-        let windows = match file.size <= WHOLE_BYTES {
-            true => Windows { bytes: file.size, number: 1 },
-            false => Windows::default(),
+        let windows = if file.size <= WHOLE_BYTES {
+            Windows { bytes: file.size, number: 1 }
+        } else {
+            Windows::default()
         };
         let parquet = self.files.parquet_in(&file.uri, file.size, windows)?;
         let metadata = self.with_exact_int96(&parquet, read_footer(&parquet)?)?;
@@ -139,9 +140,10 @@ impl<'a> Inputs<'a> {
     /// Reads a file's footer for its columns with their field ids; `None` if it is outdated.
     pub(super) fn complete_columns(&self, file: &SurveyedFile) -> Result<Option<Fields>, Error> {
         let metadata = read_footer(&self.files.parquet_in(&file.uri, file.size, FOOTER)?)?;
-        match self.project(file, &metadata)?.is_outdated {
-            true => Ok(None),
-            false => Ok(Some(self.identify(&metadata)?.fields)),
+        if self.project(file, &metadata)?.is_outdated {
+            Ok(None)
+        } else {
+            Ok(Some(self.identify(&metadata)?.fields))
         }
     }
 
@@ -284,9 +286,10 @@ impl<'a> Input<'a> {
     }
 
     fn for_rows(&self) -> ParquetFile {
-        match self.file.size <= WHOLE_BYTES {
-            true => self.parquet.clone(),
-            false => self.parquet.with_windows(file_windows(self.file.size, &self.metadata)),
+        if self.file.size <= WHOLE_BYTES {
+            self.parquet.clone()
+        } else {
+            self.parquet.with_windows(file_windows(self.file.size, &self.metadata))
         }
     }
 
@@ -376,12 +379,13 @@ impl InputRows<'_> {
 }
 
 pub(super) fn check_row_count(file: &SurveyedFile, n_rows: u64) -> Result<(), Error> {
-    match n_rows == file.n_records {
-        true => Ok(()),
-        false => Err(Error::invalid_metadata(format!(
+    if n_rows == file.n_records {
+        Ok(())
+    } else {
+        Err(Error::invalid_metadata(format!(
             "the row count of '{}' differs from its manifest entry",
             file.uri
-        ))),
+        )))
     }
 }
 

@@ -93,12 +93,13 @@ impl Upload {
                 () = cancel.cancelled() => false,
             }
         });
-        match sent {
-            true => Ok(()),
-            false => match self.wait_done() {
+        if sent {
+            Ok(())
+        } else {
+            match self.wait_done() {
                 Err(error) => Err(error),
                 Ok(()) => Err(given_up()),
-            },
+            }
         }
     }
 

@@ -99,12 +99,13 @@ impl Projection {
     pub(super) fn read(&self, columns: &[ArrayRef], n_rows: usize) -> Result<Vec<ArrayRef>, Error> {
         let read = |part: &Part| {
             let column = part.read(columns, n_rows)?;
-            match part.field.is_nullable() || column.null_count() == 0 {
-                true => Ok(column),
-                false => unsupported(format!(
+            if part.field.is_nullable() || column.null_count() == 0 {
+                Ok(column)
+            } else {
+                unsupported(format!(
                     "required column '{}' has nulls; make the column optional",
                     part.path
-                )),
+                ))
             }
         };
         self.parts.iter().map(read).collect()
@@ -306,14 +307,15 @@ impl Part {
     fn unfit(&self, error: &ArrowError) -> Error {
         let path = &self.path;
         let kind = self.field.data_type();
-        let what = match kind.is_nested() {
-            true => format!(
+        let what = if kind.is_nested() {
+            format!(
                 "column '{path}' does not fit the table's schema ({error}); make its fields optional, or replace \
                  the file"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "column '{path}' has a value that {kind} can't hold; widen the column's type, or replace the file"
-            ),
+            )
         };
         Error::Unsupported { what }
     }

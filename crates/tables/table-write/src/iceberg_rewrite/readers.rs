@@ -95,9 +95,10 @@ impl<'a> ParquetReader<'a> {
     /// filter then drops.
     pub fn prefer_string_views(&mut self, roots: &[usize]) {
         let fields = self.columns().iter().enumerate().map(|(at, field)| {
-            match *field.data_type() == DataType::Utf8 && roots.contains(&at) {
-                true => Arc::new(field.as_ref().clone().with_data_type(DataType::Utf8View)),
-                false => Arc::clone(field),
+            if *field.data_type() == DataType::Utf8 && roots.contains(&at) {
+                Arc::new(field.as_ref().clone().with_data_type(DataType::Utf8View))
+            } else {
+                Arc::clone(field)
             }
         });
         let options =

@@ -131,9 +131,10 @@ impl Scan {
         let Some(mut batches) = self.batches() else {
             return Ok(None);
         };
-        let parquet = match self.parquet.len() <= WHOLE_BYTES {
-            true => self.parquet.clone(),
-            false => self.parquet.with_windows(FILTER_WINDOWS),
+        let parquet = if self.parquet.len() <= WHOLE_BYTES {
+            self.parquet.clone()
+        } else {
+            self.parquet.with_windows(FILTER_WINDOWS)
         };
         self.mark_candidates(&parquet, roots, filter, &mut batches);
         let candidates = batches.clone();

@@ -217,21 +217,18 @@ impl Look<'_> {
             return Ok(());
         }
         let takes_all = self.selection.mode != RewriteMode::Compact;
-        let wear = match takes_all || self.survey.deletes.is_empty() {
-            true => Wear::default(),
-            false => self.wear(entry, &scope)?,
+        let wear = if takes_all || self.survey.deletes.is_empty() {
+            Wear::default()
+        } else {
+            self.wear(entry, &scope)?
         };
         let is_doubtful = !takes_all && self.suspects.admit(file, scope.0);
         let footers = self.selection.footers.as_ref();
         let is_unchecked = footers.is_some_and(|footers| footers.admit(file.path));
-        let is_wanted = match takes_all {
-            true => !file.path.contains(&self.selection.run),
-            false => {
-                file.size < self.selection.small_bytes
-                    || wear.is_any()
-                    || is_doubtful
-                    || is_unchecked
-            }
+        let is_wanted = if takes_all {
+            !file.path.contains(&self.selection.run)
+        } else {
+            file.size < self.selection.small_bytes || wear.is_any() || is_doubtful || is_unchecked
         };
         if !is_wanted || self.survey.files.len() == FILES_MAX {
             self.survey.has_more |= is_wanted;
@@ -342,9 +339,10 @@ impl Look<'_> {
                 + share(wear.of_table, self.n_rows);
             file.is_due |= is_much(u64::try_from(deleted).unwrap_or(u64::MAX), file.n_records);
             file.is_due |= self.selection.takes_any_delete && wear.is_any();
-            match file.is_due || file.size < self.selection.small_bytes {
-                true => survey.files.push(file),
-                false => survey.leave(&scope, file.sequence_number),
+            if file.is_due || file.size < self.selection.small_bytes {
+                survey.files.push(file)
+            } else {
+                survey.leave(&scope, file.sequence_number)
             }
         }
         survey

@@ -37,9 +37,10 @@ pub(super) fn cast_exactly(column: &ArrayRef, kind: &DataType) -> Result<ArrayRe
         return Ok(Arc::clone(column));
     }
     let converted = cast(column, kind)?;
-    match !from.is_temporal() || *cast(&converted, from)? == **column {
-        true => Ok(converted),
-        false => Err(ArrowError::CastError(format!("{kind} is too coarse"))),
+    if !from.is_temporal() || *cast(&converted, from)? == **column {
+        Ok(converted)
+    } else {
+        Err(ArrowError::CastError(format!("{kind} is too coarse")))
     }
 }
 

@@ -54,9 +54,10 @@ pub(super) struct StoredRows {
 /// A version is a Delta version number or an Iceberg snapshot id, followed by further parts that
 /// identify the table and its metadata. `expected` may leave those out.
 pub fn check_version(table: &str, expected: Option<&str>, found: &str) -> Result<(), ImportError> {
-    match expected.is_none_or(|expected| format!("{found}:").starts_with(&format!("{expected}:"))) {
-        true => Ok(()),
-        false => Err(ImportError::Stale { table: table.to_owned() }),
+    if expected.is_none_or(|expected| format!("{found}:").starts_with(&format!("{expected}:"))) {
+        Ok(())
+    } else {
+        Err(ImportError::Stale { table: table.to_owned() })
     }
 }
 

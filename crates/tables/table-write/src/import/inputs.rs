@@ -179,9 +179,10 @@ impl Finder<'_> {
         for (name, file) in &objects.files {
             self.add_file(file.clone(), name, inputs)?;
         }
-        match objects.is_folder {
-            true => check_one_format(&inputs[n_before..], &objects.word),
-            false => Ok(()),
+        if objects.is_folder {
+            check_one_format(&inputs[n_before..], &objects.word)
+        } else {
+            Ok(())
         }
     }
 
@@ -190,13 +191,12 @@ impl Finder<'_> {
         if is_bookkeeping(name) {
             return;
         }
-        match name.starts_with('_') {
-            true => {
-                let text =
-                    "skipped because the name starts with '_'. Name it as an argument to import it";
-                self.notes.warn_about(&path, text.to_owned());
-            }
-            false => self.notes.info_about(&path, "Skipped (hidden or not a data file)".to_owned()),
+        if name.starts_with('_') {
+            let text =
+                "skipped because the name starts with '_'. Name it as an argument to import it";
+            self.notes.warn_about(&path, text.to_owned());
+        } else {
+            self.notes.info_about(&path, "Skipped (hidden or not a data file)".to_owned())
         }
     }
 

@@ -181,9 +181,10 @@ impl ObjectInput {
 /// The folder of the table that has this log or metadata file, with its slash.
 fn table_root(path: &str) -> &str {
     let folder = &path[..path.rfind('/').map_or(0, |slash| slash + 1)];
-    match path.ends_with(".metadata.json") {
-        true => folder.strip_suffix("metadata/").unwrap_or(folder),
-        false => folder,
+    if path.ends_with(".metadata.json") {
+        folder.strip_suffix("metadata/").unwrap_or(folder)
+    } else {
+        folder
     }
 }
 

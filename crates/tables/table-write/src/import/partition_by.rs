@@ -54,9 +54,10 @@ impl PartitionBy {
         if self.0.is_empty() || fold_case(&given) == fold_case(&found) {
             return Ok(());
         }
-        let cause = match table.0.is_empty() {
-            true => "the table is not partitioned".to_owned(),
-            false => format!("the table is partitioned by '{found}', not by '{given}'"),
+        let cause = if table.0.is_empty() {
+            "the table is not partitioned".to_owned()
+        } else {
+            format!("the table is partitioned by '{found}', not by '{given}'")
         };
         let remedy =
             "remove the option to keep the table's partitioning, or import into a new table";

@@ -157,9 +157,10 @@ impl Preparation {
         prepared.n_inputs = sources.len();
         prepared.columns.clone_from(&target.columns);
         prepared.n_rows = sources.iter().map(Source::n_rows).sum();
-        match self.is_dry {
-            true => self.preview(&sources, &target, &to, &mut prepared.preview)?,
-            false => self.write(sources, &target, &to, &mut prepared.files)?,
+        if self.is_dry {
+            self.preview(&sources, &target, &to, &mut prepared.preview)?
+        } else {
+            self.write(sources, &target, &to, &mut prepared.files)?
         }
         drop(progress);
         self.copy_stored(&target, prepared, notes)
@@ -186,9 +187,12 @@ impl Preparation {
         };
         let failed = |error| self.failed(error, "the table");
         let mut writer = self.writer("stored", &to).map_err(failed)?;
-        let encryption = stored.convert(target, &to, &mut |rows| match self.is_dry {
-            true => self.spec.check_partitions(rows).map_err(failed),
-            false => writer.write(rows).map_err(failed),
+        let encryption = stored.convert(target, &to, &mut |rows| {
+            if self.is_dry {
+                self.spec.check_partitions(rows).map_err(failed)
+            } else {
+                writer.write(rows).map_err(failed)
+            }
         })?;
         prepared.encryption.merge(encryption);
         let written = writer.finish().map_err(failed)?;
@@ -282,9 +286,10 @@ impl Preparation {
         notes: &Notes,
     ) -> Result<Target, ImportError> {
         if let Some(table) = &self.table {
-            let table = match self.adds_columns {
-                true => table.with_new_columns(sources, text, &self.types, notes)?,
-                false => table.clone(),
+            let table = if self.adds_columns {
+                table.with_new_columns(sources, text, &self.types, notes)?
+            } else {
+                table.clone()
             };
             table.check(sources, &self.types, notes)?;
             return Ok(table);

@@ -115,11 +115,10 @@ impl Target {
             let unknown = names(source).find(|name| !kinds.contains_key(&fold_case(name)));
             if let Some(name) = unknown {
                 let is_partition = source.input.partitions.iter().any(|p| p.name == name);
-                let remedy = match is_partition {
-                    true => "pass --no-partition-columns to ignore folder names",
-                    false => {
-                        "rename it: --columns A,B,... names the columns of a CSV file, and with --header replaces its header"
-                    }
+                let remedy = if is_partition {
+                    "pass --no-partition-columns to ignore folder names"
+                } else {
+                    "rename it: --columns A,B,... names the columns of a CSV file, and with --header replaces its header"
                 };
                 let known = listed(self.columns.iter().map(|c| c.name.as_str()));
                 let message =

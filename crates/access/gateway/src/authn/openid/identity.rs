@@ -61,11 +61,12 @@ impl WebIdentity {
 
     /// The same, if it may do anything: credentials without a policy would only puzzle whoever gets them.
     pub fn with_rights(self) -> Result<Self, WebIdentityError> {
-        match self.policies.is_empty() {
-            false => Ok(self),
-            true => Err(WebIdentityError::NoRights(
+        if self.policies.is_empty() {
+            Err(WebIdentityError::NoRights(
                 "it names no policy that exists and is allowed for its identity provider",
-            )),
+            ))
+        } else {
+            Ok(self)
         }
     }
 

@@ -110,9 +110,10 @@ impl Gateway {
             (info.subject, info.attributes.claims) = (Some(subject), claims);
             return Ok(info);
         }
-        let (token, kind) = match text.starts_with(access_token::PREFIX) {
-            true => (self.token_behind(view, text)?, TokenKind::Oauth),
-            false => (token_by_hash(view, &SecretKind::Bearer.hash(text))?, TokenKind::Bearer),
+        let (token, kind) = if text.starts_with(access_token::PREFIX) {
+            (self.token_behind(view, text)?, TokenKind::Oauth)
+        } else {
+            (token_by_hash(view, &SecretKind::Bearer.hash(text))?, TokenKind::Bearer)
         };
         let token = token.filter(|token| token.kind == kind && token.link_expires.is_none());
         self.admit(view, &token.ok_or(AuthError::InvalidToken)?, Some(address))

@@ -18,9 +18,10 @@ pub(super) fn decide(
 ) -> Result<Result<(), Denied>, AskForTable> {
     let reason = match principal {
         Principal::Root => {
-            return Ok(match spares(action, resource, context, holder)? {
-                true => Err(Denied::of_table()),
-                false => Ok(()),
+            return Ok(if spares(action, resource, context, holder)? {
+                Err(Denied::of_table())
+            } else {
+                Ok(())
             });
         }
         Principal::Anonymous => "no bucket policy allows anonymous requests",

@@ -176,9 +176,10 @@ impl Gateway {
             of_root.flat_map(|access| access.policy.about(None)).map(AsRef::as_ref).collect();
         let needs_tags =
             (principal.policies().iter().chain(&of_root)).any(|policy| policy.needs_object_tags());
-        let context = match needs_tags {
-            true => Cow::Owned(Box::pin(self.with_object_tags(resource, context)).await?),
-            false => Cow::Borrowed(context),
+        let context = if needs_tags {
+            Cow::Owned(Box::pin(self.with_object_tags(resource, context)).await?)
+        } else {
+            Cow::Borrowed(context)
         };
         let request = Request { principal: &principal, context: &context, ..request };
         if !of_root.is_empty() && request.is_denied_by(of_root) {
@@ -202,11 +203,12 @@ impl Gateway {
         let is_allowed = |own: &String| {
             allowed.iter().any(|name| name == "*" || fold_name(name) == fold_name(own))
         };
-        match recipient.kind == TokenKind::Bearer
+        if recipient.kind == TokenKind::Bearer
             && recipient.recipient_name.as_ref().is_some_and(is_allowed)
         {
-            true => Ok(()),
-            false => Err(Denied::because("only the provider can rotate this token")),
+            Ok(())
+        } else {
+            Err(Denied::because("only the provider can rotate this token"))
         }
     }
 

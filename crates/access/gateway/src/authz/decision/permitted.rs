@@ -37,9 +37,10 @@ impl Gateway {
         resources: &[Resource],
         context: &Context,
     ) -> Result<Vec<Action>, Denied> {
-        let with_buckets = match resources.is_empty() && !principal.acts_for_root() {
-            true => Some(self.with_bucket_policies(principal).await?),
-            false => None,
+        let with_buckets = if resources.is_empty() && !principal.acts_for_root() {
+            Some(self.with_bucket_policies(principal).await?)
+        } else {
+            None
         };
         let mut permitted = Vec::new();
         for &action in Action::ALL {

@@ -64,9 +64,10 @@ impl ConvertedCleanup {
         self.next_ms = now_ms.saturating_add(ms(EVERY));
         let mut seen = BTreeSet::new();
         for table in shared.union(&self.seen) {
-            let is_left = match shared.contains(table) {
-                true => delete_superseded(api, table, now_ms).await,
-                false => delete_all(api, table).await.map(|()| false),
+            let is_left = if shared.contains(table) {
+                delete_superseded(api, table, now_ms).await
+            } else {
+                delete_all(api, table).await.map(|()| false)
             };
             let is_left = is_left.unwrap_or_else(|error| {
                 tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");

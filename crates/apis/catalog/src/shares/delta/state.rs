@@ -209,12 +209,11 @@ impl State {
         api: &CatalogApi,
         version: u64,
     ) -> Result<Arc<Conversion>, Error> {
-        let snapshot = match version == self.version() {
-            true => Ok(Arc::clone(&self.snapshot)),
-            false => {
-                let opened = api.reader.open(&self.snapshot.table, At::Version(version));
-                opened.await
-            }
+        let snapshot = if version == self.version() {
+            Ok(Arc::clone(&self.snapshot))
+        } else {
+            let opened = api.reader.open(&self.snapshot.table, At::Version(version));
+            opened.await
         };
         let snapshot = snapshot.map_err(|error| unreadable(&error))?;
         // A cached conversion must not be served after the log's encryption key was revoked.

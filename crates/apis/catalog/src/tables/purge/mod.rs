@@ -178,9 +178,10 @@ async fn build_record(
     }
     // A table that an earlier release registered has no marker, so unreferenced files count as its
     // own only from its creation time. A default location has never held anything else.
-    let since_ms = match location == warehouse.default_location(id)? {
-        true => 0,
-        false => table.created_ms.saturating_sub(STAMPS_APART_MS),
+    let since_ms = if location == warehouse.default_location(id)? {
+        0
+    } else {
+        table.created_ms.saturating_sub(STAMPS_APART_MS)
     };
     let marked = write_mark(&api.engine, &bucket, &location, &req.principal()).await;
     let last_commit_order = marked.map_err(|error| Error::of_file(&error, &location.url()))?;
@@ -295,12 +296,13 @@ impl Purge {
             return Ok(());
         }
         let bucket = api.bucket(warehouse).await?;
-        let erased = match self.is_back(api, warehouse).await? {
-            true => None,
-            false => tokio::select! {
+        let erased = if self.is_back(api, warehouse).await? {
+            None
+        } else {
+            tokio::select! {
                 erased = Box::pin(erase::erase(self, api, warehouse, &bucket)) => Some(erased?),
                 () = self.comes_back(api, warehouse) => None,
-            },
+            }
         };
         let delay = |(_, blockers): &(u64, Blockers)| blockers.delay(api.now().0);
         match (erased.as_ref().and_then(delay), erased) {

@@ -207,9 +207,10 @@ fn outages(facts: &Facts<'_>) -> BTreeMap<Target, (NodeId, Duration)> {
 
 fn target_of(id: DriveId, map: &ClusterMap) -> Option<(Target, NodeId)> {
     let node = map.nodes.get(&map.drives.get(&id)?.node)?;
-    match node.is_up() {
-        true => Some((Target::Drive(id), node.id)),
-        false => Some((Target::Node(node.id), node.id)),
+    if node.is_up() {
+        Some((Target::Drive(id), node.id))
+    } else {
+        Some((Target::Node(node.id), node.id))
     }
 }
 
@@ -285,9 +286,10 @@ fn check_limits(
     rebuilding: &BTreeSet<Target>,
 ) -> Result<(), Refusal> {
     let is_node = |target: &Target| matches!(target, Target::Node(_));
-    let (limit, setting) = match is_node(&target) {
-        true => (rules.max_nodes, REBUILD_MAX_NODES.name()),
-        false => (rules.max_drives, REBUILD_MAX_DRIVES.name()),
+    let (limit, setting) = if is_node(&target) {
+        (rules.max_nodes, REBUILD_MAX_NODES.name())
+    } else {
+        (rules.max_drives, REBUILD_MAX_DRIVES.name())
     };
     let is_alike = |other: &&Target| **other != target && is_node(other) == is_node(&target);
     let n_others = rebuilding.iter().filter(is_alike).count() as u64;

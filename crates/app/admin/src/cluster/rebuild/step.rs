@@ -75,10 +75,13 @@ impl Step {
             let reason = format!("{GIVEN_UP_AUTOMATICALLY}{suffix}");
             set(drive, DriveState::DriveFailed, reason)
         };
-        let readmit = |drive: &Drive| match drive.reason.ends_with(WHILE_DRAINING) {
-            true => set(drive, DriveState::DriveDraining, String::new()),
-            // The drive's node then reports the real state.
-            false => set(drive, DriveState::DriveDown, "returned".to_owned()),
+        let readmit = |drive: &Drive| {
+            if drive.reason.ends_with(WHILE_DRAINING) {
+                set(drive, DriveState::DriveDraining, String::new())
+            } else {
+                // The drive's node then reports the real state.
+                set(drive, DriveState::DriveDown, "returned".to_owned())
+            }
         };
         match self {
             Self::GiveUp(target) => target.drives(map).map(give_up).collect(),

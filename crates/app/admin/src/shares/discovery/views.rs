@@ -100,9 +100,10 @@ impl ShareDiscovery {
                 let is_ready = watched.has_views && watched.catalog_revision.is_some();
                 let pause = if is_ready && is_leader() { SHORT_TICK } else { TICK };
                 job.round_after(pause, async {
-                    match is_leader() {
-                        true => Box::pin(discovery.poll_views(&mut watched)).await,
-                        false => Ok(()),
+                    if is_leader() {
+                        Box::pin(discovery.poll_views(&mut watched)).await
+                    } else {
+                        Ok(())
                     }
                 })
                 .await;

@@ -71,12 +71,13 @@ impl Copies {
     pub(super) fn warning(&self, view: &ControlView) -> Option<String> {
         let cache = SHARING_REWRITE_CACHE.get(view);
         let columns = Vec::from_iter(self.estimate.filtered_by.iter().cloned());
-        let advice = match columns.is_empty() {
-            true => "Share fewer partitions with `--partition-filter`".to_owned(),
-            false => format!(
+        let advice = if columns.is_empty() {
+            "Share fewer partitions with `--partition-filter`".to_owned()
+        } else {
+            format!(
                 "Partition the data by {}, so that the filter selects whole files",
                 some_of(&columns)
-            ),
+            )
         };
         (self.estimate.bytes > cache).then(|| {
             format!(

@@ -31,9 +31,10 @@ impl Addressed {
     ) -> Self {
         let is_same = Restrictions::of_source(old).filters == Restrictions::of_source(new).filters;
         let old = Terms::of_source(old).options;
-        match is_same && sets_filters(change) && kept_filters(&old, change).is_empty() {
-            true => Self::Confirmed,
-            false => Self::Implicitly,
+        if is_same && sets_filters(change) && kept_filters(&old, change).is_empty() {
+            Self::Confirmed
+        } else {
+            Self::Implicitly
         }
     }
 }

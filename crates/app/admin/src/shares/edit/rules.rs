@@ -20,10 +20,13 @@ use lakeport_types::{ErrorClass, HasClass};
 
 /// Adds the remedy for a table that a column of its share's rule does not fit, or for a view.
 pub(super) fn explain_rule(error: AdminError, terms: &Terms) -> AdminError {
-    match error.class() == ErrorClass::InvalidInput && error.body().remedy.is_empty() {
-        true if terms.options.inherited.is_some() => error.with_remedy(rule::REMEDY),
-        true if terms.options.view.is_some() => error.with_remedy(NAMES_REMEDY),
-        _ => error,
+    let lacks_remedy = error.class() == ErrorClass::InvalidInput && error.body().remedy.is_empty();
+    if lacks_remedy && terms.options.inherited.is_some() {
+        error.with_remedy(rule::REMEDY)
+    } else if lacks_remedy && terms.options.view.is_some() {
+        error.with_remedy(NAMES_REMEDY)
+    } else {
+        error
     }
 }
 
@@ -133,13 +136,10 @@ impl Edit<'_> {
             return;
         };
         if self.freezes() {
-            let note = match is_reference(&share.publishing) {
-                true => {
-                    "recipients keep the snapshots that they read now. `share publish` moves them to the latest version of the main branch"
-                }
-                false => {
-                    "recipients keep the versions that they read now. `share publish` moves them to the latest ones, without a delay"
-                }
+            let note = if is_reference(&share.publishing) {
+                "recipients keep the snapshots that they read now. `share publish` moves them to the latest version of the main branch"
+            } else {
+                "recipients keep the versions that they read now. `share publish` moves them to the latest ones, without a delay"
             };
             self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
         } else if is_reference(new) {

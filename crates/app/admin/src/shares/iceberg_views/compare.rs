@@ -45,12 +45,13 @@ pub(crate) fn refuse_probing(
         !old.columns.iter().any(|column| column.source == *name)
             || hidden.any(|one| format!("{one}.").to_lowercase().starts_with(&prefix))
     });
-    match tested.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if tested.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "its filter is now {filter}, which would tell recipients about withheld values of {}",
             some_of(&tested)
-        )),
+        ))
     }
 }
 

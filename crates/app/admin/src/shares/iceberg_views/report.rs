@@ -14,9 +14,12 @@ use uuid::Uuid;
 const OMITTED_MAX: usize = 100;
 
 pub(crate) fn definition(view: &SharedView) -> ViewDefinition {
-    let columns = view.columns.iter().map(|column| match column.source == column.name {
-        true => column.name.clone(),
-        false => format!("{} AS {}", column.source, column.name),
+    let columns = view.columns.iter().map(|column| {
+        if column.source == column.name {
+            column.name.clone()
+        } else {
+            format!("{} AS {}", column.source, column.name)
+        }
     });
     ViewDefinition {
         namespace: view.table_namespace.join("."),

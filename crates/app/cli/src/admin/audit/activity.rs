@@ -138,18 +138,18 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
             (recipient, _) => recipient.clone().unwrap_or_else(|| "-".to_owned()),
         },
         access.source.clone().unwrap_or_default(),
-        match access.columns.is_empty() {
-            true => "all".to_owned(),
-            false => access.columns.join(","),
-        } + match access.excluded_columns.is_empty() {
-            true => String::new(),
-            false => format!(" except {}", access.excluded_columns.join(",")),
-        }
-        .as_str()
+        (if access.columns.is_empty() { "all".to_owned() } else { access.columns.join(",") })
+            + (if access.excluded_columns.is_empty() {
+                String::new()
+            } else {
+                format!(" except {}", access.excluded_columns.join(","))
+            })
+            .as_str()
             + if access.masks.is_empty() { "" } else { " (with masks)" },
-        match access.restrictions().filters.withholds_rows() {
-            true => "filtered".to_owned(),
-            false => "all".to_owned(),
+        if access.restrictions().filters.withholds_rows() {
+            "filtered".to_owned()
+        } else {
+            "all".to_owned()
         },
         match (access.history, access.start_version) {
             (Some(false), _) => "off".to_owned(),

@@ -68,13 +68,11 @@ pub(super) fn open_location(
     s3: S3Args,
     context: &Context,
 ) -> Result<Repository, ClientError> {
-    let text = match text.contains("://") {
-        true => text.to_owned(),
-        false => {
-            let path =
-                std::fs::canonicalize(text).map_err(|error| ClientError::local(text, error))?;
-            path.display().to_string()
-        }
+    let text = if text.contains("://") {
+        text.to_owned()
+    } else {
+        let path = std::fs::canonicalize(text).map_err(|error| ClientError::local(text, error))?;
+        path.display().to_string()
     };
     let authorities = lakeport_http::read_authorities(context.trust.ca_file.as_deref())?;
     let location = Location::parse(&text, s3.read()?)?;

@@ -169,10 +169,12 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
         checked += page.checked;
         degraded += page.degraded;
         for object in &page.unreadable {
-            let (count, word) = match object.lost {
-                true => (&mut lost, "lost"),
-                false if object.without_key => (&mut without_key, "without key"),
-                false => (&mut unavailable, "unavailable"),
+            let (count, word) = if object.lost {
+                (&mut lost, "lost")
+            } else if object.without_key {
+                (&mut without_key, "without key")
+            } else {
+                (&mut unavailable, "unavailable")
             };
             *count += 1;
             let bucket = &object.bucket;

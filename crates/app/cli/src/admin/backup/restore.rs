@@ -140,12 +140,13 @@ fn new_drives_text(new: &NewDrives, is_applied: bool) -> String {
     ];
     let drives = new.drives.iter();
     lines.extend(drives.map(|(path, id)| format!("New drive: {} as {id}", path.display())));
-    lines.push(match is_applied {
-        false => "Nothing was changed. Add --yes to format the drives.".to_owned(),
-        true => "Formatted. Do the same on the other nodes. Then run `survey` on each, and `restore` with --survey in place \
+    lines.push(if is_applied {
+"Formatted. Do the same on the other nodes. Then run `survey` on each, and `restore` with --survey in place \
                  of --new-drives and --node."
-            .to_owned(),
-    });
+            .to_owned()
+} else {
+"Nothing was changed. Add --yes to format the drives.".to_owned()
+});
     lines.join("\n")
 }
 

@@ -192,9 +192,10 @@ async fn change_policies(verb: PolicyVerb, context: &Context) -> Result<(), Clie
     let group = args.group.unwrap_or_default();
     let change = api::LdapPolicyChange { user, group, attach, detach };
     let held = context.api(&args.alias)?.call(&api::CHANGE_LDAP_POLICIES, [], &change).await?;
-    let text = match held.policies.is_empty() {
-        true => format!("'{}' has no policy.", held.name),
-        false => format!("Policies of '{}': {}", held.name, list_text(&held.policies)),
+    let text = if held.policies.is_empty() {
+        format!("'{}' has no policy.", held.name)
+    } else {
+        format!("Policies of '{}': {}", held.name, list_text(&held.policies))
     };
     context.out.done("LdapPolicies", &held, &text)
 }

@@ -267,11 +267,10 @@ async fn promote(
 ) -> Result<(), ClientError> {
     let client = context.api(alias)?;
     if !yes {
-        let question = match spec.drill {
-            true => format!("Stop replicating to {alias}, and let it take writes for a drill?"),
-            false => {
-                format!("Make {alias} the primary, without the changes that have not arrived?")
-            }
+        let question = if spec.drill {
+            format!("Stop replicating to {alias}, and let it take writes for a drill?")
+        } else {
+            format!("Make {alias} the primary, without the changes that have not arrived?")
         };
         confirm(&question, "--yes").await?;
     }

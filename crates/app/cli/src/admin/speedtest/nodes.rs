@@ -90,9 +90,10 @@ impl Nodes {
             Ok(Node { id, store: at(&own.alias().url)?, is_direct: false })
         });
         let all = join_all(nodes).await.into_iter().collect::<Result<Vec<_>, ClientError>>()?;
-        match all.is_empty() {
-            true => Err(ClientError::refused(503, "Unavailable", "no node with data drives is up")),
-            false => Ok(Self { info, all }),
+        if all.is_empty() {
+            Err(ClientError::refused(503, "Unavailable", "no node with data drives is up"))
+        } else {
+            Ok(Self { info, all })
         }
     }
 

@@ -126,13 +126,14 @@ fn summarize(steps: &[Step], is_applied: bool, context: &Context) -> Result<(), 
         "applied": is_applied, "created": created, "registered": registered,
         "updated": updated, "unchanged": unchanged, "failed": failed,
     });
-    let text = match is_applied {
-        true => format!(
+    let text = if is_applied {
+        format!(
             "{created} created, {registered} registered, {updated} updated, {unchanged} unchanged."
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{created} to create, {registered} to register, {updated} to update. Nothing was changed."
-        ),
+        )
     };
     context.out.done("MigrationSummary", &object, &text)?;
     if is_applied && registered > 0 {

@@ -238,14 +238,10 @@ impl Planner<'_> {
         name: String,
         mapping: Option<&Mapping>,
     ) {
-        let (item, there) = match is_group {
-            true => (
-                format!("group:{dn}"),
-                self.target.groups.get(&name).map(|group| &group.description),
-            ),
-            false => {
-                (format!("user:{dn}"), self.target.users.get(&name).map(|user| &user.description))
-            }
+        let (item, there) = if is_group {
+            (format!("group:{dn}"), self.target.groups.get(&name).map(|group| &group.description))
+        } else {
+            (format!("user:{dn}"), self.target.users.get(&name).map(|user| &user.description))
         };
         if self.report.skips(&item) {
             return;
@@ -389,9 +385,10 @@ impl Planner<'_> {
         // To MinIO a blank document is no policy, and one with only a version allows nothing.
         let own = &account.session_policy;
         let policy =
-            match own["Statement"].is_null() && own["Version"].as_str().is_none_or(str::is_empty) {
-                true => None,
-                false => Some(translate(self.report, item, own, None)?),
+            if own["Statement"].is_null() && own["Version"].as_str().is_none_or(str::is_empty) {
+                None
+            } else {
+                Some(translate(self.report, item, own, None)?)
             };
         let labels = [account.name.as_str(), account.description.as_str()];
         Some(Key {

@@ -21,10 +21,7 @@ pub(super) fn bind(
     if source.table_uuid.is_empty() && level >= SHARED_BY_UUID {
         source.table_uuid = called_so(change, source)?;
     }
-    source.shared_revision = match level >= SHARES_END_WITH_TABLE {
-        true => revision,
-        false => 0,
-    };
+    source.shared_revision = if level >= SHARES_END_WITH_TABLE { revision } else { 0 };
     Ok(())
 }
 

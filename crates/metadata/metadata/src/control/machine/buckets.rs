@@ -43,10 +43,10 @@ pub(super) fn begin_create(change: &mut Change<'_>, command: BeginCreateBucket) 
         };
     }
     let n_deleted =
-        match super::nodes::feature_level(change)? >= crate::control::level::BOUNDED_RETENTION {
-            true => change.count(&key::name(key::BUCKET, BucketName::DELETED_PREFIX), usize::MAX)?
-                as u64,
-            false => 0,
+        if super::nodes::feature_level(change)? >= crate::control::level::BOUNDED_RETENTION {
+            change.count(&key::name(key::BUCKET, BucketName::DELETED_PREFIX), usize::MAX)? as u64
+        } else {
+            0
         };
     if n_deleted > 0 && change.counters.n_buckets + n_deleted >= BUCKETS_MAX {
         let detail = format!(
@@ -257,9 +257,10 @@ pub(super) fn put_access(change: &mut Change<'_>, command: PutBucketAccess) -> A
     let there: Option<BucketAccessRow> = change.lookup("bucket access", &row_key)?;
     check_basis(command.based_on.as_ref(), there.map(|row| row.revision), "the bucket's access")?;
     row.revision = change.revise(Area::Buckets);
-    match row.policy.is_empty() && row.public_access_block.is_none() {
-        true => change.delete(&row_key),
-        false => change.put(&row_key, &row),
+    if row.policy.is_empty() && row.public_access_block.is_none() {
+        change.delete(&row_key)
+    } else {
+        change.put(&row_key, &row)
     }
     Ok(super::change::done(row.revision))
 }

@@ -219,9 +219,10 @@ fn bytes_of(dropped_key: &[u8], row: &DroppedTableRow) -> u64 {
 }
 
 fn n_kept(change: &Change<'_>) -> u64 {
-    match change.counters.n_delta_versions > DELTA_VERSIONS_MAX {
-        true => DELTA_VERSIONS_PER_TABLE_MIN,
-        false => DELTA_VERSIONS_PER_TABLE_MAX,
+    if change.counters.n_delta_versions > DELTA_VERSIONS_MAX {
+        DELTA_VERSIONS_PER_TABLE_MIN
+    } else {
+        DELTA_VERSIONS_PER_TABLE_MAX
     }
 }
 

@@ -100,10 +100,7 @@ pub(super) fn link(change: &mut Change<'_>, table: &TableRow, is_shared: bool) {
         && !source.table_uuid.is_empty()
     {
         let link_key = [&[key::SHARED_ENTRY][..], &source.table_uuid, &table.table_id].concat();
-        match is_shared {
-            true => change.put_raw(&link_key, &[]),
-            false => change.delete(&link_key),
-        }
+        if is_shared { change.put_raw(&link_key, &[]) } else { change.delete(&link_key) }
     }
 }
 

@@ -72,10 +72,12 @@ pub(super) fn open_layout(change: &mut Change<'_>, command: &OpenLayout) -> Appl
     for mut group in groups {
         let is_older = group.layout_generation < generation
             && opened.contains(&(group.pool_id, group.storage_class.clone()));
-        let state = match group.layout_generation == generation {
-            true => PlacementGroupState::PlacementGroupOpen,
-            false if is_older && command.close_older => PlacementGroupState::PlacementGroupClosed,
-            false => continue,
+        let state = if group.layout_generation == generation {
+            PlacementGroupState::PlacementGroupOpen
+        } else if is_older && command.close_older {
+            PlacementGroupState::PlacementGroupClosed
+        } else {
+            continue;
         };
         if group.state() == state {
             continue;

@@ -100,9 +100,10 @@ fn check_gathered(
         let drive = get_drive(change, check::id("drive", &position.drive_id)?)?;
         there += u32::from(drive.node_id == to.node_id);
     }
-    match there <= group.most_per_node.max(group.parity) {
-        true => Ok(()),
-        false => Err(too_many(to.node_id, group)),
+    if there <= group.most_per_node.max(group.parity) {
+        Ok(())
+    } else {
+        Err(too_many(to.node_id, group))
     }
 }
 

@@ -30,9 +30,10 @@ pub(super) fn create_recipient(change: &mut Change<'_>, command: CreateRecipient
     check::description(&command.description)?;
     let there: Option<RecipientRow> = change.lookup("recipient", &key::uuid(key::RECIPIENT, id))?;
     if let Some(there) = there {
-        return match fold_name(&there.name) == fold_name(&name) {
-            true => Ok(done(there.revision)),
-            false => Err(refuse(Reason::AlreadyExists, "the recipient id is taken")),
+        return if fold_name(&there.name) == fold_name(&name) {
+            Ok(done(there.revision))
+        } else {
+            Err(refuse(Reason::AlreadyExists, "the recipient id is taken"))
         };
     }
     let name_key = key::folded(key::RECIPIENT_NAME, &name);
@@ -89,9 +90,10 @@ fn check_settings(settings: &RecipientSettings) -> Result<(), Stop> {
     check::label("the endpoint", &settings.endpoint)?;
     let ranges = &settings.allowed_addresses;
     check::distinct("address ranges", ranges, ADDRESSES_PER_RECIPIENT_MAX)?;
-    match ranges.iter().all(|range| Network::parse(range).is_some()) {
-        true => Ok(()),
-        false => Err(check::invalid("an address range is malformed")),
+    if ranges.iter().all(|range| Network::parse(range).is_some()) {
+        Ok(())
+    } else {
+        Err(check::invalid("an address range is malformed"))
     }
 }
 

@@ -26,9 +26,10 @@ pub(super) fn create_share(change: &mut Change<'_>, command: CreateShare) -> App
     check::description(&command.description)?;
     let there: Option<ShareRow> = change.lookup("share", &key::uuid(key::SHARE, id))?;
     if let Some(there) = there {
-        return match fold_name(&there.name) == fold_name(&name) {
-            true => Ok(OutcomeKind::Share(there)),
-            false => Err(refuse(Reason::AlreadyExists, "the share id is taken")),
+        return if fold_name(&there.name) == fold_name(&name) {
+            Ok(OutcomeKind::Share(there))
+        } else {
+            Err(refuse(Reason::AlreadyExists, "the share id is taken"))
         };
     }
     let name_key = key::folded(key::SHARE_NAME, &name);

@@ -34,9 +34,10 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
     check_hash(&command.secret_hash)?;
     let there: Option<TokenRow> = change.lookup("token", &key::uuid(key::TOKEN, id))?;
     if let Some(there) = there {
-        return match there.secret_hash == command.secret_hash {
-            true => Ok(OutcomeKind::Token(there)),
-            false => Err(refuse(Reason::AlreadyExists, "the token id is taken")),
+        return if there.secret_hash == command.secret_hash {
+            Ok(OutcomeKind::Token(there))
+        } else {
+            Err(refuse(Reason::AlreadyExists, "the token id is taken"))
         };
     }
     check::expiry(command.expires_ms, change.now_ms())?;
@@ -44,9 +45,10 @@ pub(super) fn create_token(change: &mut Change<'_>, command: CreateToken) -> App
     if change.exists(&hash_key)? {
         return Err(refuse(Reason::AlreadyExists, "another token has this hash"));
     }
-    let mut recipient = match command.share_id.is_empty() {
-        true => get_named(change, recipient_id)?,
-        false => new_recipient_of(change, recipient_id, &command.share_id)?,
+    let mut recipient = if command.share_id.is_empty() {
+        get_named(change, recipient_id)?
+    } else {
+        new_recipient_of(change, recipient_id, &command.share_id)?
     };
     if recipient.n_tokens >= TOKENS_PER_RECIPIENT_MAX {
         let detail =

@@ -45,9 +45,10 @@ pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
 /// Whether the DN may now belong to another person, whose rights the former one's keys must not get. From feature level 19 on,
 /// an entry with another ID gets its own row, so this concerns only directories that show no IDs.
 fn is_another_entry(old: &LdapAccount, new: &LdapAccount) -> bool {
-    match old.entry_id.is_empty() {
-        true => old.state() == LdapState::LdapMissing && new.state != old.state,
-        false => old.entry_id != new.entry_id,
+    if old.entry_id.is_empty() {
+        old.state() == LdapState::LdapMissing && new.state != old.state
+    } else {
+        old.entry_id != new.entry_id
     }
 }
 

@@ -36,9 +36,10 @@ fn create(change: &mut Change<'_>, command: CreateWarehouse) -> Applied {
     let properties = properties::edited(&[], command.properties, &[])?;
     let row_key = key::uuid(key::WAREHOUSE, id);
     if let Some(there) = change.lookup::<WarehouseRow>("warehouse", &row_key)? {
-        return match there.name == name {
-            true => Ok(OutcomeKind::Warehouse(there)),
-            false => Err(refuse(Reason::AlreadyExists, "the warehouse id is taken")),
+        return if there.name == name {
+            Ok(OutcomeKind::Warehouse(there))
+        } else {
+            Err(refuse(Reason::AlreadyExists, "the warehouse id is taken"))
         };
     }
     let bucket_id = ready_bucket(change, &name)?;

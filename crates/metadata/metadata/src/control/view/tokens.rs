@@ -49,9 +49,10 @@ impl ControlView {
         let parts = first[prefix.len()..].split_last_chunk::<16>();
         let (issuer, id) = parts.ok_or_else(|| corrupt("token of an issuer", &first))?;
         let last_of_issuer = [issuer, Uuid::max().as_bytes().as_slice()].concat();
-        match scan(self.rows(), &prefix, Some(&last_of_issuer), 1)?.is_empty() {
-            true => self.token(Uuid::from_bytes(*id)),
-            false => Ok(None),
+        if scan(self.rows(), &prefix, Some(&last_of_issuer), 1)?.is_empty() {
+            self.token(Uuid::from_bytes(*id))
+        } else {
+            Ok(None)
         }
     }
 }

@@ -134,9 +134,10 @@ pub(super) fn store(
         notifications: Vec::new(),
         ..settings.clone()
     };
-    match details == BucketSettings::default() {
-        true => tx.delete(details_key),
-        false => tx.put(details_key, &details),
+    if details == BucketSettings::default() {
+        tx.delete(details_key)
+    } else {
+        tx.put(details_key, &details)
     }
     head.settings = Some(settings.for_commands());
     head.usage = None;

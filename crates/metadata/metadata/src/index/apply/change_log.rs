@@ -280,10 +280,7 @@ fn edit_queues(tx: &mut Tx<'_, '_>, cursors: &[LogCursor], rows: Vec<QueueRow>) 
         });
         let n_others = lengths[at].n_rows.saturating_sub(tx.exists(&key)?.into());
         lengths[at].n_rows = n_others + u64::from(!row.value.is_empty());
-        match row.value.is_empty() {
-            true => tx.delete(key),
-            false => tx.put_raw(key, row.value),
-        }
+        if row.value.is_empty() { tx.delete(key) } else { tx.put_raw(key, row.value) }
     }
     lengths.retain(|queue| queue.n_rows > 0);
     tx.put([table::QUEUE_LENGTHS], &QueueLengths { queues: lengths });

@@ -77,11 +77,10 @@ fn find_source(
     if !hosted::owns(tx.rows(), bucket_id, key)? {
         return Err(Stop::refused(Reason::StaleRange, "the source is in another group"));
     }
-    let found = match from_window {
-        true => rows::live_or_recoverable(tx.rows(), bucket_id, key, commit_order)?,
-        false => {
-            rows::version_of_order(tx.rows(), bucket_id, key, commit_order)?.map(|(_, row)| row)
-        }
+    let found = if from_window {
+        rows::live_or_recoverable(tx.rows(), bucket_id, key, commit_order)?
+    } else {
+        rows::version_of_order(tx.rows(), bucket_id, key, commit_order)?.map(|(_, row)| row)
     };
     match found {
         Some(row) if !row.is_delete_marker() => Ok(row.full()?),

@@ -28,15 +28,16 @@ pub(super) fn apply(tx: &mut Tx<'_, '_>, c: MoveBody) -> Step<Outcome> {
     if !c.upload_id.is_empty() {
         return move_uploaded_part(tx, &c, write.clone());
     }
-    let row_keys = match c.is_unreplicated {
-        true => vec![keys::unreplicated(c.bucket_id, &c.key, c.commit_order)],
+    let row_keys = if c.is_unreplicated {
+        vec![keys::unreplicated(c.bucket_id, &c.key, c.commit_order)]
+    } else {
         // A retained version may be a noncurrent one as well.
-        false => vec![
+        vec![
             keys::current(c.bucket_id, &c.key),
             keys::older(c.bucket_id, &c.key, c.commit_order),
             keys::retained(c.bucket_id, &c.key, c.commit_order),
             keys::recoverable(c.bucket_id, &c.key, c.commit_order),
-        ],
+        ]
     };
     let mut outcome = Err(gone());
     for row_key in row_keys {

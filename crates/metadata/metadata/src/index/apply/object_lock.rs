@@ -12,9 +12,10 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Refuses a lock in a bucket without Object Lock.
 pub(super) fn check_enabled(bucket: &Bucket, lock: Option<&ObjectLock>) -> Step<()> {
-    match lock.is_some() && bucket.object_lock.is_none() {
-        true => Err(Stop::refused(Reason::LockNotEnabled, "")),
-        false => Ok(()),
+    if lock.is_some() && bucket.object_lock.is_none() {
+        Err(Stop::refused(Reason::LockNotEnabled, ""))
+    } else {
+        Ok(())
     }
 }
 

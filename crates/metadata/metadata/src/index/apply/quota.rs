@@ -30,15 +30,16 @@ pub(super) fn check(
         return Ok(());
     }
     let usage = rows::usage(tx.rows(), bucket.id)?;
-    match usage
+    if usage
         .bytes
         .max(usage.bytes_before)
         .saturating_add(usage.bytes_elsewhere)
         .saturating_add(growth)
         > bucket.quota_bytes
     {
-        true => Err(Stop::refused(Reason::QuotaExceeded, "")),
-        false => Ok(()),
+        Err(Stop::refused(Reason::QuotaExceeded, ""))
+    } else {
+        Ok(())
     }
 }
 

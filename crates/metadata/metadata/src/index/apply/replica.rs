@@ -28,9 +28,10 @@ pub(super) fn set_role(tx: &mut Tx<'_, '_>, wanted: GroupRole) -> Outcome {
 /// Refuses a change by anything but replication on a standby. The store's own buckets are not replicated.
 pub(super) fn check_writable(tx: &Tx<'_, '_>, bucket: &str) -> Step<()> {
     let is_read_only = tx.group.role.is_some_and(|role| role.is_read_only);
-    match is_read_only && !tx.is_replica() && !BucketName::is_internal(bucket) {
-        true => Err(Stop::refused(Reason::ReadOnly, "")),
-        false => Ok(()),
+    if is_read_only && !tx.is_replica() && !BucketName::is_internal(bucket) {
+        Err(Stop::refused(Reason::ReadOnly, ""))
+    } else {
+        Ok(())
     }
 }
 

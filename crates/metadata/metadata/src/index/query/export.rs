@@ -38,9 +38,10 @@ pub(super) fn run(
             ..ExportedRows::default()
         },
     };
-    let next = match q.dirty {
-        true => export.dirty(q.bucket_id)?,
-        false => export.scan(q, &transfer.span.clone().unwrap_or_default())?,
+    let next = if q.dirty {
+        export.dirty(q.bucket_id)?
+    } else {
+        export.scan(q, &transfer.span.clone().unwrap_or_default())?
     };
     export.page.next = next;
     Ok(AnswerKind::Exported(export.page))

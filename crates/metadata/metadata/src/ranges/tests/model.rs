@@ -220,13 +220,14 @@ impl Run {
             unreachable!()
         };
         let versions = self.objects.entry(key).or_default();
-        match self.is_versioned {
-            true => versions.push(Version {
+        if self.is_versioned {
+            versions.push(Version {
                 id: deleted.version_id,
                 etag: String::new(),
                 writes: Vec::new(),
-            }),
-            false => versions.clear(),
+            })
+        } else {
+            versions.clear()
         }
         Ok(())
     }

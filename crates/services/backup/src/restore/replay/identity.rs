@@ -311,9 +311,10 @@ impl Work<'_> {
     }
 
     fn apply_all(&mut self, subject: &Subject, done: &[String], command: Kind) -> Step {
-        match done.is_empty() {
-            true => Ok(()),
-            false => self.apply(&subject.object, &subject.name, &done.join(", "), command),
+        if done.is_empty() {
+            Ok(())
+        } else {
+            self.apply(&subject.object, &subject.name, &done.join(", "), command)
         }
     }
 }

@@ -89,9 +89,10 @@ impl Widenings {
                 last = Widening { at_ms, what: format!("its present rules for '{name}'") };
             }
         }
-        match options.is_some_and(|o| !o.row_filter.is_empty() || !o.partition_filter.is_empty()) {
-            true => last.max(self.properties.clone()),
-            false => last,
+        if options.is_some_and(|o| !o.row_filter.is_empty() || !o.partition_filter.is_empty()) {
+            last.max(self.properties.clone())
+        } else {
+            last
         }
     }
 }

@@ -351,23 +351,21 @@ impl Tables<'_> {
             }
             run_all(AT_ONCE, copies).await?;
         }
-        match is_part_of(past, &self.live_log(table).await?) {
-            true => Ok(()),
-            false => Err(BUSY.into()),
-        }
+        if is_part_of(past, &self.live_log(table).await?) { Ok(()) } else { Err(BUSY.into()) }
     }
 
     async fn copy_log_file(&self, key: String) -> Result<()> {
-        match self
+        if self
             .run
             .copy_unless_withheld(self.area, self.item(&key, self.run.at_ms).await?, true)
             .await
         {
-            true => Ok(()),
-            false => Err(Error::conflict(
+            Ok(())
+        } else {
+            Err(Error::conflict(
                 format!("its log is incomplete, because '{key}' was not restored"),
                 "remove the cause, and restore the table again",
-            )),
+            ))
         }
     }
 }

@@ -126,9 +126,12 @@ impl Archive {
         let read = |chunks: Vec<Chunk>| -> BodyStream {
             let archive = self.clone();
             let bytes = stream::iter(chunks).then(move |chunk| archive.clone().read_chunk(chunk));
-            Box::pin(bytes.map_err(|error| match error.code == DAMAGED {
-                true => BodyError::Source { what: error.message, class: ErrorClass::Corruption },
-                false => crate::target::body_error(error),
+            Box::pin(bytes.map_err(|error| {
+                if error.code == DAMAGED {
+                    BodyError::Source { what: error.message, class: ErrorClass::Corruption }
+                } else {
+                    crate::target::body_error(error)
+                }
             }))
         };
         Loaded { bodies: self.chunks(&mut item).into_iter().map(read).collect(), item }

@@ -86,10 +86,7 @@ impl Archive {
                 return self.write(&name, &item).await;
             }
         }
-        let former = match rewrites {
-            true => if_intact(self.read::<Item>(&name).await)?,
-            false => None,
-        };
+        let former = if rewrites { if_intact(self.read::<Item>(&name).await)? } else { None };
         let mut former = Box::new(former.or(removed).unwrap_or_default());
         let marker = (names.len() > 1).then(|| format!("unfinished/{stem}"));
         if let Some(marker) = &marker {

@@ -55,12 +55,12 @@ impl Archive {
         };
         let endpoint = self.location.endpoint().unwrap_or_default();
         let message = format!("{} at {endpoint}: {cause}", self.location);
-        match is_full(&text, element("Code").unwrap_or_default()) {
-            true => Error::new(OUT_OF_SPACE, message, "add space or raise the quota there"),
-            false if is_throttled(&text, element("Code").unwrap_or_default()) => {
-                Error { remedy: THROTTLED.to_owned(), ..Error::failed(message) }
-            }
-            false => Error::failed(message),
+        if is_full(&text, element("Code").unwrap_or_default()) {
+            Error::new(OUT_OF_SPACE, message, "add space or raise the quota there")
+        } else if is_throttled(&text, element("Code").unwrap_or_default()) {
+            Error { remedy: THROTTLED.to_owned(), ..Error::failed(message) }
+        } else {
+            Error::failed(message)
         }
     }
 
@@ -153,9 +153,10 @@ impl Archive {
         max: usize,
     ) -> Result<Vec<(String, u64)>> {
         let folder = self.path(folder);
-        let mut listing = match after.is_empty() {
-            true => self.store.list(Some(&folder)),
-            false => self.store.list_with_offset(Some(&folder), &self.path(after)),
+        let mut listing = if after.is_empty() {
+            self.store.list(Some(&folder))
+        } else {
+            self.store.list_with_offset(Some(&folder), &self.path(after))
         };
         let mut found = Vec::new();
         while found.len() < max

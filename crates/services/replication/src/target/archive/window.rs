@@ -202,9 +202,10 @@ impl Archive {
         }
         let written = async {
             // The entry is last, or making room for the record could release it.
-            match entry.subject.contains('/') {
-                true => self.write_one(name, record).await?,
-                false => self.write(name, record).await?,
+            if entry.subject.contains('/') {
+                self.write_one(name, record).await?
+            } else {
+                self.write(name, record).await?
             }
             self.put(&entry.name(), Bytes::new()).await
         };
@@ -264,11 +265,14 @@ impl Archive {
             let folder = format!("removed/{id:016x}");
             let hash = if row.is_key { self.key_hash(&row.prefix) } else { String::new() };
             let prefix = format!("{folder}/{hash}");
-            let after = match cursor.starts_with(&prefix) {
-                true => &*cursor,
-                false if *cursor > *prefix => continue,
-                false if row.is_key => &*prefix,
-                false => "",
+            let after = if cursor.starts_with(&prefix) {
+                &*cursor
+            } else if *cursor > *prefix {
+                continue;
+            } else if row.is_key {
+                &*prefix
+            } else {
+                ""
             };
             let names = self.list_sizes((&folder, &prefix), after, PAGE).await?;
             let work = names.iter().map(|(name, _)| self.erase_one(name, row).boxed()).collect();
@@ -286,9 +290,10 @@ impl Archive {
     /// A damaged record may be of any key, and can't be restored anyway.
     async fn erase_one(&self, name: &str, row: &ErasureRow) -> Result<()> {
         let record = if_intact(self.read_one::<Item>(name).await)?;
-        match record.as_ref().is_none_or(|record| is_erased(record, row)) {
-            true => self.release_version(name.trim_start_matches("removed/"), record).await,
-            false => Ok(()),
+        if record.as_ref().is_none_or(|record| is_erased(record, row)) {
+            self.release_version(name.trim_start_matches("removed/"), record).await
+        } else {
+            Ok(())
         }
     }
 }

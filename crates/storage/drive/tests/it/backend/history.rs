@@ -46,12 +46,11 @@ async fn step(drive: &Arc<Drive>, rng: &mut StdRng, here: &mut BTreeMap<u64, usi
             let lengths = [0, 100, 5000, BLOCK - 1, BLOCK, 3 * BLOCK + 17];
             let wanted = lengths[rng.random_range(0..lengths.len())];
             let len = *here.entry(n).or_insert(wanted);
-            match rng.random_bool(0.2) {
-                true => {
-                    let bytes = contents(id(n), len);
-                    put_bytes(drive, id(n), &bytes, Purpose::Heal).await.unwrap();
-                }
-                false => put(drive, id(n), len).await.unwrap(),
+            if rng.random_bool(0.2) {
+                let bytes = contents(id(n), len);
+                put_bytes(drive, id(n), &bytes, Purpose::Heal).await.unwrap();
+            } else {
+                put(drive, id(n), len).await.unwrap()
             }
         }
         10..15 => {

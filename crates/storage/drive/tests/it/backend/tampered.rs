@@ -78,10 +78,7 @@ impl Hand {
     }
 
     fn check(&self) -> io::Result<()> {
-        match *self.0.broken.borrow() {
-            true => Err(eio()),
-            false => Ok(()),
-        }
+        if *self.0.broken.borrow() { Err(eio()) } else { Ok(()) }
     }
 
     fn admit_change(&self) -> io::Result<()> {

@@ -113,10 +113,13 @@ impl Refill {
                 });
             }
             Err(_) if shared.is_gone(&write).await => {}
-            Err(error) => match report(&write, &error) {
-                true => missed.lost = 1,
-                false => missed.left = u64::from(missing.count_ones()),
-            },
+            Err(error) => {
+                if report(&write, &error) {
+                    missed.lost = 1;
+                } else {
+                    missed.left = u64::from(missing.count_ones());
+                }
+            }
         }
         missed
     }

@@ -155,13 +155,14 @@ impl Reader<'_> {
         let element = self.children(Some(list)).next()?;
         let kind = |at: usize| self.columns.all[at].kind;
         if kind(element) == ColumnType::Struct {
-            return match is_nullable && !self.file.found[element]?.field.is_nullable() {
-                true => Some((
+            return if is_nullable && !self.file.found[element]?.field.is_nullable() {
+                Some((
                     list,
                     "is a list of required structs in a file of an earlier schema, which fails if it \
                      is null in any row",
-                )),
-                false => self.kernel_failure(Some(element)),
+                ))
+            } else {
+                self.kernel_failure(Some(element))
             };
         }
         if self.is_rebuilt(Some(element)) {

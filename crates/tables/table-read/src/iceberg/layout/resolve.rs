@@ -259,9 +259,10 @@ impl<'a> Resolver<'a, '_> {
     }
 
     fn incompatible(&self, at: usize, stored: &DataType) -> Error {
-        let remedy = match self.file.found[at].is_some_and(|found| found.by_id) {
-            true => String::new(),
-            false => format!("take the field's name out of the table property {NAME_MAPPING}, or "),
+        let remedy = if self.file.found[at].is_some_and(|found| found.by_id) {
+            String::new()
+        } else {
+            format!("take the field's name out of the table property {NAME_MAPPING}, or ")
         };
         Error::Unsupported {
             what: format!(

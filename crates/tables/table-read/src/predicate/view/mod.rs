@@ -96,10 +96,12 @@ impl ViewQuery {
             default_namespace,
             own_catalogs,
         };
-        match query.tables().is_empty() {
-            true if query.tables_of(&query.selects[0]).is_empty() => Err(query.missing_table()),
-            true => Err(DIALECTS_DIFFER.to_owned()),
-            false => Ok(query),
+        if !query.tables().is_empty() {
+            Ok(query)
+        } else if query.tables_of(&query.selects[0]).is_empty() {
+            Err(query.missing_table())
+        } else {
+            Err(DIALECTS_DIFFER.to_owned())
         }
     }
 
@@ -247,11 +249,12 @@ impl ViewQuery {
             let now = scope.table.columns[at].name;
             let name = view.columns[output].name;
             let recorded = self.query_columns.get(position).map_or(name, String::as_str);
-            match is_same_name(now, name) || is_same_name(now, recorded) {
-                true => Ok(at),
-                false => Err(format!(
+            if is_same_name(now, name) || is_same_name(now, recorded) {
+                Ok(at)
+            } else {
+                Err(format!(
                     "its SELECT * now gives column '{now}' in place of '{recorded}'; {RECREATE}"
-                )),
+                ))
             }
         });
         frozen.collect()

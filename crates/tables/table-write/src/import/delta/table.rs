@@ -26,9 +26,10 @@ pub(super) fn check_protocol(
     if let Some(feature) = features.find(|feature| !is_known(feature)) {
         return Err(format!("it uses the writer feature {feature}"));
     }
-    match table.protocol.min_writer_version > WRITER_VERSION_MAX {
-        true => Err("it needs a newer writer protocol".to_owned()),
-        false => Ok(()),
+    if table.protocol.min_writer_version > WRITER_VERSION_MAX {
+        Err("it needs a newer writer protocol".to_owned())
+    } else {
+        Ok(())
     }
 }
 

@@ -72,9 +72,10 @@ impl Case<'_> {
         // Points and `--date-format` take precedence over `order`.
         let read = temporal::parse(&example.text, Some(order), &self.options.date_formats)?;
         let day_first = temporal::parse(&example.text, Some(DateOrder::DayFirst), &[])?;
-        let (other, this, first) = match read == day_first {
-            true => (1, "day/month/year", "month"),
-            false => (0, "month/day/year", "day"),
+        let (other, this, first) = if read == day_first {
+            (1, "day/month/year", "month")
+        } else {
+            (0, "month/day/year", "day")
         };
         self.conventions.seen_orders[other].then(|| {
             format!(

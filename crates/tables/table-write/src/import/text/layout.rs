@@ -247,13 +247,14 @@ fn decide_header(first: &Record, below: &[&Record], warnings: &mut Vec<String>) 
     }
     let is_header = are_numeric_names(first, below, &values);
     let line = first.line;
-    warnings.push(match is_header {
-        true => format!("line {line} is used as the header although it has numbers. Pass --no-header if it is data"),
-        false => format!(
+    warnings.push(if is_header {
+format!("line {line} is used as the header although it has numbers. Pass --no-header if it is data")
+} else {
+format!(
             "line {line} looks like data, so the file is read without a header. Name the columns with --columns A,B,..., or \
              pass --header if the line is the header"
-        ),
-    });
+        )
+});
     is_header
 }
 

@@ -127,9 +127,10 @@ fn is_digits(text: &str) -> bool {
 impl Fault {
     /// A read error while at `line`.
     fn reading(error: &io::Error, line: u64) -> Self {
-        match decode::is_undecodable(error) {
-            true => Self::Encoding { line },
-            false => Self::Other(Problem::damaged(error)),
+        if decode::is_undecodable(error) {
+            Self::Encoding { line }
+        } else {
+            Self::Other(Problem::damaged(error))
         }
     }
 

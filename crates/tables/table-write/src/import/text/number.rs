@@ -132,9 +132,10 @@ impl<'a> Number<'a> {
         let shift = i64::from(scale) - i64::try_from(fraction.len()).ok()?;
         let shift = shift.checked_add(power)?;
         let factor = 10_i128.checked_pow(u32::try_from(shift.unsigned_abs()).ok()?)?;
-        let value = match shift >= 0 {
-            true => value.checked_mul(factor)?,
-            false => (value % factor == 0).then(|| value / factor)?,
+        let value = if shift >= 0 {
+            value.checked_mul(factor)?
+        } else {
+            (value % factor == 0).then(|| value / factor)?
         };
         Some(if self.is_negative { -value } else { value })
     }

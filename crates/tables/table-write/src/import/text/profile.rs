@@ -278,9 +278,10 @@ impl Profile {
             return;
         }
         let point = Number::parse(seen.text, DecimalMark::Point);
-        let comma = match origin != Origin::Literal && seen.text.contains(['.', ',']) {
-            true => Number::parse(seen.text, DecimalMark::Comma),
-            false => point,
+        let comma = if origin != Origin::Literal && seen.text.contains(['.', ',']) {
+            Number::parse(seen.text, DecimalMark::Comma)
+        } else {
+            point
         };
         self.units.add(point.or(comma).is_none() && has_unit(seen.text), seen);
         let are_two = point.is_some() && comma.is_some() && point != comma;
@@ -300,9 +301,10 @@ impl Profile {
         let parse = |order| temporal::parse(seen.text, Some(order), &options.date_formats);
         let day_first = parse(DateOrder::DayFirst);
         let mut start = seen.text.bytes().take(3);
-        let month_first = match start.any(|byte| matches!(byte, b'/' | b'-')) {
-            true => parse(DateOrder::MonthFirst),
-            false => day_first,
+        let month_first = if start.any(|byte| matches!(byte, b'/' | b'-')) {
+            parse(DateOrder::MonthFirst)
+        } else {
+            day_first
         };
         let are_two = day_first.is_some() && month_first.is_some() && day_first != month_first;
         seen.note_if(are_two, &mut self.two_dates);

@@ -156,9 +156,10 @@ impl Case<'_> {
         let is_proven = profile.dates[0].n_hits != profile.dates[1].n_hits;
         let stored = self.stored().and_then(|stored| stored.date_order);
         let others_differ = self.conventions.orders == DateOrder::BOTH.map(|other| other != order);
-        let is_certain = match is_proven {
-            true => stored.is_none_or(|stored| stored == order) && profile.delimiters.len() == 1,
-            false => stored.is_some() && self.reliable().is_some() && !others_differ,
+        let is_certain = if is_proven {
+            stored.is_none_or(|stored| stored == order) && profile.delimiters.len() == 1
+        } else {
+            stored.is_some() && self.reliable().is_some() && !others_differ
         };
         if let Some(example) = &profile.two_dates {
             let read = match order {
@@ -166,9 +167,10 @@ impl Case<'_> {
                 DateOrder::MonthFirst => format!("{example} is read as month/day/year"),
             };
             let options = sentence(&format_options(example));
-            match is_certain {
-                true => self.tell(notes, &read),
-                false => self.warn(notes, &format!("{read}, which is a guess. {options}")),
+            if is_certain {
+                self.tell(notes, &read)
+            } else {
+                self.warn(notes, &format!("{read}, which is a guess. {options}"))
             }
         }
         ColumnChoice {

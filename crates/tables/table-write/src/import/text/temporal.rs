@@ -57,12 +57,11 @@ pub(crate) fn parse(text: &str, order: Option<DateOrder>, formats: &[String]) ->
 pub fn parse_format(format: &str) -> Result<String, String> {
     let is_valid = StrftimeItems::new(format).all(|item| item != Item::Error);
     let has_any = |specifiers: &[&str]| specifiers.iter().any(|one| format.contains(one));
-    match is_valid && has_any(&["%Y", "%y", "%F", "%D"]) && !has_any(&["%Z", "%s"]) {
-        true => Ok(format.to_owned()),
-        false => {
-            Err("expected a strftime pattern with a year and without %Z or %s, such as '%d/%m/%Y'"
-                .to_owned())
-        }
+    if is_valid && has_any(&["%Y", "%y", "%F", "%D"]) && !has_any(&["%Z", "%s"]) {
+        Ok(format.to_owned())
+    } else {
+        Err("expected a strftime pattern with a year and without %Z or %s, such as '%d/%m/%Y'"
+            .to_owned())
     }
 }
 

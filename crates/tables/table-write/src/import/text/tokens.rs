@@ -112,10 +112,12 @@ impl Record {
         let start = start.map_or(0, |field| field.end);
         let field = self.fields.get(at);
         let text = field.map_or("", |field| &self.text[start..field.end]);
-        let origin = match field.is_some_and(|field| field.is_quoted) {
-            true => Origin::Quoted,
-            false if self.is_sheet && !matches!(text, "" | r"\N") => Origin::Literal,
-            false => Origin::Bare,
+        let origin = if field.is_some_and(|field| field.is_quoted) {
+            Origin::Quoted
+        } else if self.is_sheet && !matches!(text, "" | r"\N") {
+            Origin::Literal
+        } else {
+            Origin::Bare
         };
         let (shown, text) =
             if origin == Origin::Literal { Shown::split(text) } else { (Shown::Plain, text) };

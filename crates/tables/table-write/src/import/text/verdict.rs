@@ -82,10 +82,13 @@ impl<'a> Case<'a> {
         let kind = if profile.booleans.is_unanimous() {
             Ok(Kind::Boolean)
         } else if profile.dates.iter().any(Tally::is_unanimous) {
-            self.order().map(|_| match profile.has_time {
-                // Timestamps without a zone are taken as UTC: few recipients of a share can read local ones.
-                true => Kind::Timestamp,
-                false => Kind::Date,
+            self.order().map(|_| {
+                if profile.has_time {
+                    // Timestamps without a zone are taken as UTC: few recipients of a share can read local ones.
+                    Kind::Timestamp
+                } else {
+                    Kind::Date
+                }
             })
         } else if numbers.iter().any(|n| n.tally.is_unanimous()) {
             self.mark().and_then(|mark| {
@@ -253,9 +256,10 @@ impl<'a> Case<'a> {
         let (tally, what) = tallies.into_iter().max_by_key(|(tally, _)| tally.n_hits)?;
         if tally.n_hits * 2 >= profile.n_values {
             let example = tally.first_miss.as_ref()?;
-            let remedy = match example.text.starts_with('-') {
-                true => format!("if it means null, pass --null={}", shell_word(&example.text)),
-                false => format!("if it means null, pass --null {}", shell_word(&example.text)),
+            let remedy = if example.text.starts_with('-') {
+                format!("if it means null, pass --null={}", shell_word(&example.text))
+            } else {
+                format!("if it means null, pass --null {}", shell_word(&example.text))
             };
             return Some(Problem::new(format!("{example} is not {what}"), remedy));
         }
@@ -274,9 +278,10 @@ impl<'a> Case<'a> {
 pub(super) fn format_options(example: &Example) -> String {
     let formats = fitting_formats(&example.text).into_iter();
     let options: Vec<String> = formats.map(|f| format!("--date-format '{f}'")).collect();
-    match options.is_empty() {
-        true => "pass --date-format with the pattern of the dates, such as '%d/%m/%Y'".to_owned(),
-        false => format!("pass {}", options.join(" or ")),
+    if options.is_empty() {
+        "pass --date-format with the pattern of the dates, such as '%d/%m/%Y'".to_owned()
+    } else {
+        format!("pass {}", options.join(" or "))
     }
 }
 

@@ -121,9 +121,10 @@ fn open(input: &Input) -> Result<Workbook, Problem> {
     };
     let file = package::repaired(&input.file)?.unwrap_or_else(|| input.file.clone());
     let workbook = Workbook::new(file.reader(0)).map_err(|error| other(&error))?;
-    match workbook.sheets_metadata().is_empty() {
-        true => Err(other(&"it has no sheets")),
-        false => Ok(workbook),
+    if workbook.sheets_metadata().is_empty() {
+        Err(other(&"it has no sheets"))
+    } else {
+        Ok(workbook)
     }
 }
 
@@ -282,9 +283,10 @@ fn copy(
             from = 0;
         }
         write(",", at.saturating_sub(from))?;
-        let (mut shown, text) = match marks.is_formula && survey.has_placeholders(column) {
-            true => (Shown::Plain, String::new()),
-            false => field(value, marks.format, is_1904),
+        let (mut shown, text) = if marks.is_formula && survey.has_placeholders(column) {
+            (Shown::Plain, String::new())
+        } else {
+            field(value, marks.format, is_1904)
         };
         // Dollars and euros in one column are not the same quantity.
         if let (Shown::Decorated, Format::Quantity { unit }) = (shown, marks.format)

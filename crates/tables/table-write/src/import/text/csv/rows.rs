@@ -162,9 +162,10 @@ impl<'a> Rows<'a> {
         let width = self.width;
         let data_width = *self.data_width.get_or_insert(found);
         let is_short = found < self.least_width;
-        let fits = match data_width > width {
-            true => found == data_width && record.filled_len() <= width,
-            false => found <= width && (!is_short || self.pass.options.pads_rows),
+        let fits = if data_width > width {
+            found == data_width && record.filled_len() <= width
+        } else {
+            found <= width && (!is_short || self.pass.options.pads_rows)
         };
         if fits {
             return Ok(());

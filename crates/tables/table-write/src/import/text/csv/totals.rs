@@ -65,14 +65,15 @@ impl OddRows {
             format!("is imported as data. Pass --skip-footer {n_footer} if it is {what}")
         };
         let total = self.total.as_ref().map(|(index, line, label)| {
-            match self.n_totals == 1 && n_rows - index <= FOOTER_ROWS_MAX as u64 {
-                true => format!("line {line} ('{label}') {}", footer(*index, "a total row that ends the table")),
-                false => format!(
+            if self.n_totals == 1 && n_rows - index <= FOOTER_ROWS_MAX as u64 {
+format!("line {line} ('{label}') {}", footer(*index, "a total row that ends the table"))
+} else {
+format!(
                     "imported {} labelled as a total, starting at line {line} ('{label}'). Remove totals from the \
                      file, or pass --keep-all-rows to confirm",
                     counted(self.n_totals, "row")
-                ),
-            }
+                )
+}
         });
         let note = self.note.filter(|(index, _)| *index > 0 && !self.has_inner_notes);
         let note = note.map(|(index, line)| {

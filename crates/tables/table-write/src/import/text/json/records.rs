@@ -57,9 +57,10 @@ impl<R: BufRead> Records<R> {
                 }
             }
         }
-        match self.is_in_array {
-            true => Err(invalid(self.line, "the file ends inside the array")),
-            false => Ok(None),
+        if self.is_in_array {
+            Err(invalid(self.line, "the file ends inside the array"))
+        } else {
+            Ok(None)
         }
     }
 

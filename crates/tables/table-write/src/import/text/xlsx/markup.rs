@@ -219,12 +219,13 @@ fn read_formats(archive: &mut ZipArchive<FileReader>) -> Result<Vec<Rc<Format>>,
             _ => {}
         }
     })?;
-    match is_full {
-        true => Err(Problem::new(
+    if is_full {
+        Err(Problem::new(
             format!("the workbook has more than {STYLES_MAX} cell styles"),
             "save the sheet as CSV",
-        )),
-        false => Ok(formats),
+        ))
+    } else {
+        Ok(formats)
     }
 }
 
