@@ -48,10 +48,15 @@ impl Rows {
     }
 
     /// The table whose own options a source gives to the next table of this name: the strictest of those that wait.
-    pub fn predecessor(&self, source: (&str, &SchemaSource), name: &str) -> Option<&SharedTable> {
-        let mut waiting = self.waiting(source, name);
+    pub fn predecessor(
+        &self,
+        schema: &str,
+        source: &SchemaSource,
+        name: &str,
+    ) -> Option<&SharedTable> {
+        let mut waiting = self.waiting(schema, source, name);
         waiting.find(|one| {
-            self.waiting(source, name)
+            self.waiting(schema, source, name)
                 .all(|other| !one.restrictions().bypasses(&other.restrictions()))
         })
     }
@@ -59,11 +64,12 @@ impl Rows {
     /// After a restore there can be two: the backup's, and the newest.
     pub fn waiting<'a>(
         &'a self,
-        source: (&str, &SchemaSource),
+        schema: &str,
+        source: &SchemaSource,
         name: &str,
     ) -> impl Iterator<Item = &'a SharedTable> {
         let waiting = self.all.values().filter(|row| !row.is_removed).map(|row| &row.table);
-        waiting.filter(move |table| place_in(source, table) == Some(fold_name(name)))
+        waiting.filter(move |table| place_in(schema, source, table) == Some(fold_name(name)))
     }
 
     /// The excluded tables of a namespace that `is_wanted` selects by name, and that have no row yet. An excluded name of dbt's
@@ -71,7 +77,8 @@ impl Rows {
     pub fn missing(
         &self,
         view: &ControlView,
-        (schema, source): (&str, &SchemaSource),
+        schema: &str,
+        source: &SchemaSource,
         is_wanted: impl Fn(&str) -> bool,
         new_id: impl Fn() -> Uuid,
     ) -> Result<Vec<WithheldTable>, ReadError> {
@@ -92,7 +99,7 @@ impl Rows {
                 ..named(&source.bucket, &entry.levels, &entry.name)
             };
             let table =
-                SharedTable::new(new_id(), (schema, &entry.name), TableSource::Uniform(table));
+                SharedTable::new(new_id(), schema, &entry.name, TableSource::Uniform(table));
             WithheldTable { table: SharedTable { discovered: true, ..table }, is_removed: true }
         });
         Ok(rows.take(WITHHELD_PER_SHARE_MAX.saturating_sub(self.all.len())).collect())
@@ -137,7 +144,7 @@ pub fn row_of(
 }
 
 /// The folded name under which this source has discovered a table.
-fn place_in((schema, source): (&str, &SchemaSource), table: &SharedTable) -> Option<String> {
+fn place_in(schema: &str, source: &SchemaSource, table: &SharedTable) -> Option<String> {
     let is_own = table.discovered && fold_name(&table.schema) == fold_name(schema);
     recorded_name(source, &table.source).filter(|_| is_own).map(fold_name)
 }
@@ -178,13 +185,15 @@ impl Withheld {
     /// `tables` are all of the share. The lineages in `rows` are brought up to date.
     pub fn of(
         view: &ControlView,
-        (share, tables): (Uuid, &[SharedTable]),
+        share: Uuid,
+        tables: &[SharedTable],
         rows: &mut Rows,
-        (schema, source): (&str, &SchemaSource),
+        schema: &str,
+        source: &SchemaSource,
     ) -> Result<Self, ReadError> {
         let mut withheld = Self::default();
         for table in tables.iter().filter(|table| withholds_more(table, source)) {
-            let grown = withheld.add(view, (schema, source), table, false)?;
+            let grown = withheld.add(view, schema, source, table, false)?;
             withheld.changed.extend(grown.map(|lineage| (table.clone(), lineage)));
         }
         for WithheldTable { table, is_removed } in rows.all.values_mut() {
@@ -193,7 +202,7 @@ impl Withheld {
                 && recorded_name(source, &table.source).is_some();
             let applies = *is_removed && is_in_reach(source, &table.source) && !is_of_twin;
             if (applies || withholds_more(table, source))
-                && let Some(grown) = withheld.add(view, (schema, source), table, *is_removed)?
+                && let Some(grown) = withheld.add(view, schema, source, table, *is_removed)?
             {
                 table.options.lineage = Some(grown);
             }
@@ -204,7 +213,7 @@ impl Withheld {
             withheld.names.entry(name).or_default().push(cause);
         }
         for (schema, other) in sources::of_share(view, share)? {
-            withheld.add_source(tables, source, (&schema, &other));
+            withheld.add_source(tables, source, &schema, &other);
         }
         Ok(withheld)
     }
@@ -213,11 +222,12 @@ impl Withheld {
     fn add(
         &mut self,
         view: &ControlView,
-        (schema, source): (&str, &SchemaSource),
+        schema: &str,
+        source: &SchemaSource,
         table: &SharedTable,
         is_removed: bool,
     ) -> Result<Option<Lineage>, ReadError> {
-        let place = place_in((schema, source), table).filter(|_| !is_removed);
+        let place = place_in(schema, source, table).filter(|_| !is_removed);
         let cause = Cause { label: format!("{}.{}", table.schema, table.name), is_removed, place };
         let own_id = own_id(table);
         let mut successors = Vec::new();
@@ -245,7 +255,8 @@ impl Withheld {
         &mut self,
         tables: &[SharedTable],
         source: &SchemaSource,
-        (schema, other): (&str, &SchemaSource),
+        schema: &str,
+        other: &SchemaSource,
     ) {
         if restricts_more(other, source) {
             let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
@@ -325,7 +336,7 @@ pub fn withheld_names(
         return Ok(BTreeSet::new());
     }
     let mut own = Withheld::default();
-    own.add(view, ("", source), table, true)?;
+    own.add(view, "", source, table, true)?;
     let found =
         entries(view, source)?.into_iter().filter(|entry| own.reason_for(entry, false).is_some());
     Ok(found.map(|entry| entry.name).chain(own_names(view, source, table)?).collect())

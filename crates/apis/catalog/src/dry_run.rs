@@ -127,7 +127,7 @@ pub(crate) async fn check_files(
     let mut next = None;
     if let Some((snapshot, name)) = snapshots.get(number) {
         let before = number.checked_sub(1).map(|before| snapshots[before].0);
-        let page = check_snapshot(req, site, locations, (before, snapshot), first).await;
+        let page = check_snapshot(req, site, locations, before, snapshot, first).await;
         let (found, rest) = page.map_err(|mut error| {
             if let Some(name) = name {
                 error.message = format!("{name}: {}", error.message);
@@ -155,7 +155,8 @@ async fn check_snapshot(
     req: &CatalogRequest,
     site: Site<'_>,
     locations: &TableLocations,
-    (before, snapshot): (Option<&Snapshot>, &Snapshot),
+    before: Option<&Snapshot>,
+    snapshot: &Snapshot,
     first: usize,
 ) -> Result<(Option<String>, Option<usize>), Error> {
     let mut manifests = site.manifests(snapshot).await?;

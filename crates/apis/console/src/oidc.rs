@@ -59,12 +59,7 @@ pub(crate) async fn start(console: &Console, request: &Request<()>) -> Response 
         let url = sign_in.url(&console.gateway, &console.settings.oidc_scopes).await?;
         let mut response = Redirect::to(&url).into_response();
         let attempt = format!("{seed}:{}", provider.name);
-        console.set_cookie(
-            &mut response,
-            (Cookie::SignIn, &attempt),
-            ATTEMPT_S,
-            is_secure(request),
-        );
+        console.set_cookie(&mut response, Cookie::SignIn, &attempt, ATTEMPT_S, is_secure(request));
         Ok::<_, String>(response)
     };
     redirect.await.unwrap_or_else(|message| failed(&message))
@@ -83,7 +78,7 @@ pub(crate) async fn finish(
         audit::reason(&message);
         failed(&message)
     });
-    console.set_cookie(&mut response, (Cookie::SignIn, ""), 0, is_secure(&request));
+    console.set_cookie(&mut response, Cookie::SignIn, "", 0, is_secure(&request));
     response
 }
 
@@ -105,7 +100,8 @@ async fn exchange(console: &Console, request: &Request<()>) -> Result<Response, 
     let address = address_of(request).map_err(|refusal| refusal.message)?;
     let principal = sign_in.finish(
         &console.gateway,
-        (&state, &code),
+        &state,
+        &code,
         secret.map(|secret| secret.expose().as_str()),
         address,
     );

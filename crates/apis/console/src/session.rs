@@ -62,7 +62,8 @@ impl Console {
     pub(crate) fn set_cookie(
         &self,
         response: &mut Response,
-        (cookie, value): (Cookie, &str),
+        cookie: Cookie,
+        value: &str,
         ttl_s: u64,
         is_secure: bool,
     ) {
@@ -127,7 +128,7 @@ impl Console {
             ));
         }
         let ttl_s = ends.secs().saturating_sub(self.gateway.clock().wall().secs());
-        self.set_cookie(response, (Cookie::Session, token.expose()), ttl_s.max(1), is_secure);
+        self.set_cookie(response, Cookie::Session, token.expose(), ttl_s.max(1), is_secure);
         Ok(())
     }
 }
@@ -250,6 +251,6 @@ async fn check_credentials(console: &Console, request: Request<Body>) -> Result<
 
 pub(crate) fn sign_out<B>(console: &Console, request: &Request<B>) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
-    console.set_cookie(&mut response, (Cookie::Session, ""), 0, is_secure(request));
+    console.set_cookie(&mut response, Cookie::Session, "", 0, is_secure(request));
     response
 }

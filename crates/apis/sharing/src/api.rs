@@ -7,7 +7,7 @@ use lakeport_metadata::control::{
     ControlView, Lineage, Publishing, Share, SharedTable, TableSource, ViewState, Volume,
 };
 use lakeport_object::Engine;
-use lakeport_share_rewrite::{Reader, ResolvedTable, Rewriter, SourceTable};
+use lakeport_share_rewrite::{Reader, Reading, ResolvedTable, Rewriter, SourceTable};
 use lakeport_table_read::{At, Error as TableError};
 use lakeport_types::NodeId;
 use quick_cache::sync::Cache;
@@ -190,11 +190,8 @@ impl SharingApi {
                         recipient: recipient.recipient_id,
                         is_named: recipient.recipient_name.is_some(),
                     };
-                    let resolved = self.tables.resolve(
-                        &view,
-                        (share.id, table.clone()),
-                        &recipient.attributes,
-                    );
+                    let resolved =
+                        self.tables.resolve(&view, share.id, table.clone(), &recipient.attributes);
                     let mut table =
                         resolved.await.map_err(|error| Error::of_table(&table, error))?;
                     table.limit_to_grant(&view, reader)?;
@@ -310,8 +307,8 @@ impl FoundShare {
 }
 
 impl FoundTable {
-    pub(crate) fn for_history(&self) -> (&ControlView, &ResolvedTable, Reader) {
-        (&self.view, &self.table, self.reader)
+    pub(crate) fn for_history(&self) -> Reading<'_> {
+        Reading { view: &self.view, table: &self.table, reader: self.reader }
     }
 
     /// The table for a read that began on a day, which its rolling window keeps.

@@ -91,7 +91,9 @@ pub(crate) async fn table_credentials(
 pub(crate) async fn volume_credentials(
     api: &SharingApi,
     caller: &Caller,
-    (share, schema, name): (&str, &str, &str),
+    share: &str,
+    schema: &str,
+    name: &str,
 ) -> Result<Response, Error> {
     let (found, volume) = api.volume(caller, share, schema, name).await?;
     let directory = Directory::of_volume(&volume);

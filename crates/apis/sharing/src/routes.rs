@@ -145,7 +145,6 @@ async fn serve(
     };
     let share = names.share.as_str();
     let schema = names.schema.as_str();
-    let volume = (share, schema, names.volume.as_str());
     let (parts, body) = request.into_parts();
     let headers = &parts.headers;
     let query = parts.uri.query();
@@ -169,7 +168,7 @@ async fn serve(
             let began = Instant::now();
             let found = table().await?;
             stage("authorize", began);
-            let files = query::files(api, caller, &found, (route, &names.query), &parts, body);
+            let files = query::files(api, caller, &found, route, &names.query, &parts, body);
             return Box::pin(files).await;
         }
         Endpoint::TableCredentials => {
@@ -177,8 +176,10 @@ async fn serve(
         }
         Endpoint::Volumes => lists::volumes(api, caller, share, schema, &parts).await,
         Endpoint::AllVolumes => lists::all_volumes(api, caller, share, &parts).await,
-        Endpoint::Volume => lists::volume(api, caller, volume).await,
-        Endpoint::VolumeCredentials => directories::volume_credentials(api, caller, volume).await,
+        Endpoint::Volume => lists::volume(api, caller, share, schema, names.volume.as_str()).await,
+        Endpoint::VolumeCredentials => {
+            directories::volume_credentials(api, caller, share, schema, names.volume.as_str()).await
+        }
         Endpoint::NotImplemented => {
             Err(Error::not_implemented("this part of the protocol is not available on this server"))
         }

@@ -195,7 +195,7 @@ async fn source_readers(
             && visible.is_none_or(|ids| ids.contains(&share.id.to_string()))
         {
             let routes = readers::routes(view, &share, &mut source)?;
-            readers::add_readers((view, now), (share.id, routes), query, &mut found)?;
+            readers::add_readers(view, now, share.id, routes, query, &mut found)?;
             tokio::task::yield_now().await;
         }
     }

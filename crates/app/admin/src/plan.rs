@@ -134,7 +134,7 @@ impl Rehearsal {
                 continue;
             };
             let mut effect = Effect::of(views, object, &subject)?;
-            withhold(caller, (object, &subject), &mut effect).await?;
+            withhold(caller, object, &subject, &mut effect).await?;
             plan.changes.extend(effect.changes);
             plan.deletes.extend(effect.deletes);
             if effect.widens.is_empty() && effect.narrows.is_empty() {
@@ -177,7 +177,8 @@ impl Rehearsal {
 /// Leaves out what the caller could learn neither by reading nor by making the change.
 async fn withhold(
     caller: &Caller,
-    (object, subject): (&Object, &Subject),
+    object: &Object,
+    subject: &Subject,
     effect: &mut Effect,
 ) -> Result<(), AdminError> {
     effect.changes.retain(|change| {

@@ -118,7 +118,7 @@ async fn begin(
     let (start, end) = selector.span(&map);
     let target = target_of(&admin, &map, map.group_of(&start), spec.group).await?;
     audit::detail(&format_args!("bucket={name} start={start:?} end={end:?} group={target}"));
-    let begun = Box::pin(admin.engine.begin_move(&name, (&start, &end), target)).await;
+    let begun = Box::pin(admin.engine.begin_move(&name, &start, &end, target)).await;
     begun.map_err(|error| refusal(error, &name))?;
     Ok(to_api(map_of(&admin, &name).await?))
 }

@@ -151,7 +151,7 @@ pub(crate) fn submit(
             if tried.is_some() && tried == guard {
                 break;
             }
-            let edit = edit_of(gateway, &view, (&command, &object, origin), guard.as_ref())?;
+            let edit = edit_of(gateway, &view, &command, &object, origin, guard.as_ref())?;
             outcome = send(gateway, edit, Some(&object)).await?;
             let outcome::Kind::Refused(refused) = &outcome else {
                 // The key of hash masks and discovery only prepare the change. Without its record, though, the
@@ -188,7 +188,9 @@ async fn send(
 fn edit_of(
     gateway: &Gateway,
     view: &ControlView,
-    (command, object, origin): (&command::Kind, &Object, Origin),
+    command: &command::Kind,
+    object: &Object,
+    origin: Origin,
     guard: Option<&(Object, u64)>,
 ) -> Result<command::Kind, AdminError> {
     let mut plain = command.clone();
@@ -204,8 +206,7 @@ fn edit_of(
         required_key: guard.map(|(guarded, _)| guarded.key()).unwrap_or_default().into(),
         based_on: guard.and_then(|(_, revision)| condition::basis(*revision)),
         // A damaged row must not prevent a revocation, and a missing record counts as a change.
-        record: edits::record(view, (command, object, origin), &editor, gateway.clock().wall())
-            .ok(),
+        record: edits::record(view, command, object, origin, &editor, gateway.clock().wall()).ok(),
     };
     let fits = edit.encoded_len() + ENVELOPE_BYTES <= COMMAND_BYTES_MAX;
     Ok(if fits { command::Kind::Edit(edit) } else { plain })

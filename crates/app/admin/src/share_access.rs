@@ -137,7 +137,8 @@ pub(crate) async fn may_read_source(
 /// Maintenance writes to a table, and delete protection blocks its writers: setting either needs permission to write there.
 pub(crate) async fn may_write(
     caller: &Caller,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     old: &TableOptions,
     new: &TableOptions,
 ) -> Result<(), AdminError> {

@@ -78,7 +78,7 @@ impl Source {
                     .and_then(|table| table.ok_or_else(absent)?.state(At::Latest));
                 let found = found.and_then(|state| Ok((state.table_ref()?, state)));
                 let (table_ref, state) = found.map_err(|error| {
-                    unreadable((schema, name), Some(&*source), &in_catalog, &error)
+                    unreadable(schema, name, Some(&*source), &in_catalog, &error)
                 })?;
                 source.uuid = Some(state.uuid);
                 (table_ref, Some(Box::new(state)))
@@ -123,7 +123,7 @@ impl Source {
         share: &str,
         options: &mut TableOptions,
     ) -> Result<TableCheckView, AdminError> {
-        let checked = rewriter.check_at((&self.table, options, self.retained.as_ref())).await;
+        let checked = rewriter.check_at(&self.table, options, self.retained.as_ref()).await;
         let (binding, mut report) = match checked {
             Ok(checked) => checked,
             Err(error) => (String::new(), self.for_iceberg_clients(&error, options)?),
@@ -244,7 +244,7 @@ impl Source {
             TableSource::Uniform(source) => Some(source),
             TableSource::Delta { .. } => None,
         };
-        unreadable((&self.schema, &self.name), iceberg, &format!("s3://{}", self.table_ref), error)
+        unreadable(&self.schema, &self.name, iceberg, &format!("s3://{}", self.table_ref), error)
     }
 
     /// The part of a command that adds it to a share.
@@ -273,7 +273,8 @@ pub(crate) fn new_row(
 }
 
 fn unreadable(
-    (schema, name): (&str, &str),
+    schema: &str,
+    name: &str,
     iceberg: Option<&IcebergSource>,
     location: &str,
     error: &Error,

@@ -101,7 +101,7 @@ async fn readable(
     let is_delta = matches!(table, TableSource::Delta { .. });
     let mut terms = Terms::new(&given.options, true, is_delta)?;
     let view = admin.control(Freshness::Linearizable).await?;
-    Box::pin(admin.resolve_view((caller, &view), &mut table, &mut terms)).await?;
+    Box::pin(admin.resolve_view(caller, &view, &mut table, &mut terms)).await?;
     let options = terms.options;
     // Only who could read any table of the warehouse is told that one does not exist.
     if let TableSource::Uniform(source) = &table
@@ -151,8 +151,8 @@ async fn preview(
 ) -> Result<Json<TablePreview>, AdminError> {
     let given = body.parse()?;
     let (source, options) = readable(&admin, &caller, &given).await?;
-    let options = (options, given.options.absent_columns.as_deref().unwrap_or_default());
-    let preview = admin.rewriter.preview(&source.table, options, None, PREVIEW_ROWS);
+    let absent = given.options.absent_columns.as_deref().unwrap_or_default();
+    let preview = admin.rewriter.preview(&source.table, options, absent, None, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
     Ok(Json(preview_view(preview)))
 }
@@ -168,10 +168,14 @@ async fn preview_as(
         .await?;
     let given = body.parse()?;
     let (source, options) = readable(&admin, &caller, &given).await?;
-    let options = (options, given.options.absent_columns.as_deref().unwrap_or_default());
+    let absent = given.options.absent_columns.as_deref().unwrap_or_default();
     let recipient = crate::recipients::find(&admin.control(Freshness::Linearizable).await?, &name)?;
     let attributes = Attributes { properties: recipient.properties, ..Attributes::default() };
-    match admin.rewriter.preview(&source.table, options, Some(&attributes), PREVIEW_ROWS).await {
+    match admin
+        .rewriter
+        .preview(&source.table, options, absent, Some(&attributes), PREVIEW_ROWS)
+        .await
+    {
         Ok(preview) => Ok(Json(preview_view(preview))),
         Err(lakeport_table_read::Error::Parameter { name, problem }) => Err(AdminError::invalid(
             format!("the recipient is refused, because its {name} {problem}"),

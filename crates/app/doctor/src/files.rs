@@ -95,7 +95,9 @@ pub(crate) async fn check_origin(
 pub(crate) async fn check_read(
     session: &Session<'_>,
     check: Check<'_>,
-    (kind, url, size): (Kind, &str, u64),
+    kind: Kind,
+    url: &str,
+    size: u64,
     hosts: &mut Hosts,
     run: &mut Run<'_>,
 ) {

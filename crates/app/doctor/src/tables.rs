@@ -150,7 +150,7 @@ async fn check_table(
     }
     let Some(listed) = listed else {
         if let Some((_, failure)) = refusals.first() {
-            report_refused(session, (check, table), failure, hosts, run).await;
+            report_refused(session, check, table, failure, hosts, run).await;
         }
         return;
     };
@@ -168,7 +168,7 @@ async fn check_table(
         if iceberg_files::check(session, Check("iceberg", &name), loaded, hosts, run).await {
             readers.push("Iceberg clients");
         }
-        check_types((check, table), loaded, run);
+        check_types(check, table, loaded, run);
     }
     if !readers.is_empty() {
         run.add(check.ok(format!("readable by {}", readers.join(", "))));
@@ -198,12 +198,12 @@ async fn check_table(
     }
     run.add(check_sizes(Check("file-sizes", &name), table, &listed));
     for (kind, (url, size)) in &listed.samples {
-        files::check_read(session, Check("range", &name), (*kind, url, *size), hosts, run).await;
+        files::check_read(session, Check("range", &name), *kind, url, *size, hosts, run).await;
     }
 }
 
 /// Iceberg clients announce no types, so the server can't refuse those that fail on a table's metadata.
-fn check_types((check, table): (Check<'_>, &Table), loaded: &Value, run: &mut Run<'_>) {
+fn check_types(check: Check<'_>, table: &Table, loaded: &Value, run: &mut Run<'_>) {
     let schemas = loaded["metadata"]["schemas"].to_string();
     let is_used = |name: &&str| {
         let mut places = ["type", "element", "key", "value"].into_iter();
@@ -225,7 +225,8 @@ fn check_types((check, table): (Check<'_>, &Table), loaded: &Value, run: &mut Ru
 /// Reports on a table that no Delta Sharing client can read.
 async fn report_refused(
     session: &Session<'_>,
-    (check, table): (Check<'_>, &Table),
+    check: Check<'_>,
+    table: &Table,
     failure: &Failure,
     hosts: &mut files::Hosts,
     run: &mut Run<'_>,

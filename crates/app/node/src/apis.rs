@@ -45,7 +45,8 @@ pub(crate) fn catalog(
     engine: &Engine,
     tables: &Arc<Rewriter>,
     duties: Arc<dyn Duties>,
-    (links, node): (Option<&Links>, &Arc<ClusterNode>),
+    links: Option<&Links>,
+    node: &Arc<ClusterNode>,
     budgets: &Budgets,
 ) -> (Maintenance, Router, Arc<CatalogApi>) {
     let settings = lakeport_catalog::Settings { cache_bytes: budgets.catalog_cache_bytes as u64 };

@@ -74,7 +74,8 @@ impl ConsolePort {
     /// `None`, with a warning unless the console is off, if there is no port to be had.
     pub(crate) fn bind(
         args: &ServerArgs,
-        (api, has_default_credentials): (SocketAddr, bool),
+        api: SocketAddr,
+        has_default_credentials: bool,
         settings: ListenerSettings,
         tls: Option<Arc<TlsReloader>>,
         random: Arc<dyn Randomness>,

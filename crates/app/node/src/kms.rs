@@ -107,12 +107,12 @@ pub(crate) async fn start(jobs: &mut JobSet, state: &(Arc<Kms>, Engine), is_alon
     if is_alone {
         let _ = tokio::time::timeout(FIRST_CHECK_WAIT, kms.inventory(engine)).await;
     }
-    jobs.spawn("kms-keys", state, check_keys);
+    jobs.spawn("kms-keys", state, |(kms, engine), job| check_keys(kms, engine, job));
     jobs.spawn_finite("kms-token", kms, maintain_token);
 }
 
 /// Completes the key file, since a node may have been down when a key was created, and looks for missing keys.
-async fn check_keys((kms, engine): (Arc<Kms>, Engine), job: Job) {
+async fn check_keys(kms: Arc<Kms>, engine: Engine, job: Job) {
     job.allow_long_rounds();
     loop {
         let mut pause = CHECK_EVERY;

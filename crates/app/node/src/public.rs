@@ -52,7 +52,8 @@ impl PublicListener {
         args: &ServerArgs,
         settings: &ListenerSettings,
         api_tls: Option<&Arc<TlsReloader>>,
-        (clock, random): (&Arc<dyn Clock>, &Arc<dyn Randomness>),
+        clock: &Arc<dyn Clock>,
+        random: &Arc<dyn Randomness>,
         runner: &Runner,
     ) -> Result<Option<Self>> {
         let Some(address) = args.public.address() else {

@@ -51,7 +51,9 @@ fn publish(held: Retained) {
 impl Windows {
     pub(crate) fn start(
         jobs: &mut JobSet,
-        (store, replication, health): (&Arc<Lifecycle>, &Arc<Replication>, &Arc<NodeHealth>),
+        store: &Arc<Lifecycle>,
+        replication: &Arc<Replication>,
+        health: &Arc<NodeHealth>,
         is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     ) {
         let store = Arc::clone(store);

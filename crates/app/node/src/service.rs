@@ -47,6 +47,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+/// The ports on which a node serves.
+pub(crate) struct Listeners {
+    pub(crate) api: ApiListener,
+    pub(crate) public: Option<PublicListener>,
+    pub(crate) console_port: Option<ConsolePort>,
+}
+
 /// How long a drive may take to close at the end.
 const CLOSE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -189,9 +196,16 @@ impl Service {
             engine.clone(),
             Arc::new(audit.clone()),
         );
-        let cluster = (links.as_deref(), &store.node);
-        let (maintenance, catalog, catalog_api) =
-            super::apis::catalog(&gateway, &engine, &rewriter, led, cluster, &budgets);
+
+        let (maintenance, catalog, catalog_api) = super::apis::catalog(
+            &gateway,
+            &engine,
+            &rewriter,
+            led,
+            links.as_deref(),
+            &store.node,
+            &budgets,
+        );
         let lifecycle = crate::lifecycle::lifecycle(
             Arc::clone(&catalog_api),
             audit.clone(),
@@ -318,12 +332,13 @@ impl Service {
     #[allow(clippy::too_many_lines, reason = "the order of start and stop")]
     pub(crate) async fn run(
         self,
-        (api, public, console_port): (ApiListener, Option<PublicListener>, Option<ConsolePort>),
+        listeners: Listeners,
         tls: Option<Arc<TlsReloader>>,
         origin: Option<String>,
         started: Instant,
         banner: Option<Banner>,
     ) -> Result<()> {
+        let Listeners { api, public, console_port } = listeners;
         let endpoint = origin.unwrap_or_else(|| address::endpoint(api.address, tls.is_some()));
         self.gateway.set_detected_endpoint(endpoint.clone());
         let on_loopback = api.address.ip().is_loopback();
@@ -349,8 +364,13 @@ impl Service {
         crate::ranges::start(&mut jobs, &self.lifecycle, is_leader.clone());
         self.replication.start(&mut jobs);
         crate::usage::start(&mut jobs, &self.lifecycle, is_leader.clone());
-        let parts = (&self.lifecycle, &self.replication, &self.health);
-        Windows::start(&mut jobs, parts, is_leader.clone());
+        Windows::start(
+            &mut jobs,
+            &self.lifecycle,
+            &self.replication,
+            &self.health,
+            is_leader.clone(),
+        );
         self.space.start(&mut jobs);
         self.rewriter.start_releasing(&mut jobs, is_leader.clone());
         self.rewriter.start(&mut jobs, is_leader);
@@ -361,7 +381,8 @@ impl Service {
         self.gateway.start_admission(
             &mut jobs,
             self.kms.1.clone(),
-            (cpus, self.store.drives.layouts().len()),
+            cpus,
+            self.store.drives.layouts().len(),
             memory_bytes,
         );
         lakeport_gateway::fold_metrics(&mut jobs);

@@ -272,7 +272,8 @@ impl Setup<'_> {
     pub(crate) async fn open(
         &self,
         kv: Arc<MirroredKv>,
-        (present, absent): (&[Layout], &[Layout]),
+        present: &[Layout],
+        absent: &[Layout],
         bootstrapped: Option<&BootstrapRecord>,
         endpoint: &str,
         announce: impl FnOnce(NodeIdentity) -> Result<()>,

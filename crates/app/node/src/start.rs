@@ -5,7 +5,8 @@ use crate::args::{LogFormat, ServerArgs};
 use crate::banner::Banner;
 use crate::bootstrapped::BootstrapRecord;
 use crate::cluster::{
-    Admission, Formed, Forming, JoinStatus, Links, NodeList, Others, RollbackCheck, find_me_in_time,
+    Admission, Formed, Forming, JoinStatus, Links, NodeList, Others, RollbackCheck, Secrets,
+    find_me_in_time,
 };
 use crate::console::ConsolePort;
 use crate::layout::{Layout, Occupancy, on_drives};
@@ -15,7 +16,7 @@ use crate::meta::{MetaReconciler, MetadataLost};
 use crate::new_store::offers;
 use crate::public::PublicListener;
 use crate::secrets::{root_from_environment, root_mark, secret_from_environment};
-use crate::service::Service;
+use crate::service::{Listeners, Service};
 use crate::setup::{Setup, Store};
 use crate::store::Opener;
 use crate::survey::{Caution, Plan, survey};
@@ -224,7 +225,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let tls = load_tls(args.certs_dir.as_deref(), ListenerKind::Api, &clock)?;
     let links = match &nodes {
         Some(nodes) => {
-            Some(open_links(args, nodes, &choices, clock.as_ref(), (quick, &runner)).await?)
+            Some(open_links(args, nodes, &choices, clock.as_ref(), quick, &runner).await?)
         }
         None => None,
     };
@@ -237,7 +238,7 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     // Before anything is formatted, so that a port in use leaves the drives untouched.
     let listener = ApiListener::bind(choices.address, &settings, tls.as_ref(), &random)?;
     let api_address = listener.address()?;
-    let public = PublicListener::open(args, &settings, tls.as_ref(), (&clock, &random), &runner)?;
+    let public = PublicListener::open(args, &settings, tls.as_ref(), &clock, &random, &runner)?;
     // Cluster nodes find each other through this port. A single node accepts connections once it can serve them.
     let api_listener = match &links {
         Some(links) => {
@@ -275,15 +276,23 @@ async fn serve(args: &ServerArgs, quick: &Handle) -> Result<()> {
     let _labelling = args.zones.start(&store, &runner);
     crate::recover::report_recovery(&store.node, &*store.kv).await?;
     let service = Service::build(&setup, store, root, api_address.port(), public.as_ref())?;
-    let api = (api_address, choices.has_default_credentials());
-    let console = ConsolePort::bind(args, api, settings, tls.clone(), Arc::clone(&random));
+    let has_default_credentials = choices.has_default_credentials();
+    let console = ConsolePort::bind(
+        args,
+        api_address,
+        has_default_credentials,
+        settings,
+        tls.clone(),
+        Arc::clone(&random),
+    );
     let api_listener = match api_listener {
         Either::Left(api_listener) => api_listener,
         Either::Right(listener) => ApiListener::open(listener, None, &runner)?,
     };
     let origin = nodes.map(|_| endpoint);
     let banner = choices.banner(args.log_format);
-    service.run((api_listener, public, console), tls, origin, started, banner).await
+    let listeners = Listeners { api: api_listener, public, console_port: console };
+    service.run(listeners, tls, origin, started, banner).await
 }
 
 /// Starts the jobs that ask the other nodes. The rest of the start already depends on finding them.
@@ -314,7 +323,8 @@ async fn open_links(
     nodes: &Others,
     choices: &Choices,
     clock: &dyn Clock,
-    quick: (&Handle, &Runner),
+    quick: &Handle,
+    runner: &Runner,
 ) -> Result<Arc<Links>> {
     let secret = secret_from_environment(&["LAKEPORT_JOIN_SECRET"])?.unwrap_or_default();
     if secret.is_empty() {
@@ -324,9 +334,9 @@ async fn open_links(
         );
     }
     let root_mark = root_mark(choices.root.as_ref(), &secret);
-    let secrets = (JoinSecret::new(&secret)?, root_mark);
+    let secrets = Secrets { join: JoinSecret::new(&secret)?, root_mark };
     let address = args.cluster_address.as_deref();
-    Links::open(nodes, (choices.address, address), secrets, clock, quick).await
+    Links::open(nodes, choices.address, address, secrets, clock, quick, runner).await
 }
 
 /// Nodes look for each other at the addresses listed, so these have to say what is spoken there.
@@ -410,7 +420,7 @@ async fn open_store(
         let state = (Arc::clone(links), nodes.clone());
         finding.spawn("peer-search", &state, |(links, nodes), job| links.find_members(nodes, job));
     }
-    let opened = setup.open(kv, (&present, &absent), bootstrapped, endpoint, announce);
+    let opened = setup.open(kv, &present, &absent, bootstrapped, endpoint, announce);
     let mut store = opened.await?;
     store.is_new = is_new;
     Ok((store, formed))

@@ -34,7 +34,8 @@ impl Watchdog {
         every: Duration,
         hangs: impl FnOnce(&'static str) + Send + 'static,
     ) -> io::Result<Self> {
-        let mut watched: Vec<_> = runtimes.into_iter().map(Watched::new).collect();
+        let mut watched: Vec<_> =
+            runtimes.into_iter().map(|(name, runtime)| Watched::new(name, runtime)).collect();
         let (over, is_over) = channel();
         let look = move || {
             while is_over.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
@@ -57,7 +58,7 @@ struct Watched {
 }
 
 impl Watched {
-    fn new((name, runtime): (&'static str, Handle)) -> Self {
+    fn new(name: &'static str, runtime: Handle) -> Self {
         Self { name, runtime, answered: Arc::default(), backlogged: 0 }
     }
 

@@ -102,7 +102,7 @@ pub fn open(secret: &str, body: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Encrypts a body. The salt and the nonce must be random.
-pub fn seal(secret: &str, (salt, nonce): ([u8; 32], [u8; 8]), plain: &[u8]) -> Option<Vec<u8>> {
+pub fn seal(secret: &str, salt: [u8; 32], nonce: [u8; 8], plain: &[u8]) -> Option<Vec<u8>> {
     let stream = Stream::new(secret, &salt, PBKDF2_AES, nonce)?;
     let sealed = stream.chunks(plain, CHUNK_BYTES, |nonce, aad, chunk| {
         stream.key.seal_in_place_append_tag(nonce, aad, chunk).ok()
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_body_of_several_chunks_opens_only_whole_and_with_its_secret() {
         let plain = vec![7; 2 * CHUNK_BYTES + 1];
-        let sealed = seal("secret", ([1; 32], [2; 8]), &plain).expect("sealed");
+        let sealed = seal("secret", [1; 32], [2; 8], &plain).expect("sealed");
         assert_eq!(open("secret", &sealed), Some(plain));
         assert_eq!(open("other", &sealed), None);
         assert_eq!(open("secret", &sealed[..sealed.len() - 1 - TAG_BYTES]), None);

@@ -53,7 +53,8 @@ pub fn common(old: &[String], new: &[String], covers: fn(&str, &str) -> bool) ->
 /// The values of an element that applies only where it does with both lists.
 fn both_values(
     name: &str,
-    (old, new): (&[String], &[String]),
+    old: &[String],
+    new: &[String],
     covers: fn(&str, &str) -> bool,
 ) -> Option<Vec<String>> {
     let both = if name.contains("Not") {
@@ -98,11 +99,11 @@ impl Statement {
         }
         let mut both = self.clone();
         for ((name, own), theirs) in both.lists.iter_mut().zip(other.lists.values()) {
-            *own = both_values(name, (theirs, own), covers)?;
+            *own = both_values(name, theirs, own, covers)?;
         }
         for (name, theirs) in &other.conditions {
             let own = both.conditions.entry(name.clone()).or_insert_with(|| theirs.clone());
-            *own = both_values(&name.0, (theirs, own), str::eq)?;
+            *own = both_values(&name.0, theirs, own, str::eq)?;
         }
         Some(both)
     }

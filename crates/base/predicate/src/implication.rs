@@ -92,7 +92,7 @@ impl Proof {
                     column == other
                         && xs
                             .iter()
-                            .all(|x| ys.iter().any(|y| self.step() && is_within((p, x), (q, y))))
+                            .all(|x| ys.iter().any(|y| self.step() && is_within(p, x, q, y)))
                 },
             ),
         }
@@ -110,7 +110,7 @@ fn alternatives(condition: &Predicate) -> Option<(&ColumnRef, Comparison, &[Lite
     }
 }
 
-fn is_within((p, x): (Comparison, &Literal), (q, y): (Comparison, &Literal)) -> bool {
+fn is_within(p: Comparison, x: &Literal, q: Comparison, y: &Literal) -> bool {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
     match (p, q) {
         _ if x == y => {

@@ -87,8 +87,8 @@ impl Value {
             (Self::String(a), Self::String(b)) => Some(a.as_bytes().cmp(b.as_bytes())),
             (Self::Date(a), Self::Date(b)) => Some(a.cmp(b)),
             (Self::Timestamp(a), Self::Timestamp(b)) => Some(a.cmp(b)),
-            (Self::Decimal(a, x), Self::Decimal(b, y)) => compare_decimals((*a, *x), (*b, *y)),
-            (Self::Int(a), Self::Decimal(b, y)) => compare_decimals(((*a).into(), 0), (*b, *y)),
+            (Self::Decimal(a, x), Self::Decimal(b, y)) => compare_decimals(*a, *x, *b, *y),
+            (Self::Int(a), Self::Decimal(b, y)) => compare_decimals((*a).into(), 0, *b, *y),
             (Self::Decimal(..), Self::Int(_)) => other.compare(self).map(Ordering::reverse),
             (Self::Decimal(digits, scale), Self::Float(b)) => {
                 let nearest: f64 = format!("{digits}e-{scale}").parse().ok()?;
@@ -99,7 +99,7 @@ impl Value {
     }
 }
 
-fn compare_decimals((a, x): (i128, u32), (b, y): (i128, u32)) -> Option<Ordering> {
+fn compare_decimals(a: i128, x: u32, b: i128, y: u32) -> Option<Ordering> {
     let scale = x.max(y);
     let a = a.checked_mul(10_i128.checked_pow(scale - x)?)?;
     let b = b.checked_mul(10_i128.checked_pow(scale - y)?)?;

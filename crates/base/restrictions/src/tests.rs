@@ -164,7 +164,8 @@ fn view(row_filter: &str) -> SharedView {
     SharedView { columns, row_filter: row_filter.into(), ..SharedView::default() }
 }
 
-fn own_of((source, ..): &Sample) -> OwnOptions {
+fn own_of(sample: &Sample) -> OwnOptions {
+    let (source, ..) = sample;
     own::of_source(source)
 }
 
@@ -223,7 +224,8 @@ fn sample() -> impl Strategy<Value = Sample> {
     (source, select(vec![0_u64, 0, 0, 1, 2]), publishing)
 }
 
-fn restrictions((source, start_version, publishing): &Sample) -> Restrictions<'_> {
+fn restrictions(sample: &Sample) -> Restrictions<'_> {
+    let (source, start_version, publishing) = sample;
     let own = Restrictions::of_source(source).with_history(source.history, *start_version);
     Restrictions { publishing: publishing.map(Cow::Borrowed), ..own }
 }

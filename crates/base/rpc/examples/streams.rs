@@ -149,7 +149,7 @@ fn cpu() -> f64 {
     (ticks(12).unwrap_or(0.0) + ticks(13).unwrap_or(0.0)) / 100.0
 }
 
-fn report(what: &str, bytes: f64, (cpu_before, started): (f64, Instant)) {
+fn report(what: &str, bytes: f64, cpu_before: f64, started: Instant) {
     let gb = bytes / 1e9;
     let seconds = started.elapsed().as_secs_f64();
     let each = (cpu() - cpu_before) / gb;
@@ -180,18 +180,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
     framed_writes(&peers, 64).await?;
     reads(&peers, 64).await?;
     for _ in 0..rounds {
-        let before = (cpu(), Instant::now());
+        let cpu_before = cpu();
+        let started = Instant::now();
         plain(pieces).await?;
-        report("plain TCP", bytes, before);
-        let before = (cpu(), Instant::now());
+        report("plain TCP", bytes, cpu_before, started);
+        let cpu_before = cpu();
+        let started = Instant::now();
         framed_writes(&peers, pieces).await?;
-        report("framed writes", bytes, before);
-        let before = (cpu(), Instant::now());
+        report("framed writes", bytes, cpu_before, started);
+        let cpu_before = cpu();
+        let started = Instant::now();
         reads(&peers, pieces).await?;
-        report("framed reads", bytes, before);
-        let before = (cpu(), Instant::now());
+        report("framed reads", bytes, cpu_before, started);
+        let cpu_before = cpu();
+        let started = Instant::now();
         cipher(pieces)?;
-        report("cipher alone", bytes, before);
+        report("cipher alone", bytes, cpu_before, started);
     }
     Ok(())
 }

@@ -71,8 +71,7 @@ impl<Request: Payload, Response: Payload> Method<Request, Response> {
         let peer = || format!("node {to}");
         let request =
             request.to_frame().map_err(|reason| Error::Unreachable { peer: peer(), reason })?;
-        let response =
-            peers.call(to, self.lane, (self.service, self.name), request, allowed).await?;
+        let response = peers.call(to, self.lane, self.service, self.name, request, allowed).await?;
         Response::from_frame(response).map_err(|reason| Error::Lost { peer: peer(), reason })
     }
 }

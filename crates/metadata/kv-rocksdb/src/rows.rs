@@ -68,7 +68,7 @@ impl Rows for LiveRows {
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
-        scan(&self.store, self.family, (from, to), dir, |cf, mut options, mode| {
+        scan(&self.store, self.family, from, to, dir, |cf, mut options, mode| {
             options.set_read_tier(self.tier);
             self.store.db.iterator_cf_opt(cf, options, mode)
         })
@@ -89,7 +89,7 @@ impl Rows for SnapshotRows {
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
         let store = self.pinned.borrow_owner();
         let snapshot = self.pinned.borrow_dependent();
-        scan(store, self.family, (from, to), dir, |cf, mut options, mode| {
+        scan(store, self.family, from, to, dir, |cf, mut options, mode| {
             options.set_read_tier(self.tier);
             snapshot.iterator_cf_opt(cf, options, mode)
         })
@@ -107,7 +107,8 @@ impl Rows for SnapshotRows {
 fn scan<'a>(
     store: &'a Store,
     family: Family,
-    (from, to): (Bound<&[u8]>, Bound<&[u8]>),
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
     direction: Direction,
     iterate: impl FnOnce(
         &Arc<rocksdb::BoundColumnFamily<'a>>,

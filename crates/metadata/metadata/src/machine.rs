@@ -171,7 +171,7 @@ impl Rows for Overlay<'_> {
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, direction: Direction) -> RowIter<'_> {
-        scan_changed(self.base, &self.changes, (from, to), direction)
+        scan_changed(self.base, &self.changes, from, to, direction)
     }
 }
 
@@ -179,7 +179,8 @@ impl Rows for Overlay<'_> {
 pub(crate) fn scan_changed<'a>(
     base: &'a dyn Rows,
     changes: &'a BTreeMap<Vec<u8>, Option<Bytes>>,
-    (from, to): (Bound<&[u8]>, Bound<&[u8]>),
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
     direction: Direction,
 ) -> RowIter<'a> {
     if is_empty_range(from, to) {

@@ -1,6 +1,6 @@
 //! Puts the changes of an event into its record, and continues a long list in further records.
 
-use crate::record::piece_id;
+use crate::record::{EventId, piece_id};
 use crate::times;
 use lakeport_admin_api::{Access, AccessChange, AccessObject, AuditOutcome, AuditRecord};
 use lakeport_gateway::audit::{Event, LockChange};
@@ -49,11 +49,7 @@ fn lock_change(lock: &LockChange) -> AccessChange {
 
 /// Leaves about `bytes` of changes in a record, and returns the records with the others. `ids` is the time, request ID
 /// and part of its event.
-pub(crate) fn split(
-    record: &mut AuditRecord,
-    ids: (u64, u64, u32),
-    bytes: usize,
-) -> Vec<AuditRecord> {
+pub(crate) fn split(record: &mut AuditRecord, ids: EventId, bytes: usize) -> Vec<AuditRecord> {
     if record.changes.len() < 2 {
         return Vec::new();
     }
@@ -100,14 +96,18 @@ mod tests {
         };
         let all: Vec<AccessChange> = (0..5_000).map(change).collect();
         let mut first = AuditRecord {
-            id: piece_id((1, 2, 0), 0),
+            id: piece_id(EventId { time_ms: 1, request_id: 2, part: 0 }, 0),
             changes: all.clone(),
             ..AuditRecord::default()
         };
-        let further = split(&mut first, (1, 2, 0), RECORD_BYTES);
+        let further =
+            split(&mut first, EventId { time_ms: 1, request_id: 2, part: 0 }, RECORD_BYTES);
         let records: Vec<AuditRecord> = [first].into_iter().chain(further).collect();
         let mut ids: BTreeSet<String> = records.iter().map(|r| r.id.clone()).collect();
-        assert!(ids.len() == records.len() && ids.insert(piece_id((1, 2, 1), 0)));
+        assert!(
+            ids.len() == records.len()
+                && ids.insert(piece_id(EventId { time_ms: 1, request_id: 2, part: 1 }, 0))
+        );
         for record in &records {
             assert!(serde_json::to_vec(record).unwrap().len() < RECORD_BYTES + 2_048);
         }

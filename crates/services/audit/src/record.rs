@@ -214,9 +214,16 @@ fn set_table(found: Option<Named>, record: &mut AuditRecord) {
     }
 }
 
-/// What the IDs of an event's records are made of.
-pub(crate) fn ids_of(event: &Event) -> (u64, u64, u32) {
-    (event.time_ms, event.request_id, event.part)
+/// The parts of an event from which the IDs of its records are made.
+#[derive(Clone, Copy)]
+pub(crate) struct EventId {
+    pub(crate) time_ms: u64,
+    pub(crate) request_id: u64,
+    pub(crate) part: u32,
+}
+
+pub(crate) fn ids_of(event: &Event) -> EventId {
+    EventId { time_ms: event.time_ms, request_id: event.request_id, part: event.part }
 }
 
 pub(crate) fn id_of(event: &Event) -> String {
@@ -225,7 +232,8 @@ pub(crate) fn id_of(event: &Event) -> String {
 
 /// Request IDs are random, so with the time they don't repeat. A request's further records get the numbers below its own,
 /// so that they are listed after it.
-pub(crate) fn piece_id((time_ms, request_id, part): (u64, u64, u32), piece: u32) -> String {
+pub(crate) fn piece_id(id: EventId, piece: u32) -> String {
+    let EventId { time_ms, request_id, part } = id;
     let number = match (u64::from(part) << 20) + u64::from(piece) {
         0 => request_id,
         offset => request_id.wrapping_sub(1 << 44).wrapping_add(offset),

@@ -119,7 +119,7 @@ impl SourceFilter {
     }
 
     /// Also matches the records without a source that name this shared table, from when it was added.
-    pub fn add_alias(&mut self, share: Uuid, (schema, table): (&str, &str), added_ms: u64) {
+    pub fn add_alias(&mut self, share: Uuid, schema: &str, table: &str, added_ms: u64) {
         let share = share.to_string();
         let added = crate::times::print(added_ms);
         self.aliases.push([share, schema.to_owned(), table.to_owned(), added]);
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_record_without_a_source_matches_a_shared_table_that_existed_then() {
         let mut filter = orders();
-        filter.add_alias(Uuid::nil(), ("s", "t"), 1_000);
+        filter.add_alias(Uuid::nil(), "s", "t", 1_000);
         for (time_ms, expected) in [(999, false), (1_000, true)] {
             let record = AuditRecord {
                 time: crate::times::print(time_ms),

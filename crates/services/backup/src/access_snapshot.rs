@@ -73,8 +73,10 @@ impl AccessSnapshot {
     /// Writes it, and then deletes the oldest ones. The inner error says that this has failed.
     pub async fn write(
         self,
-        (backups, recipient): (&Repository, &Recipient),
-        (cluster, now): (ClusterId, TimestampMs),
+        backups: &Repository,
+        recipient: &Recipient,
+        cluster: ClusterId,
+        now: TimestampMs,
         random: &dyn Randomness,
     ) -> Result<Result<(), Error>, Error> {
         let repository = backups.access_snapshots();

@@ -174,7 +174,7 @@ impl Replication {
             self.end_drain(site).await?;
         }
         for webhook in self.stored_webhooks(&view)? {
-            self.ensure_cursors(&view, &heads, (&webhook.id, &webhook.value), false).await?;
+            self.ensure_cursors(&view, &heads, &webhook.id, &webhook.value, false).await?;
         }
         self.remove_unused_cursors(&heads).await?;
         self.free_space(&heads).await?;

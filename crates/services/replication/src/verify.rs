@@ -150,7 +150,7 @@ impl Replication {
             let scan = Scan { bucket, class: CLASSES[step / 2].into(), cursor: at.cursor };
             let mut page = api::ReplicaCheckPage::default();
             at.cursor = self
-                .verify_page(&link, scan, (step.is_multiple_of(2), check.data), &mut page)
+                .verify_page(&link, scan, step.is_multiple_of(2), check.data, &mut page)
                 .await?;
             if at.cursor.is_empty() {
                 if step + 1 >= 2 * CLASSES.len() {
@@ -168,7 +168,8 @@ impl Replication {
         &self,
         link: &Link,
         scan: Scan,
-        (is_own, with_data): (bool, bool),
+        is_own: bool,
+        with_data: bool,
         result: &mut api::ReplicaCheckPage,
     ) -> Result<Bytes> {
         let mut page = if is_own {

@@ -32,7 +32,7 @@ pub(crate) async fn expire_history(
     warehouse: &Warehouse,
     row: &EntryRow,
 ) -> Result<usize, Error> {
-    let published = Published::of(&api.view().await?, (warehouse.name(), row), Duration::ZERO)?;
+    let published = Published::of(&api.view().await?, warehouse.name(), row, Duration::ZERO)?;
     // An earlier expiry can have left a gap among the ancestors, and a rollback leaves them.
     let versions = api.view().await?.delta_versions(
         warehouse.id,
@@ -76,6 +76,6 @@ pub(crate) async fn expire_history(
         );
         updates
     };
-    api.edit(warehouse, row, (&warehouse.row.owner, None), &updates).await?;
+    api.edit(warehouse, row, &warehouse.row.owner, None, &updates).await?;
     Ok(n_left.into_inner())
 }

@@ -28,7 +28,7 @@ pub(crate) async fn expire(
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let now_ms = ms(now.0);
     let reading_ms = i64::try_from(reading.as_millis()).unwrap_or(i64::MAX);
-    let published = Published::of(&api.view().await?, (warehouse.name(), table), reading)?;
+    let published = Published::of(&api.view().await?, warehouse.name(), table, reading)?;
     let n_expired = AtomicUsize::new(0);
     let updates = |table: &TableMetadata| {
         if exemption(table).is_some() {
@@ -54,6 +54,6 @@ pub(crate) async fn expire(
         updates
     };
     let owner = &warehouse.row.owner;
-    api.edit(warehouse, table, (owner, None), &updates).await?;
+    api.edit(warehouse, table, owner, None, &updates).await?;
     Ok(n_expired.into_inner())
 }

@@ -67,10 +67,9 @@ pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<R
         }
     }
     let bucket = req.api.bucket(&warehouse).await?;
-    let of = (&warehouse, &bucket);
     let mut found = Vec::new();
     for rows in rows.chunks(CONCURRENT_READS) {
-        let entries = rows.iter().map(|row| table_entry(&req, &board, of, row));
+        let entries = rows.iter().map(|row| table_entry(&req, &board, &warehouse, &bucket, row));
         found.extend(futures::future::join_all(entries).await);
     }
     let found: Vec<Value> = found.into_iter().flatten().collect();
@@ -135,11 +134,12 @@ async fn may_see(
 async fn table_entry(
     req: &CatalogRequest,
     board: &Board,
-    of: (&Warehouse, &BucketHandle),
+    warehouse: &Warehouse,
+    bucket: &BucketHandle,
     row: &EntryRow,
 ) -> Option<Value> {
     let mut entry = object!({"namespace": row.levels, "name": row.name});
-    match jobs_of(req, board, of, row).await {
+    match jobs_of(req, board, warehouse, bucket, row).await {
         Ok(jobs) if jobs.is_empty() => return None,
         Ok(jobs) => entry["status"] = jobs.into(),
         Err(error) => entry["message"] = error.message.into(),
@@ -150,7 +150,8 @@ async fn table_entry(
 async fn jobs_of(
     req: &CatalogRequest,
     board: &Board,
-    (warehouse, bucket): (&Warehouse, &BucketHandle),
+    warehouse: &Warehouse,
+    bucket: &BucketHandle,
     row: &EntryRow,
 ) -> Result<Map<String, Value>, Error> {
     let site = Site {

@@ -146,8 +146,7 @@ async fn update_table<U: Updates>(req: &CatalogRequest, updates: &U) -> Result<R
     let view = req.api.view().await?;
     let (warehouse, row, _) = table(req, &view).await?;
     let principal = req.principal();
-    let by = (principal.as_str(), req.once.as_ref());
-    req.api.edit(&warehouse, &row, by, updates).await?;
+    req.api.edit(&warehouse, &row, principal.as_str(), req.once.as_ref(), updates).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

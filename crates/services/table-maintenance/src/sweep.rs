@@ -184,8 +184,8 @@ impl Sweep<'_> {
     async fn sweep(&self, site: Site<'_>, known: &mut TableState<'_>) -> Result<(), Error> {
         let api = self.api;
         let own = api.arrivals(site.bucket, site.location, self.table).await?.own;
-        let table = (self.table, &known.folders);
-        let others = OtherTables::find(api, site, table, own..=u64::MAX).await?;
+        let others =
+            OtherTables::find(api, site, self.table, &known.folders, own..=u64::MAX).await?;
         if let Some((kind, file)) = &others.sharing {
             return Err(Error::invalid(format!(
                 "another table ({}, see '{}') is in the same folder and may need any file there: delete its \
@@ -195,7 +195,7 @@ impl Sweep<'_> {
             )));
         }
         let marked: Vec<Mark> = site.read(MARKS).await?;
-        let mut found = self.classify(site, known, &marked, (own, &others)).await?;
+        let mut found = self.classify(site, known, &marked, own, &others).await?;
         let sizes = |old: &[ObjectInfo]| Amount::of(old.iter().map(|object| object.size));
         self.progress.count(Counts {
             files: Some(0),
@@ -274,7 +274,8 @@ impl Sweep<'_> {
         site: Site<'_>,
         known: &mut TableState<'_>,
         marked: &[Mark],
-        (own, others): (u64, &OtherTables),
+        own: u64,
+        others: &OtherTables,
     ) -> Result<Found, Error> {
         let unreferenced_days = self.config.get(Number::UnreferencedDays);
         let wait_ms = waiting_ms(self.api, self.config, self.now).await?;

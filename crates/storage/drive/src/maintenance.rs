@@ -127,12 +127,14 @@ impl Drive {
     pub(crate) fn start_maintenance(self: &Arc<Self>, every: Duration) {
         let name = format!("drive-maintenance-{}", self.label());
         let state = (Arc::downgrade(self), self.maintenance_due.clone(), every);
-        self.jobs.lock().spawn_finite(&name, &state, maintain);
+        self.jobs.lock().spawn_finite(&name, &state, |(drive, due, every), job| {
+            maintain(drive, due, every, job)
+        });
     }
 }
 
 /// Returns when the drive is dropped, closed or has failed.
-async fn maintain((drive, due, every): (Weak<Drive>, Arc<Notify>, Duration), job: Job) {
+async fn maintain(drive: Weak<Drive>, due: Arc<Notify>, every: Duration, job: Job) {
     let mut wait = every;
     let mut is_over = false;
     let mut marked_at = Instant::now();

@@ -67,7 +67,8 @@ impl SegmentTable {
         entries.uncache(number);
     }
 
-    pub(crate) fn held(&self, (number, incarnation): SegmentUse) -> Option<Arc<Segment>> {
+    pub(crate) fn held(&self, segment: SegmentUse) -> Option<Arc<Segment>> {
+        let (number, incarnation) = segment;
         let entries = self.entries.lock();
         let found = entries.held.get(&number);
         found.filter(|s| s.incarnation() == incarnation).cloned()
@@ -77,10 +78,11 @@ impl SegmentTable {
     /// the segment out of the table afterwards sees a pin made by `take`.
     fn find<T>(
         &self,
-        (number, incarnation): SegmentUse,
+        segment: SegmentUse,
         load: impl FnOnce() -> Option<Arc<Segment>>,
         take: impl FnOnce(&Arc<Segment>) -> T,
     ) -> Option<T> {
+        let (number, incarnation) = segment;
         let mut entries = self.entries.lock();
         let segment = match entries.held.get(&number) {
             Some(held) => held.clone(),

@@ -65,7 +65,7 @@ impl Shared {
                 let kept_since = hold.map_or(Ok(None), |hold| hold(&view))?;
                 drop(view);
                 pause = space.pause(self.settings.garbage_every);
-                self.garbage_round(&map, (space.grace(usual), kept_since), &mut walked).await
+                self.garbage_round(&map, space.grace(usual), kept_since, &mut walked).await
             })
             .await;
         }
@@ -74,7 +74,8 @@ impl Shared {
     async fn garbage_round(
         &self,
         map: &ClusterMap,
-        wait: (Duration, Option<TimestampMs>),
+        grace: Duration,
+        kept_since: Option<TimestampMs>,
         walked: &mut HashMap<IndexGroupId, Walked>,
     ) -> Result<(), Failure> {
         let mut waiting = 0u64;
@@ -85,7 +86,7 @@ impl Shared {
             if !self.duties.tends(home) {
                 continue;
             }
-            match self.garbage_of(home, map, wait, before).await {
+            match self.garbage_of(home, map, grace, kept_since, before).await {
                 Ok(walk) => {
                     walked.insert(home, walk);
                 }
@@ -109,7 +110,8 @@ impl Shared {
         &self,
         home: IndexGroupId,
         map: &ClusterMap,
-        (grace, kept_since): (Duration, Option<TimestampMs>),
+        grace: Duration,
+        kept_since: Option<TimestampMs>,
         before: Option<Walked>,
     ) -> Result<Walked, Error> {
         let now = self.clock.monotonic();

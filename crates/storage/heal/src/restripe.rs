@@ -175,7 +175,7 @@ impl Shared {
                     what: "restriping was disabled, or free space is low".to_owned(),
                 });
             }
-            let page = self.engine.held_writes((bucket, removal.home), removal.groups, after, PAGE);
+            let page = self.engine.held_writes(bucket, removal.home, removal.groups, after, PAGE);
             let page = page.await?;
             let job = removal.job;
             let copies = &removal.copies;

@@ -12,14 +12,14 @@ use crate::filter::{fields_on, name_of};
 use crate::internal;
 use crate::plan::Plan;
 use crate::projection::is_within;
-use crate::rewriter::{Candidate, Rewriter};
+use crate::rewriter::Rewriter;
 use crate::rules::Rules;
 use futures::future::BoxFuture;
 use hidden::Hidden;
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{Restrictions, TableOptions, TableSource};
 use lakeport_table_read::delta_schema::Field;
-use lakeport_table_read::{At, ChangesOf, Error, TableReader, TableSnapshot};
+use lakeport_table_read::{At, ChangesOf, Error, Head, TableReader, TableSnapshot};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -224,8 +224,11 @@ impl Rewriter {
     /// `absent`, or was dropped since the binding `earlier` or the version `published`.
     pub fn bind<'a>(
         self: &'a Arc<Self>,
-        (source, options, head): Candidate<'a>,
-        (earlier, published): (&'a str, Option<u64>),
+        source: &'a TableSource,
+        options: &'a TableOptions,
+        head: Option<&'a Arc<Head>>,
+        earlier: &'a str,
+        published: Option<u64>,
         absent: &'a [String],
     ) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
@@ -234,7 +237,7 @@ impl Rewriter {
             }
             let rules = &Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
             let plan_at = |at: At| async move {
-                Plan::unbound(&self.open_source((source, rules), at).await?.1, rules)
+                Plan::unbound(&self.open_source(source, rules, at).await?.1, rules)
             };
             let plan = plan_at(At::Latest).await?;
             plan.check_partition_filter()?;
@@ -286,7 +289,9 @@ impl Rewriter {
     /// the table may lack the masked and excluded columns that this lacked, if it has the same others.
     pub fn carry_binding<'a>(
         self: &'a Arc<Self>,
-        (source, options, head): Candidate<'a>,
+        source: &'a TableSource,
+        options: &'a TableOptions,
+        head: Option<&'a Arc<Head>>,
         earlier: &'a str,
     ) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
@@ -297,7 +302,7 @@ impl Rewriter {
                 parse(&options.schema_binding, 0).ok().and_then(|binding| binding.hidden);
             let mut options = Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
             earlier.clone_into(&mut options.options.schema_binding);
-            let (context, snapshot) = self.open_source((source, &options), At::Latest).await?;
+            let (context, snapshot) = self.open_source(source, &options, At::Latest).await?;
             let plan = Plan::unbound(&snapshot, &options)?;
             if earlier.is_empty() {
                 let alike = predecessor.filter(|hidden| hidden.has_names_of(&plan));
@@ -324,7 +329,7 @@ impl Rewriter {
     ) -> BoxFuture<'a, Result<(String, u64), Error>> {
         Box::pin(async move {
             let rules = self.rules_of_owner(options)?;
-            let (_, snapshot) = self.open_source((source, &rules), At::Latest).await?;
+            let (_, snapshot) = self.open_source(source, &rules, At::Latest).await?;
             Ok((snapshot.metadata.id.clone(), snapshot.version))
         })
     }

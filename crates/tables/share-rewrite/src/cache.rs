@@ -218,8 +218,10 @@ impl Cache {
     /// `None` if the precondition does not hold.
     pub(crate) async fn put(
         &self,
-        (folder, id): (&str, &str),
-        (precondition, encryption): (Precondition, Option<Sse>),
+        folder: &str,
+        id: &str,
+        precondition: Precondition,
+        encryption: Option<Sse>,
         size: Option<u64>,
         body: BodyStream,
     ) -> Result<Option<Committed>, Error> {
@@ -278,7 +280,7 @@ impl Cache {
         let text = serde_json::to_vec(entry).map_err(internal)?;
         let size = Some(text.len() as u64);
         let always = Precondition::default();
-        let put = self.put((ENTRIES, id), (always, encryption), size, body_of(text));
+        let put = self.put(ENTRIES, id, always, encryption, size, body_of(text));
         put.await.map(drop)
     }
 
@@ -286,7 +288,7 @@ impl Cache {
     pub(crate) async fn lease(&self, id: &str, precondition: Precondition) -> Result<bool, Error> {
         let nonce = self.gateway.random().uuid_bytes().to_vec();
         let size = Some(nonce.len() as u64);
-        let put = self.put((LEASES, id), (precondition, None), size, body_of(nonce));
+        let put = self.put(LEASES, id, precondition, None, size, body_of(nonce));
         Ok(put.await?.is_some())
     }
 

@@ -96,7 +96,7 @@ impl Rewriter {
             if table.serves_reference() && row.source_id.is_empty() {
                 return Ok(());
             }
-            let upgrade = Upgrade::of((&view, table, reader), is_recognised)?;
+            let upgrade = Upgrade::of(Reading { view: &view, table, reader }, is_recognised)?;
             let filtered = row
                 .scopes
                 .iter()
@@ -115,16 +115,16 @@ impl Rewriter {
     }
 
     /// Renews the last promise to a stream that waits for a commit, because it lists its last batch again when it restarts.
-    pub fn renew_promise<'a>(
-        &'a self,
-        (view, table, reader): Reading<'a>,
-    ) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn renew_promise<'a>(&'a self, reading: Reading<'a>) -> BoxFuture<'a, Result<(), Error>> {
+        let Reading { view, table, reader } = reading;
         Box::pin(async move {
             if table.stream.is_none() || !table.history {
                 return Ok(());
             }
             self.record_promise(
-                (view, &table.table, reader),
+                view,
+                &table.table,
+                reader,
                 RecordRead { renews: true, ..RecordRead::default() },
             )
             .await
@@ -135,10 +135,13 @@ impl Rewriter {
     /// its versions, as a stream's does.
     pub fn record_listing<'a>(
         &'a self,
-        (view, table, reader): Reading<'a>,
+        reading: Reading<'a>,
         listed: &'a mut TableView,
-        (versions, is_named): ((u64, u64), bool),
+        first: u64,
+        last: u64,
+        is_named: bool,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        let Reading { view, table, reader } = reading;
         Box::pin(async move {
             let Some(history) = view.share_history() else {
                 return Ok(());
@@ -147,17 +150,14 @@ impl Rewriter {
             if stream.is_some() || listed.has_commits() {
                 let kind =
                     if listed.has_commits() { PromiseKind::Changes } else { PromiseKind::Snapshot };
-                self.record_promise((view, &table.table, reader), from_version(versions.0, kind))
-                    .await?;
+                self.record_promise(view, &table.table, reader, from_version(first, kind)).await?;
             }
             let source_id = &listed.source().metadata.id;
-            self.record_reload((view, table, reader), source_id, is_named.then_some(versions))
-                .await?;
+            self.record_reload(reading, source_id, is_named.then_some((first, last))).await?;
             let mut slots = Slots::new(history, &table.rules, listed.source());
             if let Some(stream) = stream {
-                let row =
-                    self.record_scope((view, table, reader), stream, listed, versions).await?;
-                slots = slots.for_stream(&table.rules, listed.source(), &row.scopes, versions.0)?;
+                let row = self.record_scope(reading, stream, listed, first, last).await?;
+                slots = slots.for_stream(&table.rules, listed.source(), &row.scopes, first)?;
             }
             listed.set_slots(slots);
             Ok(())
@@ -166,11 +166,13 @@ impl Rewriter {
 
     async fn record_scope(
         &self,
-        (view, table, reader): Reading<'_>,
+        reading: Reading<'_>,
         stream: &Stream,
         listed: &TableView,
-        (first, last): (u64, u64),
+        first: u64,
+        last: u64,
     ) -> Result<ReaderRow, Error> {
+        let Reading { view, table, reader } = reading;
         let upgrade = stream.upgrade;
         let known = reader.of_streams().row(view, table)?;
         let mut scope = scope_of(&table.rules, last);
@@ -221,7 +223,8 @@ impl Rewriter {
     pub fn keep_day<'a>(
         &'a self,
         view: &'a ControlView,
-        (table, reader): (&'a mut ResolvedTable, Reader),
+        table: &'a mut ResolvedTable,
+        reader: Reader,
         request: u128,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {

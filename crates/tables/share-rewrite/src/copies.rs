@@ -192,7 +192,7 @@ impl Context {
             return Ok(known.then_some(found));
         }
         let is_plain =
-            self.examine((plan, file, &found), FOOTER_DEADLINE, |source| source.is_plain()).await?;
+            self.examine(plan, file, &found, FOOTER_DEADLINE, |source| source.is_plain()).await?;
         self.rewriter.plain_files.insert(name, is_plain);
         Ok(is_plain.then_some(found))
     }
@@ -200,7 +200,9 @@ impl Context {
     /// Reads little of a file, on a thread of the table reader.
     pub(crate) async fn examine<T: Send + 'static>(
         &self,
-        (plan, file, found): (&Arc<Plan>, &SourceFile, &Found),
+        plan: &Arc<Plan>,
+        file: &SourceFile,
+        found: &Found,
         deadline: Duration,
         read: fn(&Located<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -259,14 +261,15 @@ impl Job {
         file: SourceFile,
     ) -> Result<Arc<Self>, Error> {
         let found = context.find(&file).await?;
-        Self::of_object(context, plan, (file, found)).await
+        Self::of_object(context, plan, file, found).await
     }
 
     /// The same for a source that was looked up already.
     pub(crate) async fn of_object(
         context: &Arc<Context>,
         plan: &Arc<Plan>,
-        (file, found): (SourceFile, Found),
+        file: SourceFile,
+        found: Found,
     ) -> Result<Arc<Self>, Error> {
         let plan = context.file_plan(plan, &file, &found).await?;
         let Found { bucket, object, identity, modified_ms } = found;
@@ -514,7 +517,7 @@ impl Job {
             });
             let body = stream::iter([first]).chain(rest).map(Ok).chain(end);
             let always = Precondition::default();
-            let put = cache.put((FILES, &self.name), (always, encryption), None, Box::pin(body));
+            let put = cache.put(FILES, &self.name, always, encryption, None, Box::pin(body));
             put.await
         };
         let (stats, stored) = match tokio::join!(rewrite, store) {

@@ -210,10 +210,8 @@ impl Context {
         let fingerprint = plan.fingerprint_with_conditions();
         let name = self.hash(&[fingerprint.as_bytes(), found.name().as_bytes(), &partition]);
         let confirm = async {
-            Box::pin(
-                self.examine((&plan, file, found), REWRITE_DEADLINE, |source| source.confirms()),
-            )
-            .await
+            Box::pin(self.examine(&plan, file, found, REWRITE_DEADLINE, |source| source.confirms()))
+                .await
         };
         self.rewriter.verdicts.get_or_insert_async(&name, confirm).await
     }

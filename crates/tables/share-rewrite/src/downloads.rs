@@ -104,7 +104,7 @@ impl VirtualFiles for Downloads {
         let exists = match reader.table_store().head(&source.0, &source.1).await {
             Err(StoreError::NotFound { .. }) => {
                 let since = granted_at(&view, grant).map_err(|error| error.class())?;
-                self.0.is_promised(&view, &table, (&source.0, &source.1), since).await
+                self.0.is_promised(&view, &table, &source.0, &source.1, since).await
             }
             found => found.map(|_| true).map_err(Error::from),
         };
@@ -178,8 +178,14 @@ impl Rewriter {
             return Ok(Box::new(Download(Arc::new(copy))));
         }
         if let Some(reader) = *chain_of {
-            let object = (source.bucket.as_str(), source.key.as_str());
-            let dropped = self.drop_unreadable_links((view, table), (reader, *since), object);
+            let dropped = self.drop_unreadable_links(
+                view,
+                table,
+                reader,
+                *since,
+                source.bucket.as_str(),
+                source.key.as_str(),
+            );
             if let Err(error) = Box::pin(dropped).await {
                 tracing::warn!(%error, "failed to drop the unreadable snapshots of a shared table");
             }
@@ -297,20 +303,24 @@ impl Listed {
             are_partial: self.entry.source.decision.is_some(),
             ..self.entry.arguments.clone()
         };
-        let rules = self.rewriter.rules(view, (*share, table), arguments).await?;
+        let rules = self.rewriter.rules(view, *share, table, arguments).await?;
         Ok(if *is_for_iceberg { rules.for_iceberg() } else { rules })
     }
 
     async fn job_at(&self, at: At) -> Result<Arc<Job>, Error> {
         let mut options = self.rules().await?;
-        let table = (&self.granted.table.source, &options);
-        let (mut context, snapshot) = self.rewriter.open_source(table, at).await?;
+        let (mut context, snapshot) =
+            self.rewriter.open_source(&self.granted.table.source, &options, at).await?;
         // Changes are listed with the plan of the latest version, which is opened without the retained files of earlier
         // ones. The id covers the source's commit order, so no other object can take its place.
         let retains = self.granted.view.share_history().is_some() && !options.promised.is_empty();
         if retains && snapshot.table.files_view == ReadView::Live {
             let retained = snapshot.table.with_views(ReadView::Live, ReadView::WITH_RETAINED);
-            context = self.rewriter.context(table, &snapshot.with_files_of(&retained));
+            context = self.rewriter.context(
+                &self.granted.table.source,
+                &options,
+                &snapshot.with_files_of(&retained),
+            );
         }
         // A promised source stays retained when its key is written again.
         let listed = retains.then_some(self.entry.object.identity);
@@ -319,7 +329,7 @@ impl Listed {
             options.options.self_contained = is_self_contained;
             let plan = Arc::new(Plan::of(&snapshot, &options)?);
             let found = context.find_listed(&self.entry.source, listed).await?;
-            let job = Job::of_object(&context, &plan, (self.entry.source.clone(), found)).await?;
+            let job = Job::of_object(&context, &plan, self.entry.source.clone(), found).await?;
             if job.id == self.id || (self.entry.is_spliced && job.is_spliced_as(&self.id)) {
                 return Ok(job);
             }
@@ -365,7 +375,7 @@ impl Listed {
     /// A range of the file, from where `entry` has it. `None` if it was evicted.
     async fn cached_body(&self, entry: &Entry, range: &Range<u64>) -> Result<Option<Body>, Error> {
         if let Some(pack) = &entry.pack {
-            return self.rewriter.read_packed((pack, entry.size), range).await;
+            return self.rewriter.read_packed(pack, entry.size, range).await;
         }
         let found = self.rewriter.cache.get(FILES, &self.name, range.clone()).await?;
         Ok(found.filter(|(info, _)| info.etag == entry.etag).map(|(_, body)| body))
@@ -398,11 +408,12 @@ impl Listed {
     }
 
     async fn spliced_body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
-        let file = (self.id.as_str(), &self.entry);
         let this = Arc::clone(self);
         let open_patch = move |range| Arc::clone(&this).open_patch(range);
-        let body =
-            self.rewriter.read_spliced(file, Box::pin(self.layout()), open_patch, range).await;
+        let body = self
+            .rewriter
+            .read_spliced(self.id.as_str(), &self.entry, Box::pin(self.layout()), open_patch, range)
+            .await;
         if body.as_ref().is_err_and(is_final) {
             self.drop_entry().await?;
         }

@@ -30,7 +30,12 @@ const REFERENCE_EPOCH: u64 = u64::MAX;
 const REFERENCE_ID: &str = "ref";
 
 /// A table as one recipient reads it, in a state of control.
-pub(crate) type Reading<'a> = (&'a ControlView, &'a ResolvedTable, Reader);
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    pub view: &'a ControlView,
+    pub table: &'a ResolvedTable,
+    pub reader: Reader,
+}
 
 /// The epoch of a recipient's streams of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,9 +95,10 @@ impl Rewriter {
     /// Refuses changes from a version or time that the recipient may have reached before a replacement or a redefinition.
     pub fn check_start<'a>(
         &'a self,
-        (view, table, reader): Reading<'a>,
+        reading: Reading<'a>,
         start: At,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        let Reading { table, reader, .. } = reading;
         Box::pin(async move {
             let Some(epoch) = table.last_break() else {
                 return Ok(());
@@ -127,7 +133,7 @@ impl Rewriter {
                 return Ok(());
             }
             if !table.client_checks_id() {
-                self.record_successor((view, table, reader)).await?;
+                self.record_successor(reading).await?;
             }
             Err(refusal(first, format!("{cause}: {RELOAD}")))
         })
@@ -138,9 +144,13 @@ impl Rewriter {
     /// loaded the metadata first.
     pub fn check_poll<'a>(&'a self, reading: Reading<'a>) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (_, table, reader) = reading;
+            let Reading { table, reader, .. } = reading;
             if !follows_predecessor(reading)?
-                || !follows_predecessor((&self.history_view().await?, table, reader))?
+                || !follows_predecessor(Reading {
+                    view: &self.history_view().await?,
+                    table,
+                    reader,
+                })?
             {
                 return Ok(());
             }
@@ -162,7 +172,7 @@ impl Rewriter {
         reading: Reading<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (_, table, reader) = reading;
+            let Reading { table, reader, .. } = reading;
             if follows_predecessor(reading)? {
                 let epoch = table.numbering_epoch();
                 self.update_reader(table, reader, |row| row.followed_epoch = Some(epoch)).await?;
@@ -175,10 +185,12 @@ impl Rewriter {
     /// to another table. Records which table it follows under this name.
     pub fn check_known<'a>(
         &'a self,
-        (view, table, reader): Reading<'a>,
+        reading: Reading<'a>,
         source_id: &'a str,
-        (first, known): (u64, Option<u64>),
+        first: u64,
+        known: Option<u64>,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        let Reading { view, table, reader } = reading;
         Box::pin(async move {
             let Some(history) = view.share_history() else {
                 return Ok(());
@@ -209,10 +221,11 @@ impl Rewriter {
     /// dashboard that reads the latest version must not let a poller continue in a replacement.
     pub(crate) async fn record_reload(
         &self,
-        (view, table, reader): Reading<'_>,
+        reading: Reading<'_>,
         source_id: &str,
         named: Option<(u64, u64)>,
     ) -> Result<(), Error> {
+        let Reading { view, table, reader } = reading;
         let fork = has_missed_fork(view, table, reader)?
             .then(|| view.share_history().unwrap_or_default().fork_revision);
         let reloaded = table.last_break().zip(named);
@@ -246,7 +259,8 @@ impl Rewriter {
 }
 
 /// Whether this client may be a stream of the table that this table, branch or tag has replaced.
-fn follows_predecessor((view, table, reader): Reading<'_>) -> Result<bool, Error> {
+fn follows_predecessor(reading: Reading<'_>) -> Result<bool, Error> {
+    let Reading { view, table, reader } = reading;
     Ok(table.stream.is_some()
         && (table.is_successor() || table.serves_reference())
         && reader

@@ -51,7 +51,8 @@ impl Cache {
     /// The next page of a listing that began with `Some("")` in `next`.
     async fn page(
         &self,
-        (prefix, delimiter): (&str, &str),
+        prefix: &str,
+        delimiter: &str,
         next: &mut Option<String>,
     ) -> Result<Option<ObjectsPage>, Error> {
         let (Some(after), Some(bucket)) = (next.take(), self.existing_bucket().await?) else {
@@ -89,7 +90,7 @@ impl Cache {
     async fn empty(&self, folder: &str) -> Result<Erased, Error> {
         let mut erased = Erased::default();
         let mut next = Some(String::new());
-        while let Some(page) = self.page((folder, "/"), &mut next).await? {
+        while let Some(page) = self.page(folder, "/", &mut next).await? {
             self.delete_all(&page.objects).await?;
             erased.files += page.objects.len() as u64;
             erased.bytes += page.objects.iter().map(|object| object.size).sum::<u64>();
@@ -177,7 +178,7 @@ impl Rewriter {
         self.cache.empty(FILES).await?;
         for root in [ENTRIES, FILES] {
             let mut next = Some(String::new());
-            while let Some(page) = self.cache.page((root, "/"), &mut next).await? {
+            while let Some(page) = self.cache.page(root, "/", &mut next).await? {
                 let view = self.catalog().await?;
                 for prefix in &page.common_prefixes {
                     let folder = prefix.strip_prefix(root).unwrap_or_default();
@@ -202,7 +203,7 @@ impl Rewriter {
             return Ok(true);
         }
         for table in tables {
-            if self.is_promised(view, table, (&object.bucket, &object.key), granted).await? {
+            if self.is_promised(view, table, &object.bucket, &object.key, granted).await? {
                 return self.is_readable(object, ReadView::CommitOrder(object.identity)).await;
             }
         }
@@ -230,7 +231,7 @@ impl Rewriter {
     pub(crate) async fn erase_orphans(&self) -> Result<(), Error> {
         let cache = &self.cache;
         let mut next = Some(String::new());
-        while let Some(page) = cache.page((ENTRIES, ""), &mut next).await? {
+        while let Some(page) = cache.page(ENTRIES, "", &mut next).await? {
             let view = self.catalog().await?;
             for object in &page.objects {
                 let name = object.key.strip_prefix(ENTRIES).unwrap_or_default();
@@ -245,7 +246,7 @@ impl Rewriter {
             }
         }
         let mut next = Some(String::new());
-        while let Some(page) = cache.page((FILES, ""), &mut next).await? {
+        while let Some(page) = cache.page(FILES, "", &mut next).await? {
             for object in &page.objects {
                 let name = object.key.strip_prefix(FILES).unwrap_or_default();
                 if cache.age(object) > WITHOUT_ENTRY_MAX

@@ -31,7 +31,7 @@ impl Rewriter {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let rules = self.rules_of_owner(options)?;
-            let (_, snapshot) = self.open_source((source, &rules), At::Latest).await?;
+            let (_, snapshot) = self.open_source(source, &rules, At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
             // Without a recipient its parameters have no values, and would rule out every file.
             let conditions = plan.conditions.clone();

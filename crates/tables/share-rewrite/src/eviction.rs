@@ -121,15 +121,14 @@ impl Cache {
         let now = self.gateway.clock().wall();
         let url_ttl = self.gateway.longest_url_ttl(&view.map_err(unavailable)?, now);
         let ages = url_ttl + ENTRY_REFRESH..Duration::from_secs(MAX_URL_TTL_S) + ENTRY_REFRESH;
-        self.trim(&bucket, ENTRIES, (limit, ages), "").await?;
-        self.trim(&bucket, LEASES, (u64::MAX, Duration::ZERO..LEASE_AGE_MAX), "").await.map(drop)
+        self.trim(&bucket, ENTRIES, limit, ages, "").await?;
+        self.trim(&bucket, LEASES, u64::MAX, Duration::ZERO..LEASE_AGE_MAX, "").await.map(drop)
     }
 
     async fn trim_files(&self, limit: u64, spared: &str) -> Result<Estimate, Error> {
         let mut listed = 0;
         if let Some(bucket) = self.existing_bucket().await? {
-            listed =
-                self.trim(&bucket, FILES, (limit, Duration::ZERO..FILE_AGE_MAX), spared).await?;
+            listed = self.trim(&bucket, FILES, limit, Duration::ZERO..FILE_AGE_MAX, spared).await?;
         }
         metrics::gauge!("lakeport_sharing_rewrite_cache_bytes").set(listed as f64);
         Ok(Estimate { listed, written: 0 })
@@ -140,7 +139,8 @@ impl Cache {
         &self,
         bucket: &BucketHandle,
         folder: &str,
-        (limit, ages): (u64, Range<Duration>),
+        limit: u64,
+        ages: Range<Duration>,
         spared: &str,
     ) -> Result<u64, Error> {
         loop {

@@ -112,7 +112,7 @@ impl Context {
             let unfiltered = plan.for_file(&self.options, &[], written.clone())?;
             let name = self.hash(&[unfiltered.fingerprint.as_bytes(), found.name().as_bytes()]);
             let read = async {
-                Box::pin(self.examine((&unfiltered, file, found), FOOTER_DEADLINE, |source| {
+                Box::pin(self.examine(&unfiltered, file, found, FOOTER_DEADLINE, |source| {
                     source.absent_columns()
                 }))
                 .await

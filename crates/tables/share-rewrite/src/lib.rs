@@ -67,7 +67,7 @@ mod unchanged;
 mod unstored;
 mod view;
 
-pub use epoch::Epoch;
+pub use epoch::{Epoch, Reading};
 pub use erasure::Erased;
 pub use estimate::CopyEstimate;
 pub use files::{SourceBatch, SourceFiles, SourceItem};

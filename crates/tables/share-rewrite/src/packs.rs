@@ -85,9 +85,12 @@ impl Job {
             name = name_of(&context.source, &id);
         }
         if size > 0 {
-            let how = (Precondition::default(), encryption.clone());
+            let precondition = Precondition::default();
+            let encryption = encryption.clone();
             let body = stream::iter(pieces);
-            cache.put((FILES, &name), how, Some(size), Box::pin(body.map(Ok))).await?;
+            cache
+                .put(FILES, &name, precondition, encryption, Some(size), Box::pin(body.map(Ok)))
+                .await?;
         }
         if is_pack {
             self.keep_pack(&name).await?;
@@ -133,7 +136,8 @@ impl Rewriter {
     /// A range of a packed file of `size` bytes, cut off at its end. `None` if the pack was evicted.
     pub(crate) async fn read_packed(
         self: &Arc<Self>,
-        (pack, size): (&Packed, u64),
+        pack: &Packed,
+        size: u64,
         range: &Range<u64>,
     ) -> Result<Option<Body>, Error> {
         let rewriter = Arc::clone(self);

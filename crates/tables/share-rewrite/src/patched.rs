@@ -119,12 +119,8 @@ impl Located<'_> {
         };
         let schema = output::schema_of(&source)?;
         let descriptor = changed.descriptor(&schema, &plan.projection.shared_fields())?;
-        let mut writer = PatchWriter::new(
-            reader.footer(),
-            plan.spec.clone(),
-            (&schema, &descriptor),
-            &mut sink,
-        )?;
+        let mut writer =
+            PatchWriter::new(reader.footer(), plan.spec.clone(), &schema, &descriptor, &mut sink)?;
         output::read(&source, &Selection::default(), &mut |rows| Ok(writer.write(rows)?))?;
         let (footer, size) = writer.finish()?;
         let splice = self

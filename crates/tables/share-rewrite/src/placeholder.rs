@@ -103,7 +103,7 @@ impl Rewriter {
         let table = &granted.table;
         let version = version.parse().map_err(|_| gone(name))?;
         let arguments = Arguments::new(&table.options, None, self.today())?;
-        let mut rules = self.rules(&granted.view, (granted.share, table), arguments).await?;
+        let mut rules = self.rules(&granted.view, granted.share, table, arguments).await?;
         // The changes of an Iceberg table are listed with its latest schema.
         let mut failure = gone(name);
         let forms =
@@ -111,7 +111,7 @@ impl Rewriter {
         for &(at, kept) in forms.as_flattened() {
             rules.arguments.kept_types = kept;
             let generate = async {
-                let (context, snapshot) = self.open_source((&table.source, &rules), at).await?;
+                let (context, snapshot) = self.open_source(&table.source, &rules, at).await?;
                 let file = Placeholder::new(
                     &Plan::of(&snapshot, &rules)?,
                     &rules,

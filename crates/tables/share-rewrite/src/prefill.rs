@@ -155,7 +155,7 @@ impl Prefill {
         };
         let holders = map.holders();
         let arguments = self.arguments(&view, share, table)?;
-        let rules = rewriter.rules(&view, (share, table), Arguments::default()).await?;
+        let rules = rewriter.rules(&view, share, table, Arguments::default()).await?;
         drop(view);
         let mut resolved = ResolvedTable { table: table.clone(), rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&resolved, At::Latest).await?;

@@ -206,7 +206,7 @@ impl Preparer {
             return Ok(None);
         }
         let holders = holders(&view)?;
-        let rules = rewriter.rules(&view, (share, &table), Arguments::default()).await?;
+        let rules = rewriter.rules(&view, share, &table, Arguments::default()).await?;
         let rules = if is_for_iceberg { rules.for_iceberg() } else { rules };
         let table = ResolvedTable { table, rules, epoch: 0, stream: None };
         let snapshot = rewriter.published_snapshot(&table, At::Latest).await?;
@@ -226,7 +226,7 @@ impl Preparer {
                     ..arguments.clone()
                 };
                 let rules = Rules { arguments, ..work.table.rules.clone() };
-                let context = rewriter.context((&work.table.source, &rules), &work.snapshot);
+                let context = rewriter.context(&work.table.source, &rules, &work.snapshot);
                 let plan = match context.plan(&work.snapshot).await {
                     Err(Error::Parameter { .. }) => continue,
                     plan => plan?,

@@ -103,14 +103,15 @@ impl Rewriter {
     pub fn preview<'a>(
         self: &'a Arc<Self>,
         source: &'a TableSource,
-        (options, absent): (TableOptions, &'a [String]),
+        options: TableOptions,
+        absent: &'a [String],
         recipient: Option<&'a Attributes>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
             let mut rules = self.rules_of_owner(&TableOptions { rewrite: true, ..options })?;
             rules.arguments = Arguments::new(&rules.options, recipient, self.today())?;
-            let (context, snapshot) = self.open_source((source, &rules), At::Latest).await?;
+            let (context, snapshot) = self.open_source(source, &rules, At::Latest).await?;
             let mut plan = Plan::unbound(&snapshot, &rules)?;
             crate::binding::refuse_absent(&plan, absent)?;
             if rules.arguments.lacks_recipient {
@@ -147,7 +148,7 @@ impl Rewriter {
         let mut rules = table.rules.clone();
         rules.options.rewrite = true;
         let (context, snapshot) =
-            self.open_source((&table.source, &rules), At::Version(version)).await?;
+            self.open_source(&table.source, &rules, At::Version(version)).await?;
         let mut plan = context.plan(&snapshot).await?;
         if !rewrites_files(&table.options) {
             plan.times = LocalTimes::Kept;

@@ -95,7 +95,9 @@ impl Rewriter {
     /// Records a new or renewed promise, of which `read` has the versions.
     pub(crate) async fn record_promise(
         &self,
-        (view, table, reader): (&ControlView, &SharedTable, Reader),
+        view: &ControlView,
+        table: &SharedTable,
+        reader: Reader,
         read: RecordRead,
     ) -> Result<(), Error> {
         let RecordRead { first_version, renews, kind, loads_from, .. } = read;
@@ -111,10 +113,17 @@ impl Rewriter {
     /// Promises a reader the changes from version `first` on for the history window.
     pub fn promise_changes<'a>(
         &'a self,
-        asked: (&'a ControlView, &'a SharedTable, Reader),
+        view: &'a ControlView,
+        table: &'a SharedTable,
+        reader: Reader,
         first: u64,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.record_promise(asked, from_version(first, PromiseKind::Changes)))
+        Box::pin(self.record_promise(
+            view,
+            table,
+            reader,
+            from_version(first, PromiseKind::Changes),
+        ))
     }
 
     /// Records that rows of the versions below one were erased.

@@ -36,7 +36,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(crate) fn of(reading: Reading<'_>, is_recognised: bool) -> Result<Self, Error> {
-        let (view, table, reader) = reading;
+        let Reading { view, table, reader } = reading;
         let history = view.share_history().unwrap_or_default();
         let recipient = view.recipient(reader.recipient)?;
         let mut edited = table.generation;

@@ -59,12 +59,6 @@ struct Progress {
     numbered: Option<(u64, Instant)>,
 }
 
-/// A table and the options that it is shared with.
-pub(crate) type Shared<'a> = (&'a TableSource, &'a Rules);
-
-/// A table, options to try on it, and the version to take for its latest, if that is not the live one.
-pub(crate) type Candidate<'a> = (&'a TableSource, &'a TableOptions, Option<&'a Arc<Head>>);
-
 /// Opens, filters and rewrites shared tables. One per process.
 pub struct Rewriter {
     pub(crate) reader: Arc<TableReader>,
@@ -218,23 +212,24 @@ impl Rewriter {
         source: &'a TableSource,
         options: &'a TableOptions,
     ) -> BoxFuture<'a, Result<(String, TableReport), Error>> {
-        self.check_at((source, options, None))
+        self.check_at(source, options, None)
     }
 
     /// As [`Self::check`], for a version that the live table need not have.
     pub fn check_at<'a>(
         self: &'a Arc<Self>,
-        table: Candidate<'a>,
+        source: &'a TableSource,
+        options: &'a TableOptions,
+        head: Option<&'a Arc<Head>>,
     ) -> BoxFuture<'a, Result<(String, TableReport), Error>> {
         Box::pin(async move {
-            let (source, options, head) = table;
             let reader = &self.reader;
             let mut binding = options.schema_binding.clone();
             let report = if needs_view(options) || head.is_some() {
                 let options = &Rules { head: head.cloned(), ..self.rules_of_owner(options)? };
-                let (context, snapshot) = self.open_source((source, options), At::Latest).await?;
+                let (context, snapshot) = self.open_source(source, options, At::Latest).await?;
                 let plan = if binding.is_empty() {
-                    binding = self.bind(table, ("", None), &[]).await?;
+                    binding = self.bind(source, options, head, "", None, &[]).await?;
                     Plan::unbound(&snapshot, options)?
                 } else {
                     context.plan(&snapshot).await?
@@ -299,31 +294,30 @@ impl Rewriter {
             bare.options.masks.clear();
             bare.options.row_filter.clear();
             bare.options.partition_filter.clear();
-            let mut resolved = self.resolve(view, (uuid::Uuid::nil(), bare), &nobody).await?;
+            let mut resolved = self.resolve(view, uuid::Uuid::nil(), bare, &nobody).await?;
             let Rules { options, arguments, mask_key, .. } = self.rules_of_owner(&table.options)?;
             resolved.rules = Rules { options, arguments, mask_key, ..resolved.rules };
             let snapshot = self.published_snapshot(&resolved, At::Latest).await?;
-            self.context((&table.source, &resolved.rules), &snapshot)
-                .plan(&snapshot)
-                .await
-                .map(drop)
+            self.context(&table.source, &resolved.rules, &snapshot).plan(&snapshot).await.map(drop)
         })
     }
 
     /// Opens a version of a source table for planning or rewriting.
     pub(crate) async fn open_source(
         self: &Arc<Self>,
-        table: Shared<'_>,
+        source: &TableSource,
+        options: &Rules,
         at: At,
     ) -> Result<(Arc<Context>, Arc<TableSnapshot>), Error> {
-        let state = |found: CatalogTable<'_>| state_for_plan(found, table.1, at);
-        let snapshot = self.snapshot(table, at, state).await?;
-        Ok((self.context(table, &snapshot), snapshot))
+        let state = |found: CatalogTable<'_>| state_for_plan(found, options, at);
+        let snapshot = self.snapshot(source, options, at, state).await?;
+        Ok((self.context(source, options, &snapshot), snapshot))
     }
 
     pub(crate) fn context(
         self: &Arc<Self>,
-        (source, options): Shared<'_>,
+        source: &TableSource,
+        options: &Rules,
         snapshot: &TableSnapshot,
     ) -> Arc<Context> {
         let mut table = snapshot.table.clone();

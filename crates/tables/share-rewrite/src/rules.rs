@@ -166,12 +166,13 @@ impl Rewriter {
     pub fn resolve<'a>(
         &'a self,
         view: &'a ControlView,
-        (share, mut table): (Uuid, SharedTable),
+        share: Uuid,
+        mut table: SharedTable,
         recipient: &'a Attributes,
     ) -> BoxFuture<'a, Result<ResolvedTable, Error>> {
         Box::pin(async move {
             let arguments = Arguments::new(&table.options, Some(recipient), self.today())?;
-            let rules = self.rules(view, (share, &table), arguments).await?;
+            let rules = self.rules(view, share, &table, arguments).await?;
             if let (Publishing::Delayed(_), Some(head)) = (&table.publishing, &rules.head)
                 && view.table(share, &table.schema, &table.name)?.as_ref() == Some(&table)
             {
@@ -190,7 +191,8 @@ impl Rewriter {
     pub(crate) async fn rules(
         &self,
         view: &ControlView,
-        (share, table): (Uuid, &SharedTable),
+        share: Uuid,
+        table: &SharedTable,
         arguments: Arguments,
     ) -> Result<Rules, Error> {
         Ok(Rules {

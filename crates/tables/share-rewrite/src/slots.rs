@@ -142,7 +142,8 @@ impl Slots {
     /// The label of a source file, if it has a slot.
     pub(crate) fn label(
         &self,
-        (version, action): (u64, Option<FileAction>),
+        version: u64,
+        action: Option<FileAction>,
         row: &FileRow<'_>,
     ) -> Result<Option<Label>, Error> {
         for (rank, scope) in (0..).zip(self.scopes.iter().filter(|s| s.last_version >= version)) {

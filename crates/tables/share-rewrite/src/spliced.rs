@@ -159,7 +159,7 @@ impl Located<'_> {
         let origin = self.file.origin.as_ref();
         let schema = schema_of(self)?;
         let target = plan.descriptor(&schema, &plan.projection.shared_fields())?;
-        let splice = reader.splice((&target, columns), self.file.decision.is_some(), patch)?;
+        let splice = reader.splice(&target, columns, self.file.decision.is_some(), patch)?;
         Ok(splice
             .filter(|own| origin.is_none_or(|o| o.n_records == own.stats.n_rows.unsigned_abs())))
     }
@@ -360,7 +360,8 @@ impl Rewriter {
     /// A range of a spliced or patched file that was listed. `layout` is awaited only if that is not in memory.
     pub(crate) async fn read_spliced(
         &self,
-        (id, entry): (&str, &Entry),
+        id: &str,
+        entry: &Entry,
         layout: BoxFuture<'_, Result<Arc<[Part]>, Error>>,
         open_patch: impl Fn(Range<u64>) -> Opening + Send + 'static,
         range: Range<u64>,

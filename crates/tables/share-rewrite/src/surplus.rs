@@ -71,12 +71,14 @@ impl Context {
     ) -> Result<bool, Error> {
         let check = Check::of(plan);
         let Found { bucket, object, identity, .. } = found;
-        let source = (bucket.as_str(), &object, identity);
         let permit = self.rewriter.footers.acquire().await.map_err(internal)?;
         if object.size < STORED_BYTES_MIN {
-            return self.inspect(source, FOOTER_DEADLINE, check.in_full).await;
+            return self
+                .inspect(bucket.as_str(), &object, identity, FOOTER_DEADLINE, check.in_full)
+                .await;
         }
-        let by_footer = self.inspect(source, FOOTER_DEADLINE, check.by_footer);
+        let by_footer =
+            self.inspect(bucket.as_str(), &object, identity, FOOTER_DEADLINE, check.by_footer);
         if let Some(known) = by_footer.await? {
             return Ok(known);
         }
@@ -89,7 +91,8 @@ impl Context {
         }
         let permit = self.rewriter.rewrites.acquire().await.map_err(internal)?;
         metrics::counter!("lakeport_sharing_checked_bytes_total").increment(object.size);
-        if self.inspect(source, REWRITE_DEADLINE, check.in_full).await? {
+        if self.inspect(bucket.as_str(), &object, identity, REWRITE_DEADLINE, check.in_full).await?
+        {
             return Ok(true);
         }
         drop(permit);
@@ -109,7 +112,9 @@ impl Context {
 
     async fn inspect<T: Send + 'static>(
         &self,
-        (bucket, object, identity): (&str, &StoredFile, u64),
+        bucket: &str,
+        object: &StoredFile,
+        identity: u64,
         deadline: Duration,
         read: fn(&ParquetReader<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {

@@ -2,8 +2,8 @@
 
 use crate::files::SourceFiles;
 use crate::internal;
-use crate::rewriter::{Rewriter, Shared};
-use crate::rules::ResolvedTable;
+use crate::rewriter::Rewriter;
+use crate::rules::{ResolvedTable, Rules};
 use crate::view::{ChangesView, TableView};
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
@@ -55,7 +55,7 @@ impl Rewriter {
     ) -> Result<Arc<TableSnapshot>, Error> {
         let open = |at| {
             let state = move |found: CatalogTable<'_>| table.rules.catalog(found).state(at);
-            Box::pin(self.snapshot((&table.source, &table.rules), at, state))
+            Box::pin(self.snapshot(&table.source, &table.rules, at, state))
         };
         // A branch or tag has no history, so only a signed token names one of its versions.
         if table.rules.head.as_ref().is_none_or(|head| head.is_reference) {
@@ -156,7 +156,8 @@ impl Rewriter {
     /// A Delta table at `at`, or an Iceberg table in the state that `state` finds for that.
     pub(crate) async fn snapshot(
         &self,
-        (source, options): Shared<'_>,
+        source: &TableSource,
+        options: &Rules,
         at: At,
         state: impl Fn(CatalogTable<'_>) -> Result<IcebergState, Error>,
     ) -> Result<Arc<TableSnapshot>, Error> {
@@ -265,12 +266,13 @@ impl SourceTable {
     /// begins.
     pub fn commits(
         &self,
-        versions: (u64, u64),
+        start: u64,
+        end: u64,
         wanted: ChangesOf,
         client: Uuid,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            let commits = self.read_commits(versions, wanted, client).await?;
+            let commits = self.read_commits(start, end, wanted, client).await?;
             let head = self.table.rules.head.as_deref();
             self.rewriter
                 .reader
@@ -289,7 +291,7 @@ impl SourceTable {
         client: Uuid,
     ) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            let commits = self.read_commits((version, version), wanted, client);
+            let commits = self.read_commits(version, version, wanted, client);
             let commits = commits.await?;
             let mut changes = self.rewriter.reader.changes_for(&commits, client).await?;
             while let Some(change) = changes.next().await.transpose()? {
@@ -303,7 +305,8 @@ impl SourceTable {
 
     async fn read_commits(
         &self,
-        (start, end): (u64, u64),
+        start: u64,
+        end: u64,
         wanted: ChangesOf,
         client: Uuid,
     ) -> Result<Arc<Commits>, Error> {
@@ -333,8 +336,8 @@ impl SourceTable {
             let undo = UndoContext { readable, refused_until };
             Ok((described_by, ((before, undo), states.collect::<Vec<_>>())))
         };
-        let read = |latest, (before, versions)| {
-            reader.iceberg_commits_for(latest, before, versions, wanted, client)
+        let read = |latest, ((before, undo), versions)| {
+            reader.iceberg_commits_for(latest, before, undo, versions, wanted, client)
         };
         match self.rewriter.read_iceberg(&table.source, find, read).await {
             Err(Error::Expired { .. }) => {

@@ -94,8 +94,10 @@ impl Unchanged {
     /// Whether a file is left out. The first call for a commit reads its files.
     pub(crate) async fn contains(
         &self,
-        (context, plan): (&Arc<Context>, &Arc<Plan>),
-        (version, action): (u64, Option<FileAction>),
+        context: &Arc<Context>,
+        plan: &Arc<Plan>,
+        version: u64,
+        action: Option<FileAction>,
         file: &SourceFile,
     ) -> Result<bool, Error> {
         let Some(commit) = self.0.get(&version) else {

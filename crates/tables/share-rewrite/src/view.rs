@@ -83,7 +83,7 @@ impl TableView {
         let mut mapping = None;
         if needs_view(&table.options) || head.is_for_rewrite() {
             let rules = Box::pin(rewriter.rules_for_renewal(table, head)).await?;
-            let context = rewriter.context((&table.source, &rules), head);
+            let context = rewriter.context(&table.source, &rules, head);
             mapping =
                 Some(TableMapping::open(context, head, changes, KnownPartitions::of(table)).await?);
         }
@@ -228,21 +228,23 @@ impl TableView {
             if mapping.is_none() && slots.is_none() {
                 return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
             }
-            let commit = (batch.version, batch.commit.map(|(_, action)| action));
+            let version = batch.version;
+            let action = batch.commit.map(|(_, action)| action);
             let mut batch = batch.files.take(&rows)?;
             let mut labels = Vec::new();
             if let Some(mapping) = mapping {
-                let mut files =
-                    Arc::clone(&mapping).files(commit, batch.clone(), is_for_stream).await?;
+                let mut files = Arc::clone(&mapping)
+                    .files(version, action, batch.clone(), is_for_stream)
+                    .await?;
                 if let Some(slots) = slots {
-                    labels = mapping.fill_slots(&slots, commit, &batch, &mut files)?;
+                    labels = mapping.fill_slots(&slots, version, action, &batch, &mut files)?;
                 }
                 let listed = batch.rows().zip(&files).filter(|(_, file)| file.is_some());
                 let sources = listed.map(|(row, _)| row.path().to_owned()).collect();
                 let files = files.into_iter().flatten().map(|mapped| mapped.file).collect();
                 batch = FileBatch::of_view(files, sources)?;
             } else if let Some(slots) = slots {
-                let label = |row| slots.label(commit, &row)?.ok_or_else(lacks_slot);
+                let label = |row| slots.label(version, action, &row)?.ok_or_else(lacks_slot);
                 labels = batch.rows().map(label).collect::<Result<_, _>>()?;
             }
             Ok(ListedFiles { rows: (0..batch.len()).collect(), batch, labels })
@@ -446,7 +448,8 @@ impl TableMapping {
 
     async fn file(
         self: Arc<Self>,
-        (version, action): (u64, Option<FileAction>),
+        version: u64,
+        action: Option<FileAction>,
         batch: Arc<FileBatch>,
         at: usize,
         is_for_stream: bool,
@@ -459,7 +462,7 @@ impl TableMapping {
         if !plan.is_plain {
             return self.with_stored_schema(plan, file, &row).await.map(Some);
         }
-        if self.unchanged.contains((&self.context, plan), (version, action), &file).await? {
+        if self.unchanged.contains(&self.context, plan, version, action, &file).await? {
             return Ok(None);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
@@ -530,7 +533,8 @@ impl TableMapping {
     fn fill_slots(
         &self,
         slots: &Slots,
-        (version, action): (u64, Option<FileAction>),
+        version: u64,
+        action: Option<FileAction>,
         batch: &FileBatch,
         files: &mut [Option<Mapped>],
     ) -> Result<Vec<Label>, Error> {
@@ -545,7 +549,7 @@ impl TableMapping {
         let mut labels = Vec::new();
         for (row, file) in batch.rows().zip(files).filter(|(_, file)| is_counted || file.is_some())
         {
-            let mut label = match slots.label((version, action), &row)? {
+            let mut label = match slots.label(version, action, &row)? {
                 Some(label) => label,
                 None if file.is_some() => return Err(lacks_slot()),
                 None => continue,
@@ -568,7 +572,8 @@ impl TableMapping {
 
     async fn files(
         self: Arc<Self>,
-        (version, action): (u64, Option<FileAction>),
+        version: u64,
+        action: Option<FileAction>,
         batch: FileBatch,
         is_for_stream: bool,
     ) -> Result<Vec<Option<Mapped>>, Error> {
@@ -577,7 +582,7 @@ impl TableMapping {
         let at_once = self.context.rewriter.files_at_once();
         let file = move |at| {
             let file =
-                Arc::clone(&self).file((version, action), Arc::clone(&batch), at, is_for_stream);
+                Arc::clone(&self).file(version, action, Arc::clone(&batch), at, is_for_stream);
             let progress = Arc::clone(&self.progress);
             file.inspect(move |_| progress.count_file()).map_ok(move |file| (at, file)).boxed()
         };
@@ -620,7 +625,7 @@ impl TableMapping {
         let mut totals = Totals::default();
         for batch in small {
             for Mapped { file, .. } in
-                Arc::clone(&self).files((version, None), batch, false).await?.iter().flatten()
+                Arc::clone(&self).files(version, None, batch, false).await?.iter().flatten()
             {
                 totals.n_files += 1;
                 totals.bytes += file.size;

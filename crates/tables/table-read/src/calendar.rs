@@ -27,6 +27,9 @@ use parquet::schema::types::ColumnDescriptor;
 use rebase::{Unit, Zone};
 use std::sync::Arc;
 
+/// A major and a minor version number.
+type SparkVersion = (u32, u32);
+
 const VERSION: &str = "org.apache.spark.version";
 const LEGACY_DATETIME: &str = "org.apache.spark.legacyDateTime";
 const LEGACY_INT96: &str = "org.apache.spark.legacyINT96";
@@ -48,7 +51,7 @@ fn mark<'a>(footer: &'a ParquetMetaData, key: &str) -> Option<&'a str> {
     Some(marks.find(|mark| mark.key == key)?.value.as_deref().unwrap_or_default())
 }
 
-fn is_spark_before(footer: &ParquetMetaData, version: (u32, u32)) -> bool {
+fn is_spark_before(footer: &ParquetMetaData, version: SparkVersion) -> bool {
     let text = mark(footer, VERSION).unwrap_or_default();
     let mut numbers = text.split('.').map_while(|number| number.parse::<u32>().ok());
     numbers.next().is_some_and(|major| (major, numbers.next().unwrap_or(0)) < version)

@@ -213,7 +213,8 @@ impl Calls for SimulatedPeers {
         &self,
         to: NodeId,
         _: Lane,
-        (_, method): (&str, &str),
+        _: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
@@ -233,7 +234,8 @@ impl Calls for SimulatedPeers {
         &self,
         to: NodeId,
         _: Lane,
-        (_, method): (&str, &str),
+        _: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {

@@ -37,7 +37,7 @@ pub fn changes(changes: Changes) {
 }
 
 /// Adds the change of a bucket's policy as [`changes`] does. An empty text is no policy.
-pub fn bucket_policy((bucket, id): (&str, u64), revision: u64, before: &str, after: &str) {
+pub fn bucket_policy(bucket: &str, id: u64, revision: u64, before: &str, after: &str) {
     let side = |policy: &str| {
         (!policy.is_empty()).then(|| json!({ "sourceId": id.to_string(), "policy": policy }))
     };

@@ -56,7 +56,8 @@ pub trait CurrentFiles: Send + Sync {
     async fn generate(
         &self,
         view: &ControlView,
-        granted: (&Grant, &SharedTable),
+        grant: &Grant,
+        table: &SharedTable,
         key: &str,
         user_agent: &str,
     ) -> Result<GeneratedFile, ErrorClass>;
@@ -81,7 +82,7 @@ impl Gateway {
             let table = table_of(&view, grant).map_err(|error| error.class())?;
             let files = self.current_files.read().as_ref().and_then(Weak::upgrade);
             let (files, table) = files.zip(table).ok_or(ErrorClass::NotFound)?;
-            let file = files.generate(&view, (grant, &table), key, user_agent).await?;
+            let file = files.generate(&view, grant, &table, key, user_agent).await?;
             if let GeneratedFile::Copy { file, .. } = &file {
                 let (bucket, key) = file.source();
                 self.check_location(grant, bucket, key).await.map_err(|error| error.class())?;

@@ -20,9 +20,11 @@ pub trait RetainedFiles: Send + Sync {
     /// live one. `live` has the commit order and the time of that.
     async fn promised_object(
         &self,
-        table: (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         grant: &Grant,
-        object: (&str, &str),
+        bucket: &str,
+        key: &str,
         live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, Error>;
 }
@@ -90,8 +92,16 @@ impl Gateway {
         let (Some(files), Some(table), None) = (files, table, &request.version_id) else {
             return Ok(None);
         };
-        let object = (request.bucket.name.as_str(), request.key.as_str());
-        let found = files.promised_object((&view, &table), grant, object, live).await?;
+        let found = files
+            .promised_object(
+                &view,
+                &table,
+                grant,
+                request.bucket.name.as_str(),
+                request.key.as_str(),
+                live,
+            )
+            .await?;
         Ok(found.map(|order| request.bucket.with_view(ReadView::CommitOrder(order))))
     }
 }

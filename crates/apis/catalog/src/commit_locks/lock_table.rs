@@ -75,9 +75,8 @@ impl Drop for ClusterLock {
         let request = Frame::of(number.to_be_bytes().to_vec());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
-                let method = (SERVICE, END);
                 // If this call is lost, the lock expires on the leader.
-                let _ = peers.call(leader, Lane::Calls, method, request, END_TIMEOUT).await;
+                let _ = peers.call(leader, Lane::Calls, SERVICE, END, request, END_TIMEOUT).await;
             });
         }
     }
@@ -86,8 +85,7 @@ impl Drop for ClusterLock {
 /// Requests a lock from the leader. Returns `None` if it is not granted in time or the call fails.
 pub(super) async fn ask(peers: &Arc<Peers>, leader: NodeId, tables: &[u64]) -> Option<ClusterLock> {
     let request: Vec<u8> = tables.iter().flat_map(|table| table.to_be_bytes()).collect();
-    let method = (SERVICE, TAKE);
-    let answer = peers.call(leader, Lane::Calls, method, Frame::of(request), WAIT_MAX);
+    let answer = peers.call(leader, Lane::Calls, SERVICE, TAKE, Frame::of(request), WAIT_MAX);
     let answer = answer.await;
     let number = answer.map_err(|error| error.to_string());
     let number = number.and_then(|frame| {
@@ -116,17 +114,16 @@ pub(super) async fn ask_to_report(
     table: u64,
     attempt: Option<Attempt>,
 ) {
-    let method = (SERVICE, CONFLICT);
     let request = with_attempt(&[table], attempt);
-    let _ = peers.call(leader, Lane::Calls, method, request, DELAY_MAX + END_TIMEOUT).await;
+    let _ =
+        peers.call(leader, Lane::Calls, SERVICE, CONFLICT, request, DELAY_MAX + END_TIMEOUT).await;
 }
 
 async fn keep_renewing(peers: Arc<Peers>, leader: NodeId, number: [u8; NUMBER_BYTES]) {
     loop {
         sleep(RENEW_EVERY).await;
-        let method = (SERVICE, RENEW);
         let request = Frame::of(number.to_vec());
-        let _ = peers.call(leader, Lane::Calls, method, request, END_TIMEOUT).await;
+        let _ = peers.call(leader, Lane::Calls, SERVICE, RENEW, request, END_TIMEOUT).await;
     }
 }
 
@@ -161,7 +158,7 @@ impl LockTable {
         if let ClusterLock::By { peers, leader, number, renewal, is_released } = &mut lock {
             renewal.abort();
             let request = with_attempt(&[*number, table], attempt);
-            let call = peers.call(*leader, Lane::Calls, (SERVICE, SUCCEED), request, limit);
+            let call = peers.call(*leader, Lane::Calls, SERVICE, SUCCEED, request, limit);
             *is_released = call.await.is_ok();
             return;
         }

@@ -83,7 +83,8 @@ impl CommitLocks {
         names: &[(&[String], &str)],
         is_stale: impl Future<Output = bool>,
     ) -> Option<CommitLock> {
-        let tables: Vec<u64> = names.iter().map(|name| digest(warehouse, *name)).collect();
+        let tables: Vec<u64> =
+            names.iter().map(|(levels, name)| digest(warehouse, levels, name)).collect();
         let waits = tables.iter().any(|table| self.here.is_locked(*table));
         let here = self.here.lock(&tables).await;
         if waits && is_stale.await {
@@ -116,7 +117,7 @@ impl CommitLocks {
         let Ok(_permit) = self.delayed.try_acquire() else {
             return;
         };
-        let table = names.iter().map(|name| digest(warehouse, *name)).min();
+        let table = names.iter().map(|(levels, name)| digest(warehouse, levels, name)).min();
         match self.leader().zip(table) {
             Some((Leader::Here, table)) => self.lock_table.conflict(table, None, attempt).await,
             Some((Leader::Peer(peers, leader), table)) => {
@@ -157,7 +158,7 @@ impl CommitLocks {
 }
 
 /// Returns a lock key that is the same on all nodes. A collision only causes needless waiting.
-fn digest(warehouse: Uuid, (levels, name): (&[String], &str)) -> u64 {
+fn digest(warehouse: Uuid, levels: &[String], name: &str) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(warehouse.as_bytes());
     for part in levels.iter().map(String::as_str).chain([name]) {

@@ -74,7 +74,8 @@ type Files<T> = Cache<Key, Arc<Loaded<T>>, ByMemory>;
 struct ByMemory;
 
 impl<T> Weighter<Key, Arc<Loaded<T>>> for ByMemory {
-    fn weight(&self, (file, _): &Key, loaded: &Arc<Loaded<T>>) -> u64 {
+    fn weight(&self, key: &Key, loaded: &Arc<Loaded<T>>) -> u64 {
+        let (file, _) = key;
         (file.len() + loaded.json.len()) as u64 * MEMORY_PER_TEXT
     }
 }

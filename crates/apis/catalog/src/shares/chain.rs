@@ -21,8 +21,10 @@ use uuid::Uuid;
 pub(super) async fn open(
     api: &CatalogApi,
     view: &ControlView,
-    reader: (Uuid, Uuid),
-    (table, mut at): (&SharedTable, At),
+    share: Uuid,
+    recipient: Uuid,
+    table: &SharedTable,
+    mut at: At,
 ) -> Result<Option<SnapshotChain>, Error> {
     if !SnapshotChain::exists(view, table) {
         return Ok(None);
@@ -31,7 +33,7 @@ pub(super) async fn open(
     if let TableSource::Uniform(_) = &table.source {
         let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
-        let loaded = published::table(api, view, table, (&warehouse, &row)).await?;
+        let loaded = published::table(api, view, table, &warehouse, &row).await?;
         let own = if !SnapshotChain::has_own_snapshots(view, table) {
             None
         } else if table.is_held_back() {
@@ -47,18 +49,19 @@ pub(super) async fn open(
         }
         iceberg = Some((loaded.metadata.clone(), live));
     }
-    api.rewriter.snapshot_chain(view, reader, (table, iceberg), at).await.map_err(explain)
+    api.rewriter.snapshot_chain(view, share, recipient, table, iceberg, at).await.map_err(explain)
 }
 
 /// The same for the holder of a table's credentials.
 pub(super) async fn of_grant(
     api: &CatalogApi,
     view: &ControlView,
-    (grant, table): (&Grant, &SharedTable),
+    grant: &Grant,
+    table: &SharedTable,
     at: At,
 ) -> Result<Option<SnapshotChain>, Error> {
     let token = view.token(grant.token_id)?.ok_or_else(no_such_file)?;
-    Box::pin(open(api, view, (grant.share_id, token.recipient), (table, at))).await
+    Box::pin(open(api, view, grant.share_id, token.recipient, table, at)).await
 }
 
 /// Records a load in the chain, and adds the chain to the metadata. If nothing can be recorded, the

@@ -516,7 +516,7 @@ impl CatalogApi {
                     return Ok(false);
                 };
                 let warehouse = Warehouse::of(warehouse)?;
-                let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
+                let loaded = published::table(self, view, table, &warehouse, &row).await?;
                 let bucket = self.bucket(&warehouse).await?;
                 let location = Location::parse(loaded.metadata.location())?;
                 // A generated copy is allowed like the stored one.
@@ -593,14 +593,15 @@ impl CatalogApi {
     async fn generated_file(
         &self,
         view: &ControlView,
-        (grant, table): (&Grant, &SharedTable),
+        grant: &Grant,
+        table: &SharedTable,
         key: &str,
     ) -> Result<Bytes, Error> {
         if let Some(name) = SnapshotChain::name_in(key) {
             if let Some(rest) = name.strip_prefix(SnapshotChain::REFUSAL) {
                 return refusing_list(table.source.bucket(), key, rest).ok_or_else(no_such_file);
             }
-            let chain = chain::of_grant(self, view, (grant, table), At::Latest).await?;
+            let chain = chain::of_grant(self, view, grant, table, At::Latest).await?;
             return chain.ok_or_else(no_such_file)?.file(name).await.map_err(explain);
         }
         if let TableSource::Delta { bucket, location } = &table.source {
@@ -612,7 +613,7 @@ impl CatalogApi {
         }
         let (warehouse, row) = view.entry_for_recipients(table)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
-        let loaded = published::table(self, view, table, (&warehouse, &row)).await?;
+        let loaded = published::table(self, view, table, &warehouse, &row).await?;
         let table = &loaded.metadata;
         let bucket = self.bucket(&warehouse).await?;
         let location = Location::parse(table.location())?;
@@ -649,7 +650,7 @@ impl CurrentFiles for CatalogApi {
             return Some(true);
         }
         let is_in_chain = async {
-            match chain::of_grant(self, view, (grant, table), At::Latest).await? {
+            match chain::of_grant(self, view, grant, table, At::Latest).await? {
                 Some(chain) => chain.has_file(key).await.map_err(explain),
                 None => Ok(false),
             }
@@ -660,13 +661,14 @@ impl CurrentFiles for CatalogApi {
     async fn generate(
         &self,
         view: &ControlView,
-        (grant, table): (&Grant, &SharedTable),
+        grant: &Grant,
+        table: &SharedTable,
         key: &str,
         user_agent: &str,
     ) -> Result<GeneratedFile, ErrorClass> {
         if table.is_filtered() {
             let found =
-                self.rewriter.iceberg_file(view, (grant, table), key).await.map_err(|error| {
+                self.rewriter.iceberg_file(view, grant, table, key).await.map_err(|error| {
                     tracing::warn!(%error, "a file of a restricted table can't be served");
                     match error.class() {
                         ErrorClass::InvalidInput => ErrorClass::NotFound,
@@ -676,9 +678,9 @@ impl CurrentFiles for CatalogApi {
             return found?.ok_or(ErrorClass::Forbidden);
         }
         let bytes = if is_generated_metadata(key) {
-            Box::pin(metadata_file::generate(self, view, (grant, table), key)).await
+            Box::pin(metadata_file::generate(self, view, grant, table, key)).await
         } else {
-            Box::pin(self.generated_file(view, (grant, table), key)).await
+            Box::pin(self.generated_file(view, grant, table, key)).await
         };
         if is_generated_metadata(key)
             && let Ok(json) = &bytes

@@ -55,8 +55,8 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
         return Ok(answer);
     }
     let access =
-        access(req, &view, &found, (pin_of(row, state.as_ref()), found.locations()?)).await?;
-    let loaded = published::table(&req.api, &view, &found.table, (warehouse, row)).await;
+        access(req, &view, &found, pin_of(row, state.as_ref()), found.locations()?).await?;
+    let loaded = published::table(&req.api, &view, &found.table, warehouse, row).await;
     let mut loaded = loaded.map_err(unnamed)?;
     if let Some(state) = &state {
         loaded = published::metadata(&loaded, state)?;
@@ -64,7 +64,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let history = has_own_snapshots(&view, &found.table);
     let only_refs = snapshots == "refs";
     let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
-    let mut json = with_chain(req, &view, (&found, version), json, &mut start).await?;
+    let mut json = with_chain(req, &view, &found, version, json, &mut start).await?;
     if history && only_refs {
         json = chain::only_current(&json)?;
     }
@@ -82,8 +82,9 @@ fn chain_start(
     view: &ControlView,
     found: &FoundTable,
 ) -> Result<Option<u64>, Error> {
-    let reader = (found.share, req.recipient()?.recipient_id);
-    SnapshotChain::recorded_start(view, reader, &found.table).map_err(restricted::explain)
+    let recipient = req.recipient()?.recipient_id;
+    SnapshotChain::recorded_start(view, found.share, recipient, &found.table)
+        .map_err(restricted::explain)
 }
 
 /// An erasure, or a release of retained files, changes a recipient's snapshots without a commit.
@@ -96,12 +97,14 @@ fn etag_suffix(req: &CatalogRequest, found: &FoundTable, chain_start: Option<u64
 async fn with_chain(
     req: &CatalogRequest,
     view: &ControlView,
-    (found, version): (&FoundTable, u64),
+    found: &FoundTable,
+    version: u64,
     json: String,
     start: &mut Option<u64>,
 ) -> Result<Bytes, Error> {
-    let reader = (found.share, req.recipient()?.recipient_id);
-    let chain = chain::open(&req.api, view, reader, (&found.table, At::Version(version)));
+    let recipient = req.recipient()?.recipient_id;
+    let chain =
+        chain::open(&req.api, view, found.share, recipient, &found.table, At::Version(version));
     chain::extend(req, Box::pin(chain).await?, json.into(), start).await
 }
 
@@ -113,7 +116,7 @@ async fn load_copies(
     let copies = restricted::open(req, view, found).await?;
     audit::version(copies.version());
     let access =
-        access(req, view, found, (copies.pin(), TableLocations::single(copies.location()))).await?;
+        access(req, view, found, copies.pin(), TableLocations::single(copies.location())).await?;
     // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
     if req.client_has(Quirk::HasShortFileTimeout) && req.header("x-lakeport-load") != Some("lazy") {
         copies.prepare_if_slow().await.map_err(restricted::explain)?;
@@ -149,12 +152,12 @@ async fn load_delta(
     if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
     }
-    let access = access(req, view, found, (state.version(), found.locations()?)).await?;
+    let access = access(req, view, found, state.version(), found.locations()?).await?;
     let generated = MetadataFile { api: &req.api, shared: &found.table, version: state.version() };
     let record = state.record(&req.api).await?;
     let file = generated.url(&table.converted_folder()?.url(), &record.identity());
     let json = record.metadata_for(is_duckdb)?.to_string();
-    let json = with_chain(req, view, (found, generated.version), json, &mut start).await?;
+    let json = with_chain(req, view, found, generated.version, json, &mut start).await?;
     let tag = Some(tag(start));
     Ok(answer::table(&TableResponse { file: Some(&file), json: &json, access, tag }))
 }
@@ -183,7 +186,7 @@ pub(super) async fn load_credentials(req: CatalogRequest) -> Result<Response, Er
         Source::Delta(table) => State::of(&req.api, table, &found.table).await?.version(),
     };
     let locations = locations.map_or_else(|| found.locations(), Ok)?;
-    let access = access(&req, &view, &found, (pin, locations)).await?;
+    let access = access(&req, &view, &found, pin, locations).await?;
     Ok(answer::json(&access.credentials_response()))
 }
 
@@ -201,7 +204,8 @@ async fn access(
     req: &CatalogRequest,
     view: &ControlView,
     found: &FoundTable,
-    (pin, locations): (u64, TableLocations),
+    pin: u64,
+    locations: TableLocations,
 ) -> Result<Access, Error> {
     let recipient = req.recipient()?;
     let gateway = &req.api.gateway;

@@ -65,7 +65,7 @@ impl MetadataFile<'_> {
         }
         let (warehouse, row) = view.entry_for_recipients(shared)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
-        let mut loaded = published::table(api, view, shared, (&warehouse, &row)).await?;
+        let mut loaded = published::table(api, view, shared, &warehouse, &row).await?;
         if let Some(state) = published::state(api, view, shared, At::Version(self.version)).await? {
             if self.name(&published::identity(&state)) != name {
                 return Err(no_such_file());
@@ -105,7 +105,8 @@ impl MetadataFile<'_> {
 pub(super) async fn generate(
     api: &CatalogApi,
     view: &ControlView,
-    (grant, shared): (&Grant, &SharedTable),
+    grant: &Grant,
+    shared: &SharedTable,
     key: &str,
 ) -> Result<Bytes, Error> {
     let (_, name) = split_generated(key).ok_or_else(no_such_file)?;
@@ -115,7 +116,7 @@ pub(super) async fn generate(
         return Err(no_such_file());
     }
     let json = file.generate(view, name).await?;
-    match chain::of_grant(api, view, (grant, shared), At::Version(version)).await? {
+    match chain::of_grant(api, view, grant, shared, At::Version(version)).await? {
         Some(chain) => chain.add_to_file(json.as_bytes()).map_err(restricted::explain),
         None => Ok(json.into()),
     }

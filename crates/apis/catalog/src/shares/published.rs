@@ -38,7 +38,8 @@ pub(super) async fn table(
     api: &CatalogApi,
     view: &ControlView,
     shared: &SharedTable,
-    (warehouse, row): (&Warehouse, &EntryRow),
+    warehouse: &Warehouse,
+    row: &EntryRow,
 ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
     let mut promised = view.promised(shared)?;
     if shared.has_all_versions() {
@@ -147,7 +148,8 @@ impl Published {
     /// one is published.
     pub fn of(
         view: &ControlView,
-        (warehouse, entry): (&str, &EntryRow),
+        warehouse: &str,
+        entry: &EntryRow,
         reading: Duration,
     ) -> Result<Self, Error> {
         let mut shared = Vec::new();
@@ -203,7 +205,8 @@ impl Published {
     /// from an earlier metadata file.
     pub(crate) fn check(
         view: &ControlView,
-        entry: (&str, &EntryRow),
+        warehouse: &str,
+        entry: &EntryRow,
         table: &TableMetadata,
         updates: &[TableUpdate],
     ) -> Result<(), Error> {
@@ -213,7 +216,7 @@ impl Published {
         {
             return Ok(());
         }
-        let mut all = Self::of(view, entry, Duration::ZERO)?;
+        let mut all = Self::of(view, warehouse, entry, Duration::ZERO)?;
         all.snapshots.clear();
         // The next schema would take such an ID again.
         all.schemas.retain(|id, _| *id > table.current_schema().id());

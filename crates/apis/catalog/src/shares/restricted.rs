@@ -20,7 +20,7 @@ pub(super) async fn open(
     if recipient.is_outdated(view)? {
         return Err(Error::new(Kind::NotNow, "Your access changed during the request. Try again"));
     }
-    let table = rewriter.resolve(view, (found.share, found.table.clone()), &recipient.attributes);
+    let table = rewriter.resolve(view, found.share, found.table.clone(), &recipient.attributes);
     let copies = rewriter.open_for_iceberg(
         table.await.map_err(explain)?,
         recipient.recipient_id,

@@ -163,8 +163,8 @@ impl Borrowed {
             rows.extend(dropped.filter(|(table, _)| Some(*table) != except));
             // The view keeps old rows alive, and the search may take long.
             drop(view);
-            for table in rows {
-                match found.add(api, bucket, &warehouse, table).await {
+            for (table, row) in rows {
+                match found.add(api, bucket, &warehouse, table, row).await {
                     // The warehouse's bucket was deleted, and its tables with it.
                     Err(error) if error.kind == Kind::NoSuchWarehouse => break,
                     added => added?,
@@ -179,7 +179,8 @@ impl Borrowed {
         api: &CatalogApi,
         bucket: &str,
         warehouse: &Warehouse,
-        (table, mut row): (Uuid, EntryRow),
+        table: Uuid,
+        mut row: EntryRow,
     ) -> Result<(), Error> {
         for _ in 0..STATES_MAX {
             let search = Search {

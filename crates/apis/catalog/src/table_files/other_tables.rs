@@ -38,7 +38,8 @@ impl OtherTables {
     pub async fn find(
         api: &CatalogApi,
         site: Site<'_>,
-        (table, folders): (Uuid, &Folders),
+        table: Uuid,
+        folders: &Folders,
         own: RangeInclusive<u64>,
     ) -> Result<Self, Error> {
         let prefix = format!("{}/", site.location.key());

@@ -278,7 +278,7 @@ impl Commits<'_> {
         let api = &self.req.api;
         let base = api.table(self.warehouse, &row).await?;
         let updates = &named.commit.updates;
-        Published::check(view, (self.warehouse.name(), &row), &base.metadata, updates)?;
+        Published::check(view, self.warehouse.name(), &row, &base.metadata, updates)?;
         base.metadata.check_sinks(updates, api.now().0.cast_signed())?;
         let locations = OwnedLocations::after(&row, updates)?;
         let table = Arc::clone(&base);

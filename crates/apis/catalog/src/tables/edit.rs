@@ -38,7 +38,8 @@ impl CatalogApi {
         &self,
         warehouse: &Warehouse,
         table: &EntryRow,
-        (principal, once): (&str, Option<&OnceKey>),
+        principal: &str,
+        once: Option<&OnceKey>,
         updates: &U,
     ) -> Result<(), Error> {
         let name = (&table.levels[..], &table.name[..]);
@@ -86,7 +87,7 @@ impl<U: Updates> Request for Edit<'_, U> {
             requirements: vec![TableRequirement::Uuid(self.table)],
             updates: self.updates.of(&base.metadata).await?,
         });
-        Published::check(view, (self.warehouse.name(), &row), &base.metadata, &commit.updates)?;
+        Published::check(view, self.warehouse.name(), &row, &base.metadata, &commit.updates)?;
         let step = Commits::validate_existing(self.api, view, &commit, row, base).await?;
         Ok(match step {
             Step::Unchanged { .. } => {

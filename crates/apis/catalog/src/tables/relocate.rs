@@ -152,7 +152,8 @@ impl Relocation<'_> {
 async fn stage(
     api: &CatalogApi,
     view: &ControlView,
-    (bucket, folder): (&str, &str),
+    bucket: &str,
+    folder: &str,
     table: Uuid,
 ) -> Result<(), Error> {
     let warehouse = Warehouse::find(view, bucket)?;
@@ -182,7 +183,7 @@ impl NewLocations for CatalogApi {
         folder: &str,
         table: Uuid,
     ) -> Result<(), ErrorClass> {
-        let staged = stage(self, view, (warehouse, folder), table).await;
+        let staged = stage(self, view, warehouse, folder, table).await;
         staged.map_err(|error| {
             tracing::info!(%error, %table, warehouse, folder, "a new location was not staged for vended credentials");
             match error.kind {

@@ -45,7 +45,8 @@ impl CatalogApi {
     async fn past_metadata(
         &self,
         files: &dyn PastFiles,
-        (row, file): (&EntryRow, &str),
+        row: &EntryRow,
+        file: &str,
         times: &[u64],
     ) -> Result<TableMetadata, Failure> {
         let mut cause = String::new();
@@ -78,7 +79,7 @@ impl CatalogApi {
     ) -> Result<Restoration<'a>, Failure> {
         let table = match past.kind() {
             EntryKind::EntryView => None,
-            _ => Some(self.past_metadata(files, (past, file_of(past)), &[files.at_ms()]).await?),
+            _ => Some(self.past_metadata(files, past, file_of(past), &[files.at_ms()]).await?),
         };
         Ok(Restoration { api: self, files, warehouse, past, table, allowed: Step::Replace })
     }
@@ -101,14 +102,14 @@ impl Catalog for CatalogApi {
         let mut last_ms = later.until_ms.map_or(u64::MAX, |ms| ms - 1);
         for _ in 0..COMMITS_PER_ROW {
             let times = [last_ms, until_ms, until_ms + SKEW_MS];
-            let table = match self.past_metadata(files, (&row, &file), &times).await {
+            let table = match self.past_metadata(files, &row, &file, &times).await {
                 Ok(table) => table,
                 // A replica never gets a file that was deleted before its turn.
                 Err(error) => {
                     let key = key_of(&row, &file)?;
                     let (earlier, n_commits) = files.metadata_before(key).await?.ok_or(error)?;
                     let file = format!("{}{earlier}", file.strip_suffix(key).unwrap_or_default());
-                    let table = self.past_metadata(files, (&row, &file), &[at_ms]).await?;
+                    let table = self.past_metadata(files, &row, &file, &[at_ms]).await?;
                     if table.uuid() != Some(id_of("entry", &row.uuid)?) {
                         break;
                     }
@@ -127,7 +128,7 @@ impl Catalog for CatalogApi {
                 if files.exists(key, at_ms).await?
                     || (written_ms <= at_ms && !files.exists(key, until_ms).await?)
                 {
-                    let table = self.past_metadata(files, (&row, &file), &[at_ms]).await?;
+                    let table = self.past_metadata(files, &row, &file, &[at_ms]).await?;
                     row.facts = Some(facts(&table, &location_of(&row)?, &file));
                     return Ok(PastTable { row, until_ms: Some(until_ms) });
                 }
@@ -148,7 +149,7 @@ impl Catalog for CatalogApi {
         if past.kind() == EntryKind::EntryView {
             return Ok(());
         }
-        let table = self.past_metadata(files, (past, file), &[at_ms]).await?;
+        let table = self.past_metadata(files, past, file, &[at_ms]).await?;
         let Some(snapshot) = table.current_snapshot() else {
             return Ok(());
         };
@@ -325,7 +326,7 @@ impl Restoration<'_> {
             Err(error) if error.kind == Kind::NotNow => return Err(error),
             Err(_) => {
                 let times = [live.updated_ms, live.updated_ms + SKEW_MS];
-                (Step::Recreate, api.past_metadata(self.files, (live, file), &times).await.ok())
+                (Step::Recreate, api.past_metadata(self.files, live, file, &times).await.ok())
             }
         };
         self.check_not_swept(view, past, now.as_ref()).await?;

@@ -72,7 +72,7 @@ pub(crate) async fn start(
     let mut job = Box::pin(async move {
         let _turn = turn;
         tokio::select! {
-            result = process.run((Body::new(body), size), uploaded) => result,
+            result = process.run(Body::new(body), size, uploaded) => result,
             error = serve(socket, &console, &request, &apis) => failure(&error),
             () = sleep(TIME_MAX) => failure(&"it took longer than 30 minutes"),
         }

@@ -86,11 +86,16 @@ impl Process {
     }
 
     /// Returns the command's result, with what it printed for people as `messages`.
-    pub(super) async fn run(mut self, upload: (Body, u64), uploaded: oneshot::Sender<()>) -> Value {
+    pub(super) async fn run(
+        mut self,
+        body: Body,
+        size: u64,
+        uploaded: oneshot::Sender<()>,
+    ) -> Value {
         let stdout = read(self.child.stdout.take());
         let stderr = read(self.child.stderr.take());
         let feed = async {
-            self.feed(upload).await?;
+            self.feed(body, size).await?;
             let _ = uploaded.send(());
             self.child.wait().await
         };
@@ -107,7 +112,7 @@ impl Process {
         result.into()
     }
 
-    async fn feed(&mut self, (body, size): (Body, u64)) -> io::Result<()> {
+    async fn feed(&mut self, body: Body, size: u64) -> io::Result<()> {
         let mut pieces = body.into_data_stream();
         let mut received = 0;
         while let Ok(Some(Ok(piece))) = timeout(UPLOAD_SILENCE_MAX, pieces.next()).await {

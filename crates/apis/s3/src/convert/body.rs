@@ -47,7 +47,8 @@ pub(crate) fn stream(body: Option<StreamingBlob>) -> BodyStream {
 pub(crate) fn watched(
     gateway: &Arc<Gateway>,
     s3_caller: &S3Caller,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     body: BodyStream,
 ) -> BodyStream {
     // The root's key lives as long as the process.

@@ -144,7 +144,8 @@ async fn check_change(
 pub(super) async fn check_upload(
     api: &Operations,
     s3_caller: &S3Caller,
-    (bucket, key): (&BucketHandle, &str),
+    bucket: &BucketHandle,
+    key: &str,
     canned: &str,
 ) -> S3Result<()> {
     if PRIVATE.contains(&canned) {

@@ -47,7 +47,8 @@ async fn change(
         }
         let before = there.as_ref().map_or("", |row| row.policy.as_str());
         lakeport_gateway::audit::bucket_policy(
-            (name, bucket.id.0),
+            name,
+            bucket.id.0,
             seen.revision(),
             before,
             &access.policy,

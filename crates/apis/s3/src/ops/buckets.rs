@@ -54,7 +54,8 @@ pub(crate) async fn configure_if(
     api: &Operations,
     name: &str,
     change: SettingsChange,
-    (configuration, headers): (Configuration, &http::HeaderMap),
+    configuration: Configuration,
+    headers: &http::HeaderMap,
 ) -> S3Result<()> {
     let bucket = handle(api, name).await?;
     let required = required_revision(headers).map_err(|why| s3_error!(InvalidArgument, "{why}"))?;
@@ -269,7 +270,7 @@ pub(crate) async fn put_versioning(
         }
     };
     let change = SettingsChange::Versioning(versioning);
-    configure_if(api, &req.input.bucket, change, (Configuration::Versioning, &req.headers)).await?;
+    configure_if(api, &req.input.bucket, change, Configuration::Versioning, &req.headers).await?;
     if configuration.mfa_delete.is_some() {
         put_document(api, &req.input.bucket, MFA_DELETE_DISABLED, Some(Document::EMPTY)).await?;
     }

@@ -65,10 +65,17 @@ pub(crate) async fn run(
         Ok(done) => done,
         Err(error) => over.complete_again(error, again).await?,
     };
-    let written = (done.size, done.modified);
     let expiration = match upload {
         Some(upload) => {
-            super::lifecycle::expiration(api, &bucket, &input.key, written, &upload.tags).await
+            super::lifecycle::expiration(
+                api,
+                &bucket,
+                &input.key,
+                done.size,
+                done.modified,
+                &upload.tags,
+            )
+            .await
         }
         None => None,
     };

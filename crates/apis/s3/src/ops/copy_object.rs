@@ -73,10 +73,10 @@ pub(crate) async fn run(
     let expected_owner = input.expected_source_bucket_owner.as_ref();
     let from = source(api, &s3_caller, &input.copy_source, expected_owner).await?;
     let bucket = handle(api, &input.bucket).await?;
-    let target = (&bucket, input.key.as_str());
-    let owner = admit(api, &s3_caller, target, input.acl.as_ref(), &req.headers).await?;
+    let owner =
+        admit(api, &s3_caller, &bucket, &input.key, input.acl.as_ref(), &req.headers).await?;
     let replaces = Replaced::of(&req)?;
-    object_lock::authorize_new(api, &s3_caller, (&input.bucket, &input.key), replaces.lock).await?;
+    object_lock::authorize_new(api, &s3_caller, &input.bucket, &input.key, replaces.lock).await?;
     let is_itself = from.bucket_name == input.bucket.as_str()
         && from.key == input.key.as_str()
         && from.version_id.is_none();

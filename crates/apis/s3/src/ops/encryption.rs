@@ -134,7 +134,7 @@ pub(crate) async fn put(
         };
     }
     let change = SettingsChange::DefaultEncryption(Some(wanted));
-    configure_if(api, &req.input.bucket, change, (Configuration::Encryption, &req.headers)).await?;
+    configure_if(api, &req.input.bucket, change, Configuration::Encryption, &req.headers).await?;
     Ok(S3Response::new(PutBucketEncryptionOutput {}))
 }
 
@@ -143,6 +143,6 @@ pub(crate) async fn delete(
     req: S3Request<DeleteBucketEncryptionInput>,
 ) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
     let change = SettingsChange::DefaultEncryption(None);
-    configure_if(api, &req.input.bucket, change, (Configuration::Encryption, &req.headers)).await?;
+    configure_if(api, &req.input.bucket, change, Configuration::Encryption, &req.headers).await?;
     Ok(S3Response::new(DeleteBucketEncryptionOutput {}))
 }

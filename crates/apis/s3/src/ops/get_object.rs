@@ -102,7 +102,6 @@ pub(crate) async fn get(
         None => read(api, &s3_caller, &request).await,
     };
     let answer = answer.map_err(from_engine)?;
-    let bucket_and_key = (input.bucket.as_str(), input.key.as_str());
     let head = HeadAnswer {
         info: answer.info,
         range: answer.range,
@@ -112,7 +111,8 @@ pub(crate) async fn get(
     BYTES_OUT.increment(head.range.len());
     let info = &head.info;
     let mut output = output!(GetObjectOutput, bucket, head, input);
-    output.body = Some(body_for(api, &s3_caller, bucket_and_key, answer.body));
+    output.body =
+        Some(body_for(api, &s3_caller, input.bucket.as_str(), input.key.as_str(), answer.body));
     output.tag_count = i32::try_from(info.tags.len()).ok().filter(|n| *n > 0);
     let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
     Ok(S3Response::with_headers(output, headers))
@@ -152,7 +152,8 @@ async fn governance(
             api,
             bucket,
             &info.key,
-            (info.size, info.modified),
+            info.size,
+            info.modified,
             &info.tags,
         )
         .await;
@@ -198,7 +199,8 @@ fn meant(api: &Operations, s3_caller: &S3Caller, bucket: &str, key: &str) -> S3R
 fn body_for(
     api: &Operations,
     s3_caller: &S3Caller,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     body: ObjectBody,
 ) -> StreamingBlob {
     if let Principal::TableReader(grant) = &s3_caller.principal {

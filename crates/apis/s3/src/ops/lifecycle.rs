@@ -86,7 +86,7 @@ pub(crate) async fn put(
         ));
     }
     let change = SettingsChange::Document { name: DOCUMENT.to_owned(), body: Some(document.0) };
-    configure_if(api, &req.input.bucket, change, (Configuration::Document(DOCUMENT), &req.headers))
+    configure_if(api, &req.input.bucket, change, Configuration::Document(DOCUMENT), &req.headers)
         .await?;
     Ok(S3Response::new(PutBucketLifecycleConfigurationOutput {
         transition_default_minimum_object_size: Some(transition_size(varies)),
@@ -98,7 +98,7 @@ pub(crate) async fn delete(
     req: S3Request<DeleteBucketLifecycleInput>,
 ) -> S3Result<S3Response<DeleteBucketLifecycleOutput>> {
     let change = SettingsChange::Document { name: DOCUMENT.to_owned(), body: None };
-    configure_if(api, &req.input.bucket, change, (Configuration::Document(DOCUMENT), &req.headers))
+    configure_if(api, &req.input.bucket, change, Configuration::Document(DOCUMENT), &req.headers)
         .await?;
     Ok(S3Response::with_status(DeleteBucketLifecycleOutput {}, http::StatusCode::NO_CONTENT))
 }
@@ -134,11 +134,12 @@ pub(crate) async fn expiration(
     api: &Operations,
     bucket: &BucketHandle,
     key: &str,
-    written: (u64, TimestampMs),
+    size: u64,
+    modified: TimestampMs,
     tags: &[(String, String)],
 ) -> Option<String> {
     let cache = &api.lifecycle_rules;
-    let header = cache.header(bucket, key, written, tags, false)?;
+    let header = cache.header(bucket, key, size, modified, tags, false)?;
     // Only objects with a rule come here, and it would make every request larger.
     Box::pin(async move {
         let view = api.gateway.metadata().control(Freshness::Confirmed).await.ok()?;
@@ -146,7 +147,7 @@ pub(crate) async fn expiration(
             return None;
         }
         if cache.is_in_delta_table(&api.engine, bucket, key).await? {
-            cache.header(bucket, key, written, tags, true)
+            cache.header(bucket, key, size, modified, tags, true)
         } else {
             Some(header)
         }
@@ -188,7 +189,8 @@ impl RuleCache {
         &self,
         bucket: &BucketHandle,
         key: &str,
-        (size, modified): (u64, TimestampMs),
+        size: u64,
+        modified: TimestampMs,
         tags: &[(String, String)],
         is_in_delta_table: bool,
     ) -> Option<String> {

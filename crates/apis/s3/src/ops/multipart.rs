@@ -29,14 +29,13 @@ pub(crate) async fn create(
     let tagging = req.input.tagging.as_deref();
     let class = req.input.storage_class.as_ref();
     let bucket = handle(api, &req.input.bucket).await?;
-    let target = (&bucket, req.input.key.as_str());
     let canned = req.input.acl.as_ref();
-    let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
+    let owner = admit(api, &s3_caller, &bucket, &req.input.key, canned, &req.headers).await?;
     let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let owner = super::import::owner(origin.as_ref(), owner);
     let meta = meta::build(&req, tagging, class, owner)?;
     let input = req.input;
-    object_lock::authorize_new(api, &s3_caller, (&input.bucket, &input.key), meta.lock).await?;
+    object_lock::authorize_new(api, &s3_caller, &input.bucket, &input.key, meta.lock).await?;
     let checksum = checksum_of(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
     let key = names::key(&input.key)?;
     check_conditions_early(api, &bucket, &key, &req.headers).await?;
@@ -162,8 +161,13 @@ pub(crate) async fn upload_part(
         customer_key: sse::customer_key(&req.headers)?,
     };
     let sent = body::stream(req.input.body.take());
-    let bucket_and_key = (req.input.bucket.as_str(), req.input.key.as_str());
-    let stream = body::watched(&api.gateway, &s3_caller, bucket_and_key, sent);
+    let stream = body::watched(
+        &api.gateway,
+        &s3_caller,
+        req.input.bucket.as_str(),
+        req.input.key.as_str(),
+        sent,
+    );
     let done = api.engine.put_part(request, stream).await.map_err(from_engine)?;
     metrics::counter!("lakeport_s3_bytes_total", "direction" => "in").increment(done.size);
     let mut output =

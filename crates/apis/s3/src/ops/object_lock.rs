@@ -113,7 +113,9 @@ async fn read(
 
 async fn write(
     api: &Operations,
-    (bucket, key, version): (&str, &str, Option<&String>),
+    bucket: &str,
+    key: &str,
+    version: Option<&String>,
     lock: ObjectLock,
     bypass: bool,
 ) -> S3Result<()> {
@@ -192,7 +194,7 @@ pub(crate) async fn put_retention(
     let bypass =
         bypasses(api, &s3_caller, input.bypass_governance_retention, &object, &s3_caller.context)
             .await?;
-    write(api, (&input.bucket, &input.key, input.version_id.as_ref()), wanted, bypass).await?;
+    write(api, &input.bucket, &input.key, input.version_id.as_ref(), wanted, bypass).await?;
     Ok(S3Response::new(PutObjectRetentionOutput::default()))
 }
 
@@ -223,7 +225,7 @@ pub(crate) async fn put_hold(
 ) -> S3Result<S3Response<PutObjectLegalHoldOutput>> {
     let wanted = requested_hold(req.extensions.get())?;
     let input = &req.input;
-    write(api, (&input.bucket, &input.key, input.version_id.as_ref()), wanted, false).await?;
+    write(api, &input.bucket, &input.key, input.version_id.as_ref(), wanted, false).await?;
     Ok(S3Response::new(PutObjectLegalHoldOutput::default()))
 }
 
@@ -238,7 +240,8 @@ fn check_future(s3_caller: &S3Caller, wanted: &ObjectLock) -> S3Result<()> {
 pub(crate) async fn authorize_new(
     api: &Operations,
     s3_caller: &S3Caller,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     wanted: Option<ObjectLock>,
 ) -> S3Result<()> {
     let Some(wanted) = wanted else {

@@ -19,9 +19,9 @@ pub(crate) async fn run(
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let s3_caller = S3Caller::of(&req)?;
     let bucket = handle(api, &req.input.bucket).await?;
-    let target = (&bucket, req.input.key.as_str());
     let canned = req.input.acl.as_ref();
-    let owner = admit(api, &s3_caller, target, canned, &req.headers).await?;
+    let owner =
+        admit(api, &s3_caller, &bucket, req.input.key.as_str(), canned, &req.headers).await?;
     let origin = super::import::origin(api, &s3_caller, &req.headers).await?;
     let owner = super::import::owner(origin.as_ref(), owner);
     let checks =
@@ -29,8 +29,14 @@ pub(crate) async fn run(
     let tagging = req.input.tagging.as_deref();
     let class = req.input.storage_class.as_ref();
     let meta = meta::build(&req, tagging, class, owner)?;
-    let bucket_and_key = (req.input.bucket.as_str(), req.input.key.as_str());
-    object_lock::authorize_new(api, &s3_caller, bucket_and_key, meta.lock).await?;
+    object_lock::authorize_new(
+        api,
+        &s3_caller,
+        req.input.bucket.as_str(),
+        req.input.key.as_str(),
+        meta.lock,
+    )
+    .await?;
     let extracts = meta::header(&meta.user_metadata, "snowball-auto-extract");
     if extracts.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(s3_error!(
@@ -50,7 +56,13 @@ pub(crate) async fn run(
         checks,
     };
     let sent = body::stream(req.input.body.take());
-    let sent = body::watched(&api.gateway, &s3_caller, bucket_and_key, sent);
+    let sent = body::watched(
+        &api.gateway,
+        &s3_caller,
+        req.input.bucket.as_str(),
+        req.input.key.as_str(),
+        sent,
+    );
     let (stream, content) = over.noted(sent);
     let is_import = origin.is_some();
     let put = api.engine.put_from(request, stream, Exemption::None, origin);
@@ -60,9 +72,15 @@ pub(crate) async fn run(
         // Rare, and it would make every request larger.
         Err(error) => Box::pin(over.put_again(error, content, meta.clone())).await?,
     };
-    let written = (done.size, done.modified);
-    let expiration =
-        super::lifecycle::expiration(api, &bucket, &req.input.key, written, &meta.tags).await;
+    let expiration = super::lifecycle::expiration(
+        api,
+        &bucket,
+        &req.input.key,
+        done.size,
+        done.modified,
+        &meta.tags,
+    )
+    .await;
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&done.etag)),
         checksum_type: kind(&done.checksums),
@@ -97,7 +115,8 @@ pub(crate) fn retry_token<T>(req: &S3Request<T>, principal: &str) -> Option<Retr
 pub(crate) async fn admit(
     api: &Operations,
     s3_caller: &S3Caller,
-    (bucket, key): (&BucketHandle, &str),
+    bucket: &BucketHandle,
+    key: &str,
     canned: Option<&ObjectCannedACL>,
     headers: &http::HeaderMap,
 ) -> S3Result<String> {
@@ -113,7 +132,7 @@ pub(crate) async fn admit(
     let Some(canned) = canned.map(ObjectCannedACL::as_str) else {
         return Ok(s3_caller.principal.name());
     };
-    Box::pin(acl::check_upload(api, s3_caller, (bucket, key), canned)).await?;
+    Box::pin(acl::check_upload(api, s3_caller, bucket, key, canned)).await?;
     if canned == ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL
         && ownership::prefers_bucket_owner(bucket)
     {

@@ -18,14 +18,16 @@ async fn lake() -> World {
     world
 }
 
-fn check_refused((status, answer): &(u16, String), requested: &str) {
+fn check_refused(response: &(u16, String), requested: &str) {
+    let (status, answer) = response;
     assert_eq!(*status, 403, "{answer}");
     assert!(answer.contains("belongs to a table"), "{answer}");
     let named = format!("{requested} on arn:aws:s3:::lake/t/");
     assert!(answer.contains(&named), "{answer}");
 }
 
-fn check_done((status, answer): &(u16, String)) {
+fn check_done(response: &(u16, String)) {
+    let (status, answer) = response;
     assert!([200, 204].contains(status), "{answer}");
 }
 

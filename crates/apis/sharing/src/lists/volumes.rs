@@ -40,7 +40,9 @@ impl VolumeItem {
 pub(crate) async fn volume(
     api: &SharingApi,
     caller: &Caller,
-    (share, schema, name): (&str, &str, &str),
+    share: &str,
+    schema: &str,
+    name: &str,
 ) -> Result<Response, Error> {
     let (found, volume) = api.volume(caller, share, schema, name).await?;
     Ok(json(StatusCode::OK, &VolumeItem::of(&found.share, volume)))

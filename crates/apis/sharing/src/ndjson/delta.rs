@@ -45,7 +45,8 @@ pub(super) fn file(
     lines: &FileLines,
     table: &TableRef,
     action: Option<FileAction>,
-    (row, label): (&FileRow<'_>, Option<&Label>),
+    row: &FileRow<'_>,
+    label: Option<&Label>,
 ) -> Result<(), Error> {
     let action = action.unwrap_or(FileAction::Add);
     let vector = row.deletion_vector();

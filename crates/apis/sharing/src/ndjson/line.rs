@@ -200,11 +200,12 @@ impl FileLines {
         out: &mut Vec<u8>,
         table: &TableRef,
         action: Option<FileAction>,
-        file: (&FileRow<'_>, Option<&Label>),
+        row: &FileRow<'_>,
+        label: Option<&Label>,
     ) -> Result<(), Error> {
         match self.format {
-            Format::Parquet => parquet::file(out, self, table, action, file),
-            Format::Delta => delta::file(out, self, table, action, file),
+            Format::Parquet => parquet::file(out, self, table, action, row, label),
+            Format::Delta => delta::file(out, self, table, action, row, label),
         }
     }
 

@@ -57,7 +57,8 @@ pub(super) fn file(
     lines: &FileLines,
     table: &TableRef,
     action: Option<FileAction>,
-    (row, label): (&FileRow<'_>, Option<&Label>),
+    row: &FileRow<'_>,
+    label: Option<&Label>,
 ) -> Result<(), Error> {
     if row.deletion_vector().is_some() {
         return Err(needs_delta_format(&[Feature::DeletionVectors]));

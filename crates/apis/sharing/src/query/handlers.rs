@@ -28,7 +28,8 @@ pub(crate) async fn files(
     api: &Arc<SharingApi>,
     caller: &Caller,
     found: &FoundTable,
-    (route, query_id): (FilesRoute, &str),
+    route: FilesRoute,
+    query_id: &str,
     request: &Parts,
     body: Body,
 ) -> Result<Outcome, Error> {

@@ -196,10 +196,10 @@ impl<'a> Read<'a> {
         snapshot: SourceTable,
         pin: &Pin,
     ) -> Result<SourceTable, Error> {
-        let (Some(changes), Some(versions)) = (&self.changes, pin.commits) else {
+        let (Some(changes), Some((start, end))) = (&self.changes, pin.commits) else {
             return Ok(snapshot);
         };
-        let commits = snapshot.commits(versions, changes.wanted, self.client);
+        let commits = snapshot.commits(start, end, changes.wanted, self.client);
         commits.await.map_err(|error| self.found.explain(error))
     }
 
@@ -289,8 +289,8 @@ impl<'a> Read<'a> {
         // New options or properties end the URLs, so a later query is no renewal and must not keep their date.
         let scope = scope_of(&found, self.client);
         let request = digest(&[&scope[..], &self.digest().to_be_bytes()].concat());
-        let table = (&mut found.table, found.reader);
-        self.api.tables.keep_day(&found.view, table, request).await?;
+        let table = &mut found.table;
+        self.api.tables.keep_day(&found.view, table, found.reader, request).await?;
         Ok(Cow::Owned(found))
     }
 

@@ -62,11 +62,8 @@ impl Read<'_> {
         let first = pin.first_version();
         let last = pin.last_version();
         let is_named = self.start() != At::Latest;
-        let recorded = api.tables.record_listing(
-            found.for_history(),
-            &mut head.view,
-            ((first, last), is_named),
-        );
+        let recorded =
+            api.tables.record_listing(found.for_history(), &mut head.view, first, last, is_named);
         recorded.await.map_err(|error| found.explain(error))?;
         let publications = found.view.publications(&found.table, first..=last)?;
         let format = head.format;
@@ -92,7 +89,7 @@ impl Read<'_> {
         let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
         let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
         let selection =
-            Selection::new(files, head.view, (&found.share, &found.table), hints, rows_left, page);
+            Selection::new(files, head.view, &found.share, &found.table, hints, rows_left, page);
         let echo_end = self.capabilities.end_stream_action;
         let mut lines = Streaming::new(api, head.lines, selection, lines);
         lines.history = self.changes.as_ref().map(|changes| History {

@@ -107,7 +107,8 @@ impl Selection {
     pub(super) fn new(
         mut files: SourceFiles,
         view: TableView,
-        (share, table): (&Share, &SharedTable),
+        share: &Share,
+        table: &SharedTable,
         hints: Option<&QueryRequest>,
         rows_left: Option<u64>,
         page: Option<Page>,

@@ -150,7 +150,7 @@ impl Streaming {
             }
             let action = files.commit.map(|(_, action)| action);
             for (row, label) in files.rows().zip(files.labels()) {
-                self.lines.write(out, &snapshot.table, action, (&row, label))?;
+                self.lines.write(out, &snapshot.table, action, &row, label)?;
                 self.n_files += 1;
                 self.expiry_ms.get_or_insert(self.lines.urls.expiry_ms());
             }

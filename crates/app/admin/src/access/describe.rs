@@ -160,18 +160,19 @@ impl Description {
     pub(super) fn of_spec(spec: &RecipientSpec) -> Self {
         let mut all = Self::default();
         all.add_settings(
-            (None, &spec.name),
+            None,
+            &spec.name,
             spec.suspended,
             &spec.allowed_addresses,
             &spec.properties,
         );
         for share in &spec.shares {
-            all.add_grant((None, share), &spec.name);
+            all.add_grant(None, share, &spec.name);
         }
         all
     }
 
-    fn add(&mut self, object: Object, (id, name): (Option<Uuid>, &str), access: Access) {
+    fn add(&mut self, object: Object, id: Option<Uuid>, name: &str, access: Access) {
         let recipient = fold_name(access.recipient.as_deref().unwrap_or_default());
         let folded = match object {
             Object::AccessKey => name.to_owned(),
@@ -194,24 +195,24 @@ impl Description {
         };
         self.is_held_back = share.publishing != Publishing::Immediate;
         self.is_frozen = share.publishing == Publishing::Manual;
-        self.add(Object::Share, (Some(id), &share.name), access);
+        self.add(Object::Share, Some(id), &share.name, access);
         self.share = Some((id, share.name));
         for schema in view.schemas(id, None, usize::MAX)? {
             if let Some(source) = &schema.source {
                 let name = format!("{}.*", schema.name);
-                self.add(Object::Source, (None, &name), source_access(source));
+                self.add(Object::Source, None, &name, source_access(source));
             }
         }
         for table in view.tables(id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);
             self.is_frozen &= table.published.as_ref().is_none_or(|published| published.frozen);
             let access = table_access(view, &table)?;
-            self.add(Object::Table, (Some(table.id), &name), access);
+            self.add(Object::Table, Some(table.id), &name, access);
         }
         for volume in view.volumes(id, None, usize::MAX)? {
             let name = format!("{}.{}", volume.schema, volume.name);
             let access = volume_access(view, &volume)?;
-            self.add(Object::Volume, (Some(volume.id), &name), access);
+            self.add(Object::Volume, Some(volume.id), &name, access);
         }
         Ok(())
     }
@@ -222,7 +223,7 @@ impl Description {
         };
         for recipient in view.recipients_of_share(id, None, usize::MAX)? {
             match view.recipient(recipient)?.and_then(|r| r.name) {
-                Some(name) => self.add_grant((Some(id), &share), &name),
+                Some(name) => self.add_grant(Some(id), &share, &name),
                 None => {
                     for token in view.tokens_of_recipient(recipient)? {
                         self.add_token(token);
@@ -240,13 +241,14 @@ impl Description {
         let name = recipient.name.unwrap_or_default();
         let addresses = recipient.allowed_addresses;
         self.add_settings(
-            (Some(id), &name),
+            Some(id),
+            &name,
             recipient.is_suspended,
             &addresses,
             &recipient.properties,
         );
         for share in granted_shares(view, id)? {
-            self.add_grant((Some(share.id), &share.name), &name);
+            self.add_grant(Some(share.id), &share.name, &name);
         }
         self.recipient = Some((id, name));
         for token in view.tokens_of_recipient(id)? {
@@ -257,7 +259,8 @@ impl Description {
 
     fn add_settings(
         &mut self,
-        recipient: (Option<Uuid>, &str),
+        id: Option<Uuid>,
+        recipient: &str,
         is_suspended: bool,
         addresses: &[String],
         properties: &Properties,
@@ -271,12 +274,12 @@ impl Description {
             allowed_addresses: addresses.to_vec(),
             ..Access::default()
         };
-        self.add(Object::Recipient, recipient, access);
+        self.add(Object::Recipient, id, recipient, access);
     }
 
-    fn add_grant(&mut self, share: (Option<Uuid>, &str), recipient: &str) {
+    fn add_grant(&mut self, id: Option<Uuid>, name: &str, recipient: &str) {
         let access = Access { recipient: Some(recipient.to_owned()), ..Access::default() };
-        self.add(Object::Grant, share, access);
+        self.add(Object::Grant, id, name, access);
     }
 
     fn add_token(&mut self, token: Token) {
@@ -288,7 +291,7 @@ impl Description {
             subjects: subjects.unwrap_or_default(),
             ..Access::default()
         };
-        self.add(Object::Token, (Some(token.id), &token.id.to_string()), access);
+        self.add(Object::Token, Some(token.id), &token.id.to_string(), access);
     }
 
     fn add_key(&mut self, key: AccessKey) {
@@ -300,7 +303,7 @@ impl Description {
             document: digest_of(&key.sealed_secret),
             ..Access::default()
         };
-        self.add(Object::AccessKey, (None, &key.id), access);
+        self.add(Object::AccessKey, None, &key.id, access);
     }
 
     fn add_identity(&mut self, view: &ControlView, scope: &Scope) -> Result<(), AdminError> {
@@ -364,7 +367,7 @@ impl Description {
             _ => return Ok(()),
         };
         if let Some(access) = access {
-            self.add(object, (None, name), access);
+            self.add(object, None, name, access);
         }
         Ok(())
     }

@@ -129,7 +129,9 @@ impl Subject {
 /// The record of a command. Only discovery and publications leave one without changes.
 pub(crate) fn record(
     view: &ControlView,
-    (command, object, origin): (&Kind, &Object, Origin),
+    command: &Kind,
+    object: &Object,
+    origin: Origin,
     editor: &str,
     now: TimestampMs,
 ) -> Result<EditRow, AdminError> {

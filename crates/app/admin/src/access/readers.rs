@@ -31,7 +31,6 @@ pub(crate) fn routes(
     for table in view.tables(share.id, None, usize::MAX)? {
         let source = Source::of_table(view, &table.source)?;
         let options = &table.options;
-        let name = (table.schema.as_str(), table.name.as_str());
         // A table that was renamed is still found by the name under which it was shared.
         let was_named = match &table.source {
             TableSource::Uniform(shared) if !filter.has_location() => {
@@ -41,7 +40,7 @@ pub(crate) fn routes(
         };
         let through = if filter.is(&source) || was_named {
             filter.ids.extend(source.id.clone());
-            filter.add_alias(share.id, name, table.added.0);
+            filter.add_alias(share.id, table.schema.as_str(), table.name.as_str(), table.added.0);
             "table"
         } else if options.directory_access && filter.overlaps(&source.name) {
             "directoryAccess"
@@ -50,7 +49,11 @@ pub(crate) fn routes(
         } else {
             continue;
         };
-        found.push(route(name, through, table_access(view, &table)?));
+        found.push(route(
+            (table.schema.as_str(), table.name.as_str()),
+            through,
+            table_access(view, &table)?,
+        ));
     }
     for volume in view.volumes(share.id, None, usize::MAX)? {
         if filter.overlaps(&Source::folder(&volume.bucket, &volume.location).name) {
@@ -63,8 +66,10 @@ pub(crate) fn routes(
 
 /// Adds a row for each route and recipient of a share that the query asks for, up to one more than [`READERS_MAX`].
 pub(crate) fn add_readers(
-    (view, now): (&ControlView, TimestampMs),
-    (share, mut routes): (Uuid, Vec<SourceReader>),
+    view: &ControlView,
+    now: TimestampMs,
+    share: Uuid,
+    mut routes: Vec<SourceReader>,
     query: &ActivityQuery,
     readers: &mut Vec<SourceReader>,
 ) -> Result<(), AdminError> {

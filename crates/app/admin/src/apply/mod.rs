@@ -174,8 +174,7 @@ impl Plan<'_> {
             }
         };
         let n_changes = self.diff.changes.len();
-        Box::pin(shares::plan(&mut edit, &mut self.diff, (existing.as_ref(), wanted), path))
-            .await?;
+        Box::pin(shares::plan(&mut edit, &mut self.diff, existing.as_ref(), wanted, path)).await?;
         for warning in edit.warnings().map_err(at)? {
             self.diff.warnings.push(format!("{}: {warning}", wanted.name));
         }

@@ -83,7 +83,8 @@ fn table_ref(table: &TableConfig) -> Result<TableRef, AdminError> {
 pub(super) async fn plan(
     edit: &mut Edit<'_>,
     diff: &mut Diff,
-    (existing, wanted): (Option<&Share>, &ShareConfig),
+    existing: Option<&Share>,
+    wanted: &ShareConfig,
     path: &str,
 ) -> Result<(), AdminError> {
     check_sizes(wanted).map_err(|error| error.at(path))?;
@@ -278,10 +279,8 @@ impl SchemaPlan<'_, '_> {
                 .map(|terms| TableConfig { options: terms.view(), ..wanted.clone() })
         };
         let Some(old) = old else {
-            let terms = self
-                .edit
-                .add_table((schema, &wanted.name), &source, &wanted.options, false)
-                .await?;
+            let terms =
+                self.edit.add_table(schema, &wanted.name, &source, &wanted.options, false).await?;
             self.diff.create("table", &name, &config(terms, &OwnOptions::default())?);
             return Ok(());
         };
@@ -313,7 +312,7 @@ impl SchemaPlan<'_, '_> {
         } else {
             base = OwnOptions::default();
             self.edit.withhold(old, true)?;
-            self.edit.add_table((schema, &wanted.name), &source, &wanted.options, false).await?
+            self.edit.add_table(schema, &wanted.name, &source, &wanted.options, false).await?
         };
         self.diff.update("table", &name, &table_config(&old_view), &config(terms, &base)?);
         Ok(())
@@ -335,7 +334,7 @@ impl SchemaPlan<'_, '_> {
             }
             None => self.diff.create("volume", &name, wanted),
         }
-        self.edit.add_volume((schema, &wanted.name), bucket, location).await
+        self.edit.add_volume(schema, &wanted.name, bucket, location).await
     }
 
     async fn source(
@@ -372,6 +371,6 @@ impl SchemaPlan<'_, '_> {
         change.absent_columns = (old_view.options != new_view.options)
             .then(|| wanted.options.absent_columns.clone().unwrap_or_default());
         let new = SchemaSource { bucket_id: old.bucket_id, ..new };
-        Box::pin(self.edit.alter_source(schema, (old, new), &change)).await
+        Box::pin(self.edit.alter_source(schema, old, new, &change)).await
     }
 }

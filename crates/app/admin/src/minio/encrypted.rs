@@ -61,7 +61,7 @@ impl Password {
         admin.gateway.random().fill(&mut salt);
         admin.gateway.random().fill(&mut nonce);
         let sealed = tokio::task::spawn_blocking(move || {
-            seal(self.0.expose(), (salt, nonce), plain.as_bytes())
+            seal(self.0.expose(), salt, nonce, plain.as_bytes())
         })
         .await;
         sealed.ok().flatten().ok_or_else(|| AdminError::internal("the response can't be encrypted"))

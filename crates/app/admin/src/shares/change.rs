@@ -41,11 +41,11 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
         let schema = added.schema.as_str();
         let table = &added.table;
         let options = alterations.of_table(schema, &table.name).or(&table.options);
-        edit.add_table((schema, &table.name), &table.source, &options, default_history).await?;
+        edit.add_table(schema, &table.name, &table.source, &options, default_history).await?;
         edit.need_schema(schema)?;
     }
     for volume in &change.add_volumes {
-        edit.add_volume((&volume.schema, &volume.name), &volume.bucket, &volume.location).await?;
+        edit.add_volume(&volume.schema, &volume.name, &volume.bucket, &volume.location).await?;
         edit.need_schema(&volume.schema)?;
     }
     let approved = Box::pin(approve_views(edit, &change.approve_views, &mut alterations)).await?;
@@ -105,7 +105,7 @@ async fn approve_views(
                 .with_code(Code::TableNotInShare)
         })?;
         if !edit.is_removed(schema, name) && approved.insert(table.id) {
-            edit.approve_view((&table, reviewed), &alterations.of_table(schema, name)).await?;
+            edit.approve_view(&table, reviewed, &alterations.of_table(schema, name)).await?;
         }
     }
     Ok(approved)
@@ -199,7 +199,7 @@ async fn change_sources(
         let options = alterations.alter_source(&schema, &mut new)?;
         source::exclude(&mut new, exclusions.get(&folded).map_or(&[], Vec::as_slice))?;
         if new != own || !options.is_empty() || edit.changes_rule() {
-            Box::pin(edit.alter_source(&schema, (&old, new), &options)).await?;
+            Box::pin(edit.alter_source(&schema, &old, new, &options)).await?;
         }
     }
     Ok(())

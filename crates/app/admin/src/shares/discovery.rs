@@ -173,7 +173,7 @@ impl ShareDiscovery {
         };
         let tables = view.tables(share.id, None, usize::MAX)?;
         let mut rows = Rows::of(&view, share.id)?;
-        let withheld = Withheld::of(&view, (share.id, &tables), &mut rows, (schema, &source))?;
+        let withheld = Withheld::of(&view, share.id, &tables, &mut rows, schema, &source)?;
         let mut round = Round {
             withheld,
             rows,
@@ -330,7 +330,7 @@ impl ShareDiscovery {
         let predecessor = round.predecessor(name);
         let mut terms = Terms::default();
         if predecessor.is_none()
-            && round.rows.waiting((round.schema, round.source), name).next().is_some()
+            && round.rows.waiting(round.schema, round.source, name).next().is_some()
         {
             return Err(AdminError::invalid(
                 "its options in a restored backup and its later ones can't be compared: add it by name",
@@ -402,13 +402,13 @@ impl ShareDiscovery {
             && let Ok((id, _)) = rewriter.identify(&table.table, options).await
             && let Some(earlier) = former.get(&id)
             && let Ok(bound) =
-                rewriter.bind((&table.table, options, None), (earlier, None), &absent).await
+                rewriter.bind(&table.table, options, None, earlier, None, &absent).await
         {
             // A table that returns may have dropped a masked column.
             options.schema_binding = bound;
         }
         if options.inherited.is_some() && options.schema_binding.is_empty() {
-            let bound = rewriter.bind((&table.table, options, None), ("", None), &absent).await;
+            let bound = rewriter.bind(&table.table, options, None, "", None, &absent).await;
             options.schema_binding = bound.map_err(|error| match error {
                 TableError::InvalidView { what } if round.share.rule.is_some() => {
                     let cause = what.split(". ").next().unwrap_or_default();
@@ -419,7 +419,7 @@ impl ShareDiscovery {
         }
         table.check(rewriter, "", options).await?;
         if let Some(earlier) = bound_table(&options.schema_binding).and_then(|id| former.get(&id)) {
-            let carried = rewriter.carry_binding((&table.table, options, None), earlier).await;
+            let carried = rewriter.carry_binding(&table.table, options, None, earlier).await;
             options.schema_binding = carried.map_err(|error| match error {
                 TableError::InvalidView { .. } => AdminError::invalid(
                     "a listed or filtered column was renamed, replaced or given another type since it was last shared: \

@@ -216,7 +216,8 @@ impl<'a> Edit<'a> {
     /// Adds a table. Returns its terms, with the start version resolved.
     pub(crate) async fn add_table(
         &mut self,
-        (schema, name): (&str, &str),
+        schema: &str,
+        name: &str,
         table: &TableRef,
         options: &TableOptionsView,
         default_history: bool,
@@ -229,14 +230,14 @@ impl<'a> Edit<'a> {
         let mut terms = refuse_empty(options)
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
             .map_err(about)?;
-        Box::pin(self.admin.resolve_view((self.caller, self.view), &mut table, &mut terms)).await?;
+        Box::pin(self.admin.resolve_view(self.caller, self.view, &mut table, &mut terms)).await?;
         let mut terms = self
-            .with_rule((&Terms::default(), terms), &OwnOptions::default(), is_delta(&table))
+            .with_rule(&Terms::default(), terms, &OwnOptions::default(), is_delta(&table))
             .map_err(about)?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
-        let mut check = Box::pin(self.read((&source, None), options, &mut terms)).await?;
+        let mut check = Box::pin(self.read(&source, None, options, &mut terms)).await?;
         self.sample(&source.table, &terms, &mut check).await;
         self.estimate(&full_name, &source.table, &terms.options).await;
         self.checks.push(check);
@@ -309,7 +310,7 @@ impl<'a> Edit<'a> {
         } else if terms != Terms::of_table(table) {
             // A new row would be bound to the bucket that has the name now.
             if let Some(bucket) = self.view.lost_bucket(table)? {
-                let message = lost_bucket_message(&bucket, (&table.schema, &table.name));
+                let message = lost_bucket_message(&bucket, &table.schema, &table.name);
                 return Err(AdminError::invalid(message));
             }
             self.remove_table(&table.schema, &table.name);
@@ -354,7 +355,7 @@ impl<'a> Edit<'a> {
             return;
         }
         let absent = terms.view().absent_columns.unwrap_or_default();
-        let first = self.admin.rewriter.preview(table, (options.clone(), &absent), None, 1);
+        let first = self.admin.rewriter.preview(table, options.clone(), &absent, None, 1);
         if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
             && first.is_complete
         {
@@ -383,12 +384,13 @@ impl<'a> Edit<'a> {
         ));
         let base = base_of(table, self.source_of(&table.schema)?.as_ref());
         let mut new =
-            self.changed_terms((&name, &old), (change, addressed), &base, is_delta(&table.source))?;
+            self.changed_terms(&name, &old, change, addressed, &base, is_delta(&table.source))?;
         let is_by_rule = !sets_filters(change)
             && Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters;
         // A rule opens a closed table no more readily than the options of a source do.
         let by_rule = is_by_rule.then(|| new.change_from(&old));
-        let request = by_rule.as_ref().map_or((change, addressed), |c| (c, Addressed::Implicitly));
+        let (requested, requested_for) =
+            by_rule.as_ref().map_or((change, addressed), |c| (c, Addressed::Implicitly));
         let followed = if old.options.by_name {
             table.source.clone()
         } else {
@@ -417,11 +419,11 @@ impl<'a> Edit<'a> {
             return Ok((new, None));
         }
         let source = Source::of_shared(&self.admin.rewriter, self.view, table).await?;
-        let is_closed = self.stays_closed((&name, &source), (&old, &mut new), request);
+        let is_closed = self.stays_closed(&name, &source, &old, &mut new, requested, requested_for);
         if is_closed.await? {
             return Ok((new, None));
         }
-        let check = Box::pin(self.read((&source, Some(table)), change, &mut new)).await?;
+        let check = Box::pin(self.read(&source, Some(table), change, &mut new)).await?;
         Ok((new, Some(check)))
     }
 
@@ -449,14 +451,15 @@ impl<'a> Edit<'a> {
         may_read_allowed(self.caller, name, &new.options).await?;
         may_read_successors(self.caller, table, &new.options).await?;
         if let TableSource::Delta { bucket, location } = table {
-            may_write(self.caller, (bucket, location), &old.options, &new.options).await?;
+            may_write(self.caller, bucket, location, &old.options, &new.options).await?;
         }
         Ok(())
     }
 
     pub(crate) async fn add_volume(
         &mut self,
-        (schema, name): (&str, &str),
+        schema: &str,
+        name: &str,
         bucket: &str,
         location: &str,
     ) -> Result<(), AdminError> {
@@ -556,7 +559,7 @@ impl<'a> Edit<'a> {
         {
             return Ok(());
         }
-        let overlaps = exposure::new_overlaps((self.view, &after), self.id)?;
+        let overlaps = exposure::new_overlaps(self.view, &after, self.id)?;
         overlaps.first().map_or(Ok(()), |first| Err(first.refusal()))
     }
 

@@ -45,7 +45,7 @@ pub(super) struct Overlap {
 }
 
 impl Folder {
-    fn new(kind: Kind, (schema, name): (&str, &str), url: &str) -> Self {
+    fn new(kind: Kind, schema: &str, name: &str, url: &str) -> Self {
         Self {
             name: format!("{schema}.{name}"),
             url: format!("{}/", url.trim_end_matches('/')),
@@ -105,10 +105,9 @@ impl Folders {
     fn of(view: &ControlView, share: Uuid, tables: &[SharedTable]) -> Result<Self, AdminError> {
         let mut folders = Self::default();
         for volume in view.volumes(share, None, usize::MAX)? {
-            let name = (&*volume.schema, &*volume.name);
             let url = folder_url(&volume.bucket, &volume.location);
             if !view.has_lost_bucket(&volume)? {
-                folders.opened.push(Folder::new(Kind::Volume, name, &url));
+                folders.opened.push(Folder::new(Kind::Volume, &volume.schema, &volume.name, &url));
             }
         }
         if folders.opened.is_empty() && !tables.iter().any(|t| t.options.directory_access) {
@@ -127,7 +126,7 @@ impl Folders {
                 &mut folders.current
             };
             if view.lost_bucket(table)?.is_none() {
-                let of = |url: &String| Folder::new(Kind::Table, (&table.schema, &table.name), url);
+                let of = |url: &String| Folder::new(Kind::Table, &table.schema, &table.name, url);
                 list.extend(view.folders_of(table)?.iter().map(of));
             }
         }
@@ -142,7 +141,7 @@ impl Folders {
             {
                 let own = folder_url(&source.bucket, &source.prefix);
                 let urls = [&own].into_iter().chain(&options.allowed_locations);
-                let of = |url: &String| Folder::new(Kind::Source, (&schema, "*"), url);
+                let of = |url: &String| Folder::new(Kind::Source, &schema, "*", url);
                 folders.filtered.extend(urls.map(of));
             }
         }
@@ -180,7 +179,8 @@ pub(super) fn may_overlap(table: &SharedTable) -> bool {
 
 /// Where volumes and directory access open filtered tables after a change, and did not before it.
 pub(super) fn new_overlaps(
-    (before, after): (&ControlView, &ControlView),
+    before: &ControlView,
+    after: &ControlView,
     share: Uuid,
 ) -> Result<Vec<Overlap>, AdminError> {
     let overlaps = |view: &ControlView| {
@@ -204,7 +204,7 @@ pub(super) fn warnings(
     let tables = view.tables(share, None, usize::MAX)?;
     let mut all = Vec::new();
     for (schema, source) in sources(view, share)? {
-        all.extend(source_warnings(view, (&schema, &source), &tables, diagnostics)?);
+        all.extend(source_warnings(view, &schema, &source, &tables, diagnostics)?);
     }
     let folders = Folders::of(view, share, &tables)?;
     for overlap in folders.overlaps(&folders.filtered) {
@@ -220,7 +220,7 @@ pub(super) fn warnings(
         let schema = &table.schema;
         let name = &table.name;
         if let Some(bucket) = view.lost_bucket(table)? {
-            let message = lost_bucket_message(&bucket, (schema, name));
+            let message = lost_bucket_message(&bucket, schema, name);
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.extend((!table.discovered).then(|| format!("{schema}.{name}: {message}")));
         } else if table.history && table.options.lineage.as_ref().is_some_and(|l| l.is_successor) {
@@ -235,7 +235,7 @@ pub(super) fn warnings(
         if view.has_lost_bucket(&volume)? {
             let schema = &volume.schema;
             let name = &volume.name;
-            let message = lost_bucket_message(&volume.bucket, (schema, name));
+            let message = lost_bucket_message(&volume.bucket, schema, name);
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.push(format!("{schema}.{name}: {message}"));
         }
@@ -252,7 +252,8 @@ pub(super) fn warnings(
 /// About the tables that lie in a source, and have a restriction that its other tables don't get.
 fn source_warnings(
     view: &ControlView,
-    (schema, source): (&str, &SchemaSource),
+    schema: &str,
+    source: &SchemaSource,
     tables: &[SharedTable],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {

@@ -85,11 +85,11 @@ async fn create(
         for table in
             schema.tables.iter().filter(|table| table.is_declared() || schema.source.is_none())
         {
-            edit.add_table((name, &table.name), &table.source, &table.options, default_history)
+            edit.add_table(name, &table.name, &table.source, &table.options, default_history)
                 .await?;
         }
         for volume in &schema.volumes {
-            edit.add_volume((name, &volume.name), &volume.bucket, &volume.location).await?;
+            edit.add_volume(name, &volume.name, &volume.bucket, &volume.location).await?;
         }
         if let Some(given) = &schema.source {
             if !with_source.insert(fold_name(name)) {

@@ -43,10 +43,7 @@ pub(super) async fn preview(
     may_read_table(&caller, &view, &full_name, &table.source).await?;
     may_read_allowed(&caller, &full_name, &table.options).await?;
     if let Some(bucket) = view.lost_bucket(&table)? {
-        return Err(AdminError::invalid(super::view::lost_bucket_message(
-            &bucket,
-            (&schema, &name),
-        )));
+        return Err(AdminError::invalid(super::view::lost_bucket_message(&bucket, &schema, &name)));
     }
     if let Some(why) = report::closure(&view, &table)? {
         return Err(AdminError::invalid(why));
@@ -56,7 +53,7 @@ pub(super) async fn preview(
     }
     let attributes = attributes_of(&caller, &view, &share, request).await?;
     let read = async {
-        let table = admin.rewriter.resolve(&view, (share.id, table), &attributes).await?;
+        let table = admin.rewriter.resolve(&view, share.id, table, &attributes).await?;
         admin.rewriter.preview_as(&table, n_rows).await
     };
     let rows = read.await.map_err(|error| match error {

@@ -104,7 +104,7 @@ impl Admin {
             // Successors come in the same command, so a refusal leaves their predecessors published.
             for table in view.tables(share.id, None, usize::MAX)? {
                 let replaced =
-                    Box::pin(self.discovery.replace(&view, (share.id, &table), &mut update));
+                    Box::pin(self.discovery.replace(&view, share.id, &table, &mut update));
                 replaced.await.map_err(|error| error.about("nothing was published"))?;
             }
             let replacing = command::Kind::UpdateShare(update.clone());

@@ -120,7 +120,7 @@ impl Terms {
     ) -> Result<Self, AdminError> {
         let mut new = self.clone();
         own::set(new.own(base), &parse(change)?);
-        self.moved_to(new, change, (base, is_delta))
+        self.moved_to(new, change, base, is_delta)
     }
 
     /// The terms of a discovered table after a change of its source, whose options are now `base`.
@@ -132,7 +132,7 @@ impl Terms {
     ) -> Result<Self, AdminError> {
         let mut new = self.clone();
         own::follow_source(new.own(base), &parse(change)?);
-        self.moved_to(new, change, (base, is_delta))
+        self.moved_to(new, change, base, is_delta)
     }
 
     /// Derives the new terms, and validates them as far as that is possible without the table. A start version of `current`
@@ -141,7 +141,8 @@ impl Terms {
         &self,
         mut new: Self,
         change: &TableOptionsView,
-        (base, is_delta): (&OwnOptions, bool),
+        base: &OwnOptions,
+        is_delta: bool,
     ) -> Result<Self, AdminError> {
         let own = new.own(base);
         own::drop_empty(own, base);

@@ -131,7 +131,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
         }
     };
     let lost = view.lost_bucket(table)?.filter(|_| !removed);
-    let lost = lost.map(|bucket| lost_bucket_message(&bucket, (&table.schema, &table.name)));
+    let lost = lost.map(|bucket| lost_bucket_message(&bucket, &table.schema, &table.name));
     let version = report::version(view, table)?;
     Ok(TableView {
         closed: lost.or(report::closure(view, table)?),
@@ -149,7 +149,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
 }
 
 /// Why a table or volume whose bucket was deleted is not served, and the remedy.
-pub(super) fn lost_bucket_message(bucket: &str, (schema, table): (&str, &str)) -> String {
+pub(super) fn lost_bucket_message(bucket: &str, schema: &str, table: &str) -> String {
     format!(
         "bucket '{bucket}' was deleted since it was shared, and a later bucket of that name is not shared. {}",
         Code::BucketDeleted { schema, table }.advice()
@@ -201,7 +201,7 @@ pub(super) async fn mark_closed(
                     return Err(error);
                 }
                 let retained = rewriter.retained_head(view, &table).await?;
-                rewriter.check_at((&table.source, &table.options, retained.as_ref())).await
+                rewriter.check_at(&table.source, &table.options, retained.as_ref()).await
             };
             match tokio::time::timeout_at(deadline, check).await {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {

@@ -68,15 +68,14 @@ impl Run<'_> {
                     ) {
                         (0, Some(_)) => drop(known.insert(hash)),
                         (1, _) => drop(files.existing.insert(hash)),
-                        (2, Some(kind)) if known.contains(&hash) => match self
-                            .redact((folder, is_delta), (&object, kind), &mut files)
-                            .await?
-                        {
-                            Ok(is_changed) => self.done.redacted_files += u64::from(is_changed),
-                            Err(why) => {
-                                failures = (failures.0 + 1, format!("'{}' ({why})", object.key))
+                        (2, Some(kind)) if known.contains(&hash) => {
+                            match self.redact(folder, is_delta, &object, kind, &mut files).await? {
+                                Ok(is_changed) => self.done.redacted_files += u64::from(is_changed),
+                                Err(why) => {
+                                    failures = (failures.0 + 1, format!("'{}' ({why})", object.key))
+                                }
                             }
-                        },
+                        }
                         _ => {}
                     }
                 }
@@ -99,8 +98,10 @@ impl Run<'_> {
     /// Returns whether the file has changed. The inner error says why this one can't.
     async fn redact(
         &self,
-        (folder, is_delta): (&TableRef, bool),
-        (object, kind): (&ObjectInfo, MetadataFile),
+        folder: &TableRef,
+        is_delta: bool,
+        object: &ObjectInfo,
+        kind: MetadataFile,
         files: &mut Files,
     ) -> Result<Result<bool, String>, AdminError> {
         let bytes = match self

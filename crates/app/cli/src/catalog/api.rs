@@ -79,8 +79,8 @@ impl Catalog {
         query: &[(&str, &str)],
         body: &impl Serialize,
     ) -> Result<Value, ClientError> {
-        let change = (method, Bytes::from(json_body(body)?));
-        self.repeat(change, path, query, self.new_uuid(), Tries::new(false)).await
+        let body = Bytes::from(json_body(body)?);
+        self.repeat(method, body, path, query, self.new_uuid(), Tries::new(false)).await
     }
 
     /// As [`Self::change`], for what may take longer than the store lets a client wait. Then it goes on, and this is the
@@ -92,13 +92,14 @@ impl Catalog {
         path: &[&str],
         query: &[(&str, &str)],
     ) -> Result<Value, ClientError> {
-        let change = (method, Bytes::from(json_body(&())?));
-        self.repeat(change, path, query, key, Tries::new(true)).await
+        let body = Bytes::from(json_body(&())?);
+        self.repeat(method, body, path, query, key, Tries::new(true)).await
     }
 
     async fn repeat(
         &self,
-        (method, body): (Method, Bytes),
+        method: Method,
+        body: Bytes,
         path: &[&str],
         query: &[(&str, &str)],
         key: Uuid,

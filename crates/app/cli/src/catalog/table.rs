@@ -310,7 +310,7 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     {
         let uses = Uses::of(&alias, &source, context).await;
         let folder = lakeport_table_read::TableRef::new(bucket, location);
-        return Box::pin(crate::import::correct::remove(args, (&alias, folder), &uses, context))
+        return Box::pin(crate::import::correct::remove(args, &alias, folder, &uses, context))
             .await;
     }
     let table = iceberg_table(&args.table.words, form, context).await?;

@@ -73,7 +73,8 @@ impl UpdateArgs {
 
     async fn run(
         &self,
-        (alias, source): (&str, &api::TableRef),
+        alias: &str,
+        source: &api::TableRef,
         is_dry_run: bool,
         terminal: &Arc<Terminal>,
         context: &Context,
@@ -95,7 +96,7 @@ impl UpdateArgs {
         let key = self.kms_key.clone();
         let summary = match source {
             api::TableRef::Delta { bucket, location } => {
-                into_delta(import, &path, (alias, TableRef::new(bucket, location)), key, context)
+                into_delta(import, &path, alias, TableRef::new(bucket, location), key, context)
                     .await?
             }
             _ => {
@@ -122,10 +123,9 @@ async fn update_table(
     let name = args.table.path();
     let (alias, table) = table_path::resolve_existing(&name, context).await?;
     let uses = Uses::of(&alias, &table.source, context).await;
-    let table = (&*alias, &table.source);
     let changes_rows = args.mode() != Mode::Describe && !args.dry_run;
     if changes_rows && !args.force && uses.may_be_shared() && crate::confirm::can_ask(context) {
-        let plan = args.run(table, true, terminal, context).await?;
+        let plan = args.run(&alias, &table.source, true, terminal, context).await?;
         if !plan.changes.is_empty() {
             let risks = uses.closures(&plan.columns, true, context).await;
             let what = [plan.changes, risks].concat().join(" ");
@@ -134,7 +134,7 @@ async fn update_table(
         // The answer is about the version that was shown.
         args.if_version = Some(plan.version);
     }
-    let effects = args.run(table, args.dry_run, terminal, context).await?;
+    let effects = args.run(&alias, &table.source, args.dry_run, terminal, context).await?;
     let mut warnings = uses.closures(&effects.columns, args.dry_run, context).await;
     warnings.extend(uses.history_warning().filter(|_| args.undo_import));
     warnings.iter().for_each(|warning| context.out.warning(warning));
@@ -164,7 +164,8 @@ async fn update_table(
 
 pub(crate) async fn remove(
     args: &RemoveArgs,
-    (alias, table): (&str, TableRef),
+    alias: &str,
+    table: TableRef,
     uses: &Uses,
     context: &Context,
 ) -> Result<(), ClientError> {

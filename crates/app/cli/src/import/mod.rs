@@ -86,7 +86,7 @@ async fn import_files(
                 "name the table after the files",
             ));
         }
-        _ => into_table(import, (chosen, table), &args, context).await,
+        _ => into_table(import, chosen, table, &args, context).await,
     };
     let summary = done.map_err(|error| objects.explain(error))?;
     report::result(&summary, &name, args.append, terminal)
@@ -95,7 +95,8 @@ async fn import_files(
 /// Asks before the rows of a shared table are replaced, and warns of shares that a new type closes.
 async fn into_table(
     import: Import,
-    (format, words): (Format, &[String]),
+    format: Format,
+    words: &[String],
     args: &ImportArgs,
     context: &Context,
 ) -> Result<Summary, ClientError> {
@@ -119,10 +120,10 @@ async fn into_table(
             )
         }
         Format::Delta => {
-            let folder = parse_folder(&name)?;
+            let (alias, table) = parse_folder(&name)?;
             (
                 ask(table_path::delta_at(&name)?).await?,
-                into_delta(import, &name, folder, kms_key, context).await?,
+                into_delta(import, &name, alias, table, kms_key, context).await?,
             )
         }
     };
@@ -199,7 +200,8 @@ async fn into_iceberg(
 async fn into_delta(
     import: Import,
     name: &str,
-    (alias, table): (&str, TableRef),
+    alias: &str,
+    table: TableRef,
     kms_key: Option<String>,
     context: &Context,
 ) -> Result<Summary, ClientError> {

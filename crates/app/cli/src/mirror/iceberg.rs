@@ -187,7 +187,8 @@ impl<'a> IcebergTable<'a> {
     async fn commit(
         &self,
         folder: &Folder<'_>,
-        (file, table): (&str, &TableMetadata),
+        file: &str,
+        table: &TableMetadata,
         before: Option<&(String, TableMetadata)>,
         round: &Round,
     ) -> Result<(), ClientError> {
@@ -245,7 +246,7 @@ impl<'a> IcebergTable<'a> {
                 return Err(Stop::Missed.because(&format!("those between {} and {file}", before.0)));
             }
             round.behind_since_ms.update(|since| since.or(table.last_updated_ms().try_into().ok()));
-            match self.commit(folder, (&file, &table), Some(&before), round).await {
+            match self.commit(folder, &file, &table, Some(&before), round).await {
                 Err(error) if error.code() == "NoSuchKey" && file != latest => {
                     return Err(Stop::Missed.because(&error.to_string()));
                 }
@@ -270,7 +271,8 @@ impl Table for IcebergTable<'_> {
             None => {
                 self.commit(
                     &folder,
-                    (&theirs.file, &folder.source.metadata(&theirs.file).await?),
+                    &theirs.file,
+                    &folder.source.metadata(&theirs.file).await?,
                     None,
                     round,
                 )

@@ -67,8 +67,10 @@ impl Backups {
                     let recipient = Recipient::parse(&config.recipient)?;
                     if let Err(error) = snapshot
                         .write(
-                            (&repository, &recipient),
-                            (self.node.cluster(), now),
+                            &repository,
+                            &recipient,
+                            self.node.cluster(),
+                            now,
                             self.random.as_ref(),
                         )
                         .await?

@@ -301,9 +301,10 @@ impl<'a> Job<'a> {
             None => backups.exports.handle(id, request, body).await,
             Some(peers) => {
                 let head = serde_json::to_vec(&(id, request))?.into();
-                let call = (Exports::SERVICE, Exports::METHOD);
                 let frame = Frame { head, body };
-                let answer = peers.call(node, Lane::Calls, call, frame, CALL_TIMEOUT).await;
+                let answer = peers
+                    .call(node, Lane::Calls, Exports::SERVICE, Exports::METHOD, frame, CALL_TIMEOUT)
+                    .await;
                 answer.map(|frame| frame.body).map_err(|error| error.to_string())
             }
         };

@@ -44,16 +44,25 @@ pub(crate) struct Links {
     server: parking_lot::Mutex<Option<JobSet>>,
 }
 
+/// The secrets that all nodes of a cluster must have in common.
+pub(crate) struct Secrets {
+    pub(crate) join: JoinSecret,
+    pub(crate) root_mark: String,
+}
+
 impl Links {
     /// Opens the cluster listener beside the API, or at the address that is given. Until this node is a member,
     /// only who knows the join secret gets through. All but shards is the business of the `quick` threads.
     pub(crate) async fn open(
         nodes: &Others,
-        (api, address): (SocketAddr, Option<&str>),
-        (secret, root_mark): (JoinSecret, String),
+        api: SocketAddr,
+        address: Option<&str>,
+        secrets: Secrets,
         clock: &dyn Clock,
-        (quick, runner): (&Handle, &Runner),
+        quick: &Handle,
+        runner: &Runner,
     ) -> Result<Arc<Self>> {
+        let Secrets { join: secret, root_mark } = secrets;
         let address = match address {
             Some(address) => super::super::address::parse(address)?,
             None => {

@@ -22,7 +22,7 @@ pub(crate) use job_board::ClusterJobs;
 pub(crate) use join::{JoinStatus, Package, PackageDrive};
 pub(crate) use keyring::{Keyring, Member};
 pub(crate) use leaders::Leaders;
-pub(crate) use links::Links;
+pub(crate) use links::{Links, Secrets};
 pub(crate) use node_list::{NodeList, Others, find_me_in_time};
 pub(crate) use node_service::{
     BatchClient, NodeService, add_on, attach_on, background_jobs_on, not_ready, replace_on,

@@ -82,8 +82,8 @@ impl Links {
 
     async fn describe(&self, address: &str) -> Result<Offer, ProbeFailure> {
         let odd = |why| ProbeFailure { why, is_unexpected: true };
-        let call = (SERVICE, DESCRIBE);
-        let requested = self.peers.call_joining(address, call, Frame::default(), ASK_TIMEOUT);
+        let requested =
+            self.peers.call_joining(address, SERVICE, DESCRIBE, Frame::default(), ASK_TIMEOUT);
         let frame = requested.await.map_err(|error| match error {
             Error::Refused { reason, .. } => ProbeFailure { why: reason, is_unexpected: false },
             Error::Unreachable { .. } => odd(error.to_string()),
@@ -100,7 +100,7 @@ impl Links {
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, String> {
-        let call = self.peers.call_joining(address, (SERVICE, method), request, allowed);
+        let call = self.peers.call_joining(address, SERVICE, method, request, allowed);
         call.await.map_err(|e| e.to_string())
     }
 

@@ -100,7 +100,8 @@ pub(super) fn replace_authority(plan: &mut Plan, keys: &SealingKeys) -> Result<(
 pub(super) async fn apply(
     node: &OpenNode,
     mut reader: Reader<'_>,
-    (plan, me): (&Plan, u64),
+    plan: &Plan,
+    me: u64,
     mut repeated: Repeated,
     keys: &SealingKeys,
 ) -> Result<()> {

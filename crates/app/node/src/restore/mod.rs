@@ -102,7 +102,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     if request.replay {
         repeated.locks = replay.locks();
     }
-    let mut replayed = replay.run(&mut control, (revision, newest), locks)?;
+    let mut replayed = replay.run(&mut control, revision, newest, locks)?;
     if request.replay {
         repeated.control = control.into_changes();
     }
@@ -113,7 +113,7 @@ async fn restore(node: &OpenNode, request: &Request) -> Result<Report, Error> {
     if request.apply {
         import::replace_authority(&mut plan, &keys).map_err(Error::failed)?;
         let reader = Reader::open(&request.repository, &id, &request.key).await?;
-        import::apply(node, reader, (&plan, me), repeated, &keys).await.map_err(|error| {
+        import::apply(node, reader, &plan, me, repeated, &keys).await.map_err(|error| {
             Error::Failed(format!("{error:#}; the node is not restored: run the command again with --overwrite-metadata"))
         })?;
     }

@@ -20,10 +20,10 @@ const SHARDS_PER_STEP: usize = 512;
 
 pub(crate) fn sweep_after_restore(jobs: &mut JobSet, store: &Store) {
     let state = (store.node.client(), Arc::clone(&store.drives));
-    jobs.spawn("restore-sweep", &state, watch);
+    jobs.spawn("restore-sweep", &state, |(metadata, drives), job| watch(metadata, drives, job));
 }
 
-async fn watch((metadata, drives): (Arc<dyn MetadataClient>, Arc<DriveSet>), job: Job) {
+async fn watch(metadata: Arc<dyn MetadataClient>, drives: Arc<DriveSet>, job: Job) {
     job.allow_long_rounds();
     let mut done = BTreeSet::new();
     let mut has_warned = false;

@@ -140,7 +140,8 @@ pub(super) fn check_of(key: &[u8; 32]) -> String {
     hex::encode(&hash.as_ref()[..8])
 }
 
-pub(super) fn encode_key((id, key): &Key) -> String {
+pub(super) fn encode_key(key: &Key) -> String {
+    let (id, key) = key;
     match id.as_str() {
         FIRST_SEALING_KEY => hex::encode(key.expose()),
         id => format!("{id}:{}", hex::encode(key.expose())),

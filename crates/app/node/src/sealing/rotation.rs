@@ -139,9 +139,9 @@ impl KeyRotation {
             let done = match self.peers.as_ref().filter(|_| *node != self.node.node()) {
                 None => self.handle(method, key).await,
                 Some(peers) => {
-                    let call = (Self::SERVICE, method);
                     let frame = Frame::of(key.to_owned());
-                    let answer = peers.call(*node, Lane::Calls, call, frame, CALL_TIMEOUT);
+                    let answer =
+                        peers.call(*node, Lane::Calls, Self::SERVICE, method, frame, CALL_TIMEOUT);
                     answer.await.map(drop).map_err(|error| anyhow!(error))
                 }
             };

@@ -80,7 +80,7 @@ async fn measure_for_peer(set: Arc<DriveSet>, _: NodeId, (): ()) -> Result<NodeS
     measure_node(set).await.ok_or_else(|| Refusal::NotUnderstood("the node is stopping".to_owned()))
 }
 
-fn scaled(bytes: u64, (numerator, denominator): (u64, u64)) -> u64 {
+fn scaled(bytes: u64, numerator: u64, denominator: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(numerator) / u128::from(denominator.max(1)))
         .unwrap_or(u64::MAX)
 }
@@ -132,10 +132,10 @@ impl Space {
                 + g.backlog_bytes
                 + g.garbage_bytes
         });
-        let overhead =
-            (in_groups(|group| group.sampled_shard_bytes), in_groups(|group| group.sampled_bytes));
-        let in_shards = scaled(claimed, overhead).min(on_nodes(|node| node.shards));
-        let with_parity = |bytes| scaled(bytes, (in_shards, claimed));
+        let numerator = in_groups(|group| group.sampled_shard_bytes);
+        let denominator = in_groups(|group| group.sampled_bytes);
+        let in_shards = scaled(claimed, numerator, denominator).min(on_nodes(|node| node.shards));
+        let with_parity = |bytes| scaled(bytes, in_shards, claimed);
         let held = |holder: &Holder| {
             let bytes = match holder {
                 Holder::Objects => {

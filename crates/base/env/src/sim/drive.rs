@@ -144,11 +144,11 @@ impl SimDrive {
     ///
     /// # Panics
     /// When there is no such file.
-    pub fn swap(&self, a: (&str, u64), b: (&str, u64), len: usize) {
-        let first = self.peek(a.0, a.1, len);
-        let second = self.peek(b.0, b.1, len);
-        self.poke(a.0, a.1, &second);
-        self.poke(b.0, b.1, &first);
+    pub fn swap(&self, name_a: &str, offset_a: u64, name_b: &str, offset_b: u64, len: usize) {
+        let first = self.peek(name_a, offset_a, len);
+        let second = self.peek(name_b, offset_b, len);
+        self.poke(name_a, offset_a, &second);
+        self.poke(name_b, offset_b, &first);
     }
 
     /// Names and lengths of the files, sorted.

@@ -143,7 +143,7 @@ async fn bad_sectors_flips_and_swaps() {
     assert!(drive.read_at(file, 0, one).await.0.is_ok());
     drive.flip("a", 5, 0x80);
     assert_eq!(drive.peek("a", 5, 1), [0x81]);
-    drive.swap(("a", 0), ("a", 8192), 4096);
+    drive.swap("a", 0, "a", 8192, 4096);
     assert_eq!(drive.peek("a", 8192 + 5, 1), [0x81]);
     assert_eq!(drive.peek("a", 5, 1), [0]);
     let past = drive.read_at(file, 12288, buf(0)).await.0.unwrap_err();

@@ -172,7 +172,8 @@ impl Peers {
         &self,
         to: NodeId,
         lane: Lane,
-        (service, method): (&str, &str),
+        service: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
@@ -251,7 +252,8 @@ impl Peers {
         &self,
         to: NodeId,
         lane: Lane,
-        (service, method): (&str, &str),
+        service: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {
@@ -263,7 +265,8 @@ impl Peers {
     pub fn call_joining<'a>(
         &'a self,
         address: &'a str,
-        (service, method): (&'a str, &'a str),
+        service: &'a str,
+        method: &'a str,
         request: Frame,
         allowed: Duration,
     ) -> BoxFuture<'a, Result<Frame, Error>> {

@@ -217,9 +217,9 @@ impl Connection {
         Box::pin(async move {
             let Caller::Node(node) = caller else { return };
             BULK_PINGS.keep_short(stream.get_ref().0.get_ref());
-            let handlers = (self.services, self.admit);
             let streams_max = self.settings.calls_max;
-            let serving = streams::serve(stream, node, handlers, streams_max, self.running);
+            let serving =
+                streams::serve(stream, node, self.services, self.admit, streams_max, self.running);
             if let Err(error) = serving.await {
                 tracing::debug!(%error, ?caller, "a peer's connection for shards ended");
             }
@@ -237,7 +237,7 @@ impl Connection {
         Box::pin(async move {
             let Caller::Node(node) = caller else { return };
             QUICK_PINGS.keep_short(stream.get_ref().0.get_ref());
-            let serving = mux::serve(stream, node, (self.services, self.admit), self.running);
+            let serving = mux::serve(stream, node, self.services, self.admit, self.running);
             if let Err(error) = serving.await {
                 tracing::debug!(%error, ?caller, "connection of a peer ended");
             }

@@ -27,7 +27,8 @@ struct Session {
 pub(super) async fn serve(
     stream: Stream,
     node: NodeId,
-    (services, admit): (Services, Admit),
+    services: Services,
+    admit: Admit,
     mut running: watch::Receiver<()>,
 ) -> io::Result<()> {
     let session =

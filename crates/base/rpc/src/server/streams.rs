@@ -49,7 +49,8 @@ struct Connection {
 pub(super) async fn serve(
     mut socket: Stream,
     node: NodeId,
-    (services, admit): (Services, Admit),
+    services: Services,
+    admit: Admit,
     streams_max: u32,
     mut running: watch::Receiver<()>,
 ) -> io::Result<()> {

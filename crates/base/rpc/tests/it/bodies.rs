@@ -17,8 +17,9 @@ async fn a_body_comes_back_as_it_left() {
             body: (0..=250u8).cycle().take(len).collect(),
         };
         for lane in [Lane::Bulk, Lane::Calls] {
-            let echo = ("echo", "any");
-            let answer = peers.call(THERE, lane, echo, frame.clone(), LONG).await;
+            let service = "echo";
+            let method = "any";
+            let answer = peers.call(THERE, lane, service, method, frame.clone(), LONG).await;
             assert!(answer.unwrap() == frame, "{lane:?}, {len} bytes");
         }
     }

@@ -69,8 +69,8 @@ async fn many_calls_given_up_end_no_other() {
         let peers = Arc::clone(&peers);
         async move {
             let request = Frame::of("word");
-            let to = ("patient", method);
-            peers.call(THERE, Lane::Calls, to, request, LONG).await
+            let service = "patient";
+            peers.call(THERE, Lane::Calls, service, method, request, LONG).await
         }
     };
     call("echo").await.unwrap();

@@ -66,7 +66,7 @@ impl Pair {
     async fn call(&self, method: &str, len: usize) -> Result<(), Error> {
         let frame =
             Frame { head: len.to_string().into(), body: (0..=250u8).cycle().take(len).collect() };
-        let call = self.peers.call(THERE, Lane::Raft, ("echo", method), frame.clone(), 2 * LONG);
+        let call = self.peers.call(THERE, Lane::Raft, "echo", method, frame.clone(), 2 * LONG);
         assert!(call.await? == frame, "{len} bytes");
         Ok(())
     }

@@ -69,7 +69,7 @@ async fn serve(tls: Arc<Tls>, admit: Admit) -> String {
 async fn ask(tls: Arc<Tls>, address: &str) -> Result<Frame, Error> {
     let peers = Peers::new(tls);
     peers.set_address(THERE, address);
-    let call = peers.call(THERE, Lane::Calls, WHO, Frame::default(), LONG);
+    let call = peers.call(THERE, Lane::Calls, WHO.0, WHO.1, Frame::default(), LONG);
     call.await
 }
 
@@ -107,8 +107,11 @@ async fn the_join_secret_reaches_no_service_by_default() {
     learn(&here, SECRET, 0);
     let address = serve(there, Arc::new(|_| true)).await;
     let peers = Peers::new(here);
-    for method in [("unchecked", "any"), ("typed", "next")] {
-        let error = peers.call_joining(&address, method, Frame::default(), LONG).await.unwrap_err();
+    for (service, method) in [("unchecked", "any"), ("typed", "next")] {
+        let error = peers
+            .call_joining(&address, service, method, Frame::default(), LONG)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("only cluster members"), "{error}");
     }
 }
@@ -121,7 +124,7 @@ async fn a_typed_method_speaks_the_json_of_earlier_releases() {
     assert_eq!(NEXT.call(&peers, THERE, &Some(6), LONG).await, Ok((NodeId(1), 7)));
 
     let untyped =
-        |method, json| peers.call(THERE, Lane::Calls, ("typed", method), Frame::of(json), LONG);
+        |method, json| peers.call(THERE, Lane::Calls, "typed", method, Frame::of(json), LONG);
     assert_eq!(untyped("next", "6").await.unwrap().head, "[1,7]");
     assert_eq!(untyped("next", "null").await.unwrap().head, "[1,1]");
     assert!(untyped("other", "6").await.unwrap_err().is_undone());
@@ -142,7 +145,7 @@ async fn who_can_not_join_is_told_why() {
         let tls = Tls::new();
         learn(&tls, secret, days_ago);
         let peers = Peers::new(tls);
-        let call = peers.call_joining(&address, WHO, Frame::default(), LONG);
+        let call = peers.call_joining(&address, WHO.0, WHO.1, Frame::default(), LONG);
         call.await.map_err(|error| error.to_string())
     };
     assert_eq!(join(SECRET, 0).await.unwrap().head, "Joining");

@@ -86,7 +86,8 @@ pub(crate) async fn echo(peers: &Peers) -> Result<Frame, Error> {
     let call = peers.call(
         THERE,
         Lane::Calls,
-        ("echo", "any"),
+        "echo",
+        "any",
         Frame::of("word"),
         Duration::from_secs(3_600),
     );

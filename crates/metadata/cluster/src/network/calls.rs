@@ -12,7 +12,8 @@ pub trait Calls: Send + Sync + 'static {
         &self,
         to: NodeId,
         lane: Lane,
-        method: (&str, &str),
+        service: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> impl Future<Output = Result<Frame, Error>> + Send;
@@ -22,7 +23,8 @@ pub trait Calls: Send + Sync + 'static {
         &self,
         to: NodeId,
         lane: Lane,
-        method: (&str, &str),
+        service: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> impl Future<Output = Result<Frame, Error>> + Send;
@@ -44,22 +46,24 @@ impl Calls for Peers {
         &self,
         to: NodeId,
         lane: Lane,
-        method: (&str, &str),
+        service: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> impl Future<Output = Result<Frame, Error>> + Send {
-        Self::call(self, to, lane, method, request, allowed)
+        Self::call(self, to, lane, service, method, request, allowed)
     }
 
     fn send(
         &self,
         to: NodeId,
         lane: Lane,
-        method: (&str, &str),
+        service: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> impl Future<Output = Result<Frame, Error>> + Send {
-        Self::send(self, to, lane, method, frames, allowed)
+        Self::send(self, to, lane, service, method, frames, allowed)
     }
 
     fn is_away(&self, node: NodeId) -> impl Future<Output = bool> + Send {

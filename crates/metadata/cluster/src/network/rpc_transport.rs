@@ -59,13 +59,14 @@ impl<C: Calls> RpcTransport<C> {
     async fn call(
         &self,
         to: &Peer,
-        (lane, method): (Lane, &str),
+        lane: Lane,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, PeerError> {
         self.peers.learn(to.node, &to.address);
         let method = self.method_for(to.node, method);
-        let answer = self.peers.call(to.node, lane, (SERVICE, &method), request, allowed);
+        let answer = self.peers.call(to.node, lane, SERVICE, &method, request, allowed);
         answer.await.map_err(|e| failed(to, &e))
     }
 }
@@ -122,7 +123,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         let previous = request.prev_log_id;
         let last = request.last_log_id();
         let request = Frame { head, body };
-        let answer = self.call(to, (Lane::Raft, "append"), request, allowed);
+        let answer = self.call(to, Lane::Raft, "append", request, allowed);
         decode_appended(&answer.await?.head, previous, last).map_err(|e| garbled(to, &e))
     }
 
@@ -133,7 +134,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         allowed: Duration,
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
         let request = Frame::of(encode_vote_request(to.plane, &request));
-        let answer = self.call(to, (Lane::Raft, "vote"), request, allowed);
+        let answer = self.call(to, Lane::Raft, "vote", request, allowed);
         decode_vote_response(&answer.await?.head).map_err(|e| garbled(to, &e))
     }
 
@@ -144,7 +145,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         allowed: Duration,
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
         let request = Frame::of(encode_vote_request(to.plane, &request));
-        let answer = self.call(to, (Lane::Raft, "pre_vote"), request, allowed);
+        let answer = self.call(to, Lane::Raft, "pre_vote", request, allowed);
         decode_vote_response(&answer.await?.head).map_err(|e| garbled(to, &e))
     }
 
@@ -159,7 +160,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         let head = encode_snapshot_head(to.plane, &vote, &snapshot.meta);
         // The probe fails at once if the peer is down, whereas a part is sent again and again.
         let probe = Frame::of(Vec::new());
-        self.call(to, (Lane::Calls, snapshot_parts::METHOD), probe, PROBE_TIMEOUT).await?;
+        self.call(to, Lane::Calls, snapshot_parts::METHOD, probe, PROBE_TIMEOUT).await?;
         let method = self.method_for(to.node, snapshot_parts::METHOD);
         let receiver = Receiver { node: to.node, method: &method };
         let frames = snapshot_frames(snapshot.snapshot);
@@ -178,7 +179,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         allowed: Duration,
     ) -> Result<TransferLeaderResponse<TypeConfig>, PeerError> {
         let request = Frame::of(encode_transfer(to.plane, &request));
-        let answer = self.call(to, (Lane::Raft, "transfer_leader"), request, allowed);
+        let answer = self.call(to, Lane::Raft, "transfer_leader", request, allowed);
         decode_transferred(&answer.await?.head).map_err(|e| garbled(to, &e))
     }
 
@@ -194,7 +195,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
         };
         let (head, body) = encode_question(to.plane, question);
         let head = Bytes::from(head);
-        let answer = self.call(to, (lane, ASK), Frame { head, body }, allowed);
+        let answer = self.call(to, lane, ASK, Frame { head, body }, allowed);
         let Frame { head, body } = answer.await?;
         decode_reply(to.plane, &head, body).map_err(|e| garbled(to, &e))
     }
@@ -210,7 +211,7 @@ impl<C: Calls> PeerTransport for RpcTransport<C> {
     async fn runs_older_version(&self, node: NodeId) -> bool {
         let method = format!("{CURRENT_ONLY}{}", snapshot_parts::METHOD);
         let probe = Frame::of(Vec::new());
-        let answer = self.peers.call(node, Lane::Calls, (SERVICE, &method), probe, PROBE_TIMEOUT);
+        let answer = self.peers.call(node, Lane::Calls, SERVICE, &method, probe, PROBE_TIMEOUT);
         matches!(answer.await, Err(lakeport_rpc::Error::Refused { .. }))
     }
 

@@ -199,6 +199,6 @@ impl Service for PeerService {
         let first = first.ok_or_else(|| Refusal::NotUnderstood("empty snapshot stream".into()))?;
         let (plane, vote, meta) = decode_snapshot_head(&first.head).map_err(unread)?;
         let group = self.replica(plane)?;
-        snapshot_parts::receive(&group, (vote, meta), &first.body, frames).await
+        snapshot_parts::receive(&group, vote, meta, &first.body, frames).await
     }
 }

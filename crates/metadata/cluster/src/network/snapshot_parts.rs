@@ -89,7 +89,7 @@ pub(super) async fn send(
         if part.is_empty() {
             return Err("the snapshot ended early".into());
         }
-        let ack = send_part(calls, to, (&head, first), &part, stall_timeout).await?;
+        let ack = send_part(calls, to, &head, first, &part, stall_timeout).await?;
         match decode_ack(&ack.head).map_err(|e| e.to_string())? {
             STORED => first += part.len() as u64,
             INSTALLED => return decode_installed(&ack.body).map_err(|e| e.to_string()),
@@ -102,7 +102,8 @@ pub(super) async fn send(
 async fn send_part(
     calls: &impl Calls,
     to: Receiver<'_>,
-    (head, first): (&Bytes, u64),
+    head: &Bytes,
+    first: u64,
     part: &[Bytes],
     stall_timeout: Duration,
 ) -> Result<Frame, String> {
@@ -115,13 +116,8 @@ async fn send_part(
             let body = body.clone();
             frames.push(Frame { head, body });
         }
-        let sent = calls.send(
-            to.node,
-            Lane::Bulk,
-            (SERVICE, to.method),
-            stream::iter(frames),
-            PART_TIMEOUT,
-        );
+        let sent =
+            calls.send(to.node, Lane::Bulk, SERVICE, to.method, stream::iter(frames), PART_TIMEOUT);
         let error = match sent.await {
             Ok(ack) if decode_ack(&ack.head) != Ok(LATER) => return Ok(ack),
             Ok(_) => "the receiver is busy or has no room".to_owned(),
@@ -143,7 +139,8 @@ async fn send_part(
 /// stream's first frame.
 pub(super) async fn receive(
     group: &RaftGroup,
-    (vote, meta): (Vote, SnapshotMeta),
+    vote: Vote,
+    meta: SnapshotMeta,
     numbers: &[u8],
     mut frames: Frames,
 ) -> Result<Frame, Refusal> {

@@ -398,7 +398,9 @@ fn start_jobs(groups: &Arc<Groups>, write_ids: &Arc<WriteIds>, settings: &Settin
     jobs.spawn("slow-log-check", groups, slow_log::run);
     jobs.spawn("metadata-capacity", groups, capacities::run);
     let epochs = (groups.clone(), write_ids.clone(), settings.renew_interval);
-    jobs.spawn("write-epochs", &epochs, maintain_write_ids);
+    jobs.spawn("write-epochs", &epochs, |(groups, write_ids, interval), job| {
+        maintain_write_ids(groups, write_ids, interval, job)
+    });
     jobs.spawn("control-refresh", &groups.control, ControlFreshness::run);
     jobs
 }
@@ -438,7 +440,9 @@ fn known_addresses(
 
 /// Closes this node's earlier incarnations, and periodically renews the write epochs.
 async fn maintain_write_ids(
-    (groups, write_ids, interval): (Arc<Groups>, Arc<WriteIds>, Duration),
+    groups: Arc<Groups>,
+    write_ids: Arc<WriteIds>,
+    interval: Duration,
     job: Job,
 ) {
     // This includes groups without a local replica, because this node writes to all of them.

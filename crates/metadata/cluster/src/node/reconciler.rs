@@ -53,8 +53,9 @@ pub(super) async fn run(groups: Arc<Groups>, job: Job) {
             }
             // Until then, nodes may not have had time to respond to this leader.
             let knows_all = led_for > DOWN_AFTER;
-            let past = (&mut notices, &mut slow);
-            update_node_states(&groups, &control, &map, past, knows_all).await;
+            let notices = &mut notices;
+            let slow = &mut slow;
+            update_node_states(&groups, &control, &map, notices, slow, knows_all).await;
             Ok(())
         })
         .await;
@@ -93,7 +94,8 @@ async fn update_node_states(
     groups: &Groups,
     control: &RaftGroup,
     map: &ClusterMap,
-    (notices, slow): (&mut ShutdownNotices, &mut SlowNodes),
+    notices: &mut ShutdownNotices,
+    slow: &mut SlowNodes,
     knows_all: bool,
 ) {
     let mut acks = control.acks();

@@ -11,6 +11,9 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The sender's vote and the snapshot, which identify a transfer.
+type TransferId = (Vote, SnapshotMeta);
+
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long an interrupted transfer can be resumed.
@@ -26,7 +29,7 @@ struct Intake {
 /// A snapshot that is sent in parts, between two of them.
 pub(super) struct Transfer {
     intake: Intake,
-    of: (Vote, SnapshotMeta),
+    of: TransferId,
     next_frame: u64,
     advanced: Instant,
 }
@@ -61,7 +64,7 @@ impl GroupState {
     /// begins a new transfer. Blocks. A damaged frame ends the transfer with an error.
     pub(crate) fn receive_part(
         &self,
-        of: (Vote, SnapshotMeta),
+        of: TransferId,
         first: u64,
         frames: &[Bytes],
     ) -> io::Result<Received> {

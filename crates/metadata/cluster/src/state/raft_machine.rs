@@ -62,7 +62,8 @@ struct Chunk {
 }
 
 impl Chunk {
-    fn push(&mut self, (entry, responder): EntryResponder<TypeConfig>) {
+    fn push(&mut self, pending: EntryResponder<TypeConfig>) {
+        let (entry, responder) = pending;
         if let Payload::Normal(batch) = &entry.payload {
             self.bytes += batch.encoded().len();
         }

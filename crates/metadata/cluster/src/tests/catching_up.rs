@@ -56,7 +56,8 @@ impl Calls for Wire {
         &self,
         to: NodeId,
         _: Lane,
-        (_, method): (&str, &str),
+        _: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, Error> {
@@ -68,7 +69,8 @@ impl Calls for Wire {
         &self,
         to: NodeId,
         _: Lane,
-        (_, method): (&str, &str),
+        _: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, Error> {

@@ -120,25 +120,27 @@ impl Calls for Wire {
         &self,
         to: NodeId,
         _: Lane,
-        name: (&str, &str),
+        _service: &str,
+        method: &str,
         request: Frame,
         allowed: Duration,
     ) -> Result<Frame, CallError> {
-        let service = self.store.service(to, name.1)?;
-        service.call(Caller::Node(self.from), name.1, request, allowed).await.map_err(refused)
+        let service = self.store.service(to, method)?;
+        service.call(Caller::Node(self.from), method, request, allowed).await.map_err(refused)
     }
 
     async fn send(
         &self,
         to: NodeId,
         _: Lane,
-        name: (&str, &str),
+        _service: &str,
+        method: &str,
         frames: impl Stream<Item = Frame> + Send + 'static,
         allowed: Duration,
     ) -> Result<Frame, CallError> {
-        let service = self.store.service(to, name.1)?;
+        let service = self.store.service(to, method)?;
         let frames = Frames::here(stream::iter(frames.collect::<Vec<_>>().await));
-        service.take(Caller::Node(self.from), name.1, frames, allowed).await.map_err(refused)
+        service.take(Caller::Node(self.from), method, frames, allowed).await.map_err(refused)
     }
 
     async fn is_away(&self, _: NodeId) -> bool {

@@ -94,7 +94,8 @@ impl CopyRef {
     /// Gets a row from `cached`, and falls back to `rows`, which is the same view with disk access.
     pub(super) fn get(
         &self,
-        (rows, cached): (&Arc<dyn Rows>, &dyn Rows),
+        rows: &Arc<dyn Rows>,
+        cached: &dyn Rows,
         key: &[u8],
     ) -> Result<Option<Bytes>, Error> {
         match cached.get(key) {
@@ -111,7 +112,8 @@ impl CopyRef {
     pub(super) fn scan(
         &self,
         snapshot: Arc<dyn Rows>,
-        (from, to): (Bound<&[u8]>, Bound<&[u8]>),
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
         direction: Direction,
     ) -> RowIter<'static> {
         let cached = snapshot.cached();
@@ -185,10 +187,11 @@ impl Iterator for Scan {
 /// Returns a page of rows, and whether it is the last. The page is empty only if the range is.
 fn read_page(
     rows: &dyn Rows,
-    (from, to): &(Bound<Bytes>, Bound<Bytes>),
+    range: &(Bound<Bytes>, Bound<Bytes>),
     direction: Direction,
     page_bytes: usize,
 ) -> Result<(Vec<Row>, bool), Error> {
+    let (from, to) = range;
     let from = from.as_ref().map(|k| &k[..]);
     let to = to.as_ref().map(|k| &k[..]);
     let mut page = Vec::new();

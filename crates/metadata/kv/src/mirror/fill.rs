@@ -80,7 +80,7 @@ impl Shared {
             if through - at <= LAST_ROUND {
                 break;
             }
-            self.copy_changes(&source, &mut step, (at, through))?;
+            self.copy_changes(&source, &mut step, at, through)?;
             at = through;
             self.commit.lock().filling.insert(index, at);
         }
@@ -118,10 +118,11 @@ impl Shared {
         &self,
         source: &Source,
         step: &mut Step<'_>,
-        (mut at, through): (u64, u64),
+        mut at: u64,
+        through: u64,
     ) -> Result<(), FillError> {
         while at < through {
-            let found = Touched::collect(&*source.kv, &self.families, (at, through), STEP_BYTES);
+            let found = Touched::collect(&*source.kv, &self.families, at, through, STEP_BYTES);
             let found = found.inspect_err(|_| self.mark_suspect(source))?;
             let (touched, last) = found.ok_or_else(|| Error::Corrupt {
                 store: "copy".into(),
@@ -160,7 +161,7 @@ impl Shared {
         if !commit.live.iter().any(|m| Arc::ptr_eq(&m.kv, &source.kv)) {
             return Err(lost_meanwhile());
         }
-        self.copy_changes(source, &mut step, (at, commit.sequence))?;
+        self.copy_changes(source, &mut step, at, commit.sequence)?;
         if !self.raise_with(&mut commit, copy)? {
             return Err(lost_meanwhile());
         }

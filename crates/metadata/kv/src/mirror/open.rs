@@ -300,9 +300,9 @@ fn catch_up(
     }
     let too_far = || Error::Corrupt { store: "copy".into(), reason: "too far behind".into() };
     let mut batch = WriteBatch::new();
-    let span = (behind.sequence, current.sequence);
-    if span.0 < span.1 {
-        let found = Touched::collect(source, families, span, CATCH_UP_BYTES)?;
+    if behind.sequence < current.sequence {
+        let found =
+            Touched::collect(source, families, behind.sequence, current.sequence, CATCH_UP_BYTES)?;
         let found = found.filter(|(_, last)| *last == current.sequence);
         let (touched, _) = found.ok_or_else(too_far)?;
         touched.changes(source, |op| {

@@ -130,7 +130,7 @@ impl Rows for MirrorRows {
         self.shared.read_any(|reader| {
             let rows = reader.rows(self.family)?;
             match self.in_memory(reader) {
-                Some(cached) => CopyRef::of(&self.shared, reader).get((rows, cached), key),
+                Some(cached) => CopyRef::of(&self.shared, reader).get(rows, cached, key),
                 None => rows.get(key),
             }
         })
@@ -142,7 +142,7 @@ impl Rows for MirrorRows {
             let rows = reader.rows(self.family)?.clone();
             let copy = CopyRef::of(&self.shared, reader);
             let mut scan: RowIter<'static> = match self.in_memory(reader) {
-                Some(_) => copy.scan(reader.kv.snapshot(self.family)?, (from, to), dir),
+                Some(_) => copy.scan(reader.kv.snapshot(self.family)?, from, to, dir),
                 None => Box::new(OwnedScan::new(rows, |rows| rows.scan(from, to, dir))),
             };
             let first = scan.next().transpose()?;
@@ -161,7 +161,7 @@ impl Rows for MirrorRows {
 impl Rows for MirrorSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let found = match &self.cached {
-            Some(cached) => self.copy.get((&self.rows, &**cached), key),
+            Some(cached) => self.copy.get(&self.rows, &**cached, key),
             None => self.rows.get(key),
         };
         found.map_err(|error| self.copy.classify_error(error))
@@ -169,7 +169,7 @@ impl Rows for MirrorSnapshot {
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, dir: Direction) -> RowIter<'_> {
         let rows = match &self.cached {
-            Some(_) => self.copy.scan(self.rows.clone(), (from, to), dir),
+            Some(_) => self.copy.scan(self.rows.clone(), from, to, dir),
             None => self.rows.scan(from, to, dir),
         };
         Box::new(rows.map(|row| row.map_err(|error| self.copy.classify_error(error))))

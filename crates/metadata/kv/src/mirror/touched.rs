@@ -64,7 +64,8 @@ impl Touched {
     pub(super) fn collect(
         source: &dyn Kv,
         families: &[Family],
-        (after, through): (u64, u64),
+        after: u64,
+        through: u64,
         limit_bytes: usize,
     ) -> Result<Option<(Self, u64)>, Error> {
         let mut touched = Self::default();
@@ -252,8 +253,7 @@ mod tests {
             let mut at = stopped.min(ops.len()) as u64;
             let end = ops.len() as u64;
             while at < end {
-                let span = (at, end);
-                let found = Touched::collect(&source, &[F, G], span, limit).unwrap();
+                                let found = Touched::collect(&source, &[F, G], at, end, limit).unwrap();
                 let (touched, through) = found.unwrap();
                 prop_assert!(through > at);
                 let mut batch = WriteBatch::new();
@@ -271,11 +271,11 @@ mod tests {
         for sequence in [1, 2, 4] {
             write(&kv, WriteBatch::new(), sequence);
         }
-        let collect = |span| Touched::collect(&kv, &[F], span, 1000).unwrap();
-        assert!(collect((0, 2)).is_some());
-        assert!(collect((0, 4)).is_none());
-        assert!(collect((3, 4)).is_some());
-        assert!(collect((4, 5)).is_none(), "not there at all");
+        let collect = |after, through| Touched::collect(&kv, &[F], after, through, 1000).unwrap();
+        assert!(collect(0, 2).is_some());
+        assert!(collect(0, 4).is_none());
+        assert!(collect(3, 4).is_some());
+        assert!(collect(4, 5).is_none(), "not there at all");
         assert_eq!(first_kept(&*kv.rows(MIRROR)), Ok(Some(1)));
         let mut batch = WriteBatch::new();
         trim_touched(&mut batch, 1, 3);

@@ -117,7 +117,8 @@ mod tests {
     /// Returns whether it took a command.
     fn read(
         all: &mut Vec<Promise>,
-        (reader, kind): (u16, PromiseKind),
+        reader: u16,
+        kind: PromiseKind,
         version: u64,
         now_ms: u64,
     ) -> bool {
@@ -144,8 +145,7 @@ mod tests {
             let mut n_commands = 0;
             for now in (0..4 * WINDOW).step_by(3) {
                 for reader in 0..n_readers {
-                    n_commands +=
-                        u64::from(read(&mut all, (reader, PromiseKind::Changes), now, now));
+                    n_commands += u64::from(read(&mut all, reader, PromiseKind::Changes, now, now));
                 }
                 let own = all.iter().filter(|one| one.reader.iter().all(|byte| *byte == 0));
                 let first = own.map(|one| one.first_version).min().unwrap();
@@ -162,10 +162,10 @@ mod tests {
     #[test]
     fn a_load_withdraws_only_the_earlier_loads_of_its_reader() {
         let mut all = Vec::new();
-        read(&mut all, (1, PromiseKind::Snapshot), 1, 0);
-        read(&mut all, (2, PromiseKind::IcebergLoad), 2, 0);
+        read(&mut all, 1, PromiseKind::Snapshot, 1, 0);
+        read(&mut all, 2, PromiseKind::IcebergLoad, 2, 0);
         for version in 3..9 {
-            read(&mut all, (1, PromiseKind::IcebergLoad), version, 0);
+            read(&mut all, 1, PromiseKind::IcebergLoad, version, 0);
         }
         assert_eq!(Vec::from_iter(all.iter().map(|one| one.first_version)), [1, 2, 7, 8]);
     }

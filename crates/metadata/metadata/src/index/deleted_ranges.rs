@@ -10,6 +10,9 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
+/// The end key of a deleted range, and the log position that is recorded for it.
+type RangeEnd = (Vec<u8>, LogPosition);
+
 /// Ranges of one group, with two keys each.
 const RANGES_MAX: usize = 2_048;
 /// A listing adds no range if more objects than this were written while it ran.
@@ -21,7 +24,7 @@ pub(crate) struct DeletedRanges(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The end of each range, which it excludes, by its first row key. They don't overlap.
-    ranges: BTreeMap<Vec<u8>, (Vec<u8>, LogPosition)>,
+    ranges: BTreeMap<Vec<u8>, RangeEnd>,
     /// The index and row key of each object that a command from `writes_from` on has made current.
     /// They are recorded only once a listing has found a range.
     writes: Option<VecDeque<(u64, Vec<u8>)>>,
@@ -42,7 +45,7 @@ impl State {
         }
     }
 
-    fn insert(&mut self, first: Vec<u8>, range: (Vec<u8>, LogPosition)) {
+    fn insert(&mut self, first: Vec<u8>, range: RangeEnd) {
         if self.ranges.len() >= RANGES_MAX {
             self.ranges.clear();
         }

@@ -296,14 +296,14 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn check_order(a: (&str, u64), b: (&str, u64)) {
+    fn check_order(key_a: &str, number_a: u64, key_b: &str, number_b: u64) {
         // Older rows sort by key, then newest first.
-        let expected = a.0.as_bytes().cmp(b.0.as_bytes()).then(b.1.cmp(&a.1));
-        let row_a = older(7, a.0, a.1);
-        let row_b = older(7, b.0, b.1);
-        assert_eq!(row_a.cmp(&row_b), expected, "{a:?} {b:?}");
+        let expected = key_a.as_bytes().cmp(key_b.as_bytes()).then(number_b.cmp(&number_a));
+        let row_a = older(7, key_a, number_a);
+        let row_b = older(7, key_b, number_b);
+        assert_eq!(row_a.cmp(&row_b), expected, "{key_a:?} {number_a}, {key_b:?} {number_b}");
         let rest = &row_a[BUCKET_HEAD_LEN..];
-        assert_eq!(parse_older(rest), Some((a.0.as_bytes(), a.1)));
+        assert_eq!(parse_older(rest), Some(((key_a, number_a).0.as_bytes(), (key_a, number_a).1)));
     }
 
     proptest! {
@@ -311,8 +311,8 @@ mod tests {
         fn older_rows_sort_by_key_then_newest_first(
             a in "[\u{1}-\u{3}a/é]{1,4}", b in "[\u{1}-\u{3}a/é]{1,4}", x: u64, y: u64,
         ) {
-            check_order((&a, x), (&b, y));
-            check_order((&a, x), (&a, y));
+            check_order(&a, x, &b, y);
+            check_order(&a, x, &a, y);
         }
 
         #[test]

@@ -112,7 +112,7 @@ impl Builder {
         // Sum over the members of the squared number of common groups, by drive.
         let mut familiarity = vec![0u64; self.drives.len()];
         for _ in 0..self.width {
-            let next = self.choose_one(&members, (&on_node, &in_zone), &familiarity);
+            let next = self.choose_one(&members, &on_node, &in_zone, &familiarity);
             members.push(next);
             on_node[self.drives[next].node] += 1;
             in_zone[self.drives[next].zone] += 1;
@@ -126,7 +126,8 @@ impl Builder {
     fn choose_one(
         &self,
         members: &[usize],
-        (on_node, in_zone): (&[usize], &[usize]),
+        on_node: &[usize],
+        in_zone: &[usize],
         familiarity: &[u64],
     ) -> usize {
         let may_join = |index: usize| {

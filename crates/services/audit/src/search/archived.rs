@@ -60,7 +60,7 @@ impl Audit {
             });
             let left_ms = manifest.left_ms.into_iter().chain(seen_ms).min();
             manifest.left_ms = left_ms.filter(|_| has_left(&node));
-            warnings.extend(lacks((node.id.0, node.joined.0), &why, &manifest, filter));
+            warnings.extend(lacks(node.id.0, node.joined.0, &why, &manifest, filter));
             rest.unsearched.extend(entries);
         }
         let parts = parts(rest.unsearched, &rest.searched, filter);
@@ -97,7 +97,8 @@ fn parts(copies: Vec<Entry>, searched: &[Entry], filter: &Filter) -> Vec<Part> {
 
 /// What a search may miss of a node that was not asked.
 fn lacks(
-    (node, joined_ms): (u64, u64),
+    node: u64,
+    joined_ms: u64,
     why: &str,
     manifest: &Manifest,
     filter: &Filter,
@@ -154,7 +155,7 @@ mod tests {
     fn only_the_time_after_the_last_upload_is_in_doubt() {
         let mut manifest = Manifest { complete_ms: 500, ..Manifest::default() };
         let kinds = |manifest: &Manifest, since_ms, until_ms| -> Vec<Kind> {
-            let found = lacks((1, 100), "why", manifest, &between(since_ms, until_ms));
+            let found = lacks(1, 100, "why", manifest, &between(since_ms, until_ms));
             found.into_iter().map(|warning| warning.kind).collect()
         };
         assert!(kinds(&manifest, 0, 500).is_empty());

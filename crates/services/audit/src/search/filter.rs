@@ -146,7 +146,8 @@ impl Filter {
         let changes_table = |wanted: &str| {
             changes(&[AccessObject::Table, AccessObject::Volume], &|name: &str| {
                 let parts = name.split_once('.');
-                same(wanted, name) || parts.is_some_and(|parts| is_named(wanted, parts))
+                same(wanted, name)
+                    || parts.is_some_and(|(schema, table)| is_named(wanted, schema, table))
             })
         };
         (query.events.is_empty() || query.events.contains(&r.event))
@@ -169,10 +170,10 @@ impl Filter {
 
 fn is_table(wanted: &str, record: &AuditRecord) -> bool {
     let names = record.schema.as_deref().zip(record.table.as_deref());
-    names.is_some_and(|names| is_named(wanted, names))
+    names.is_some_and(|(schema, table)| is_named(wanted, schema, table))
 }
 
-fn is_named(wanted: &str, (schema, table): (&str, &str)) -> bool {
+fn is_named(wanted: &str, schema: &str, table: &str) -> bool {
     let mut separators = wanted.match_indices(['.', '/']);
     same(wanted, table)
         || separators.any(|(at, _)| same(&wanted[..at], schema) && same(&wanted[at + 1..], table))

@@ -143,7 +143,7 @@ impl Run {
         }
         let settings = past.settings.clone().unwrap_or_default();
         let last = self.node.view().await?.former_bucket_access(&past.name, past.created_ms)?;
-        let access = self.access_of((&settings, last), &past.name, name.as_str())?;
+        let access = self.access_of(&settings, last, &past.name, name.as_str())?;
         let changes = self.changes_of(&name, settings).await?;
         self.did(&name, "create");
         if self.spec.dry_run {
@@ -185,7 +185,8 @@ impl Run {
 
     fn access_of(
         &self,
-        (settings, last): (&BucketSettings, Option<BucketAccessRow>),
+        settings: &BucketSettings,
+        last: Option<BucketAccessRow>,
         from: &str,
         to: &str,
     ) -> Result<BucketAccessRow> {

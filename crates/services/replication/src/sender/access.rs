@@ -221,7 +221,7 @@ impl Session<'_> {
         counters.n_policies += at.held.n_extra_policies;
         let rows: Vec<_> =
             wanted.into_iter().map(|(key, value)| Ok(ReplicatedRow { key, value })).collect();
-        self.commit_rows(view, (Lane::Access, &at.state), &mut rows.into_iter(), counters).await?;
+        self.commit_rows(view, Lane::Access, &at.state, &mut rows.into_iter(), counters).await?;
         Ok(true)
     }
 

@@ -114,13 +114,14 @@ impl Session<'_> {
     pub(super) fn item_failed(&mut self, item: Item, error: Error) -> Result<()> {
         let attempts = if error.code == UNREADABLE { UNREADABLE_ATTEMPTS } else { 2 };
         let breaks_tables = is_needed_by_table(&item);
-        self.set_aside((Extent::Version, item), (attempts, breaks_tables), error)
+        self.set_aside(Extent::Version, item, attempts, breaks_tables, error)
     }
 
     /// The same for the result of a change of a bucket.
     pub(super) async fn bucket_done(
         &mut self,
-        (extent, bucket): (Extent, &BucketRef),
+        extent: Extent,
+        bucket: &BucketRef,
         breaks_tables: bool,
         result: Result<()>,
     ) -> Result<()> {
@@ -132,7 +133,7 @@ impl Session<'_> {
             }
             Err(error) if error.code == OUT_OF_SPACE || error.later_epoch.is_some() => Err(error),
             Err(error) => {
-                self.set_aside((extent, item), (BUCKET_ATTEMPTS, breaks_tables), error)?;
+                self.set_aside(extent, item, BUCKET_ATTEMPTS, breaks_tables, error)?;
                 self.save().await
             }
         }
@@ -140,8 +141,10 @@ impl Session<'_> {
 
     fn set_aside(
         &mut self,
-        (extent, item): (Extent, Item),
-        (attempts, breaks_tables): (u32, bool),
+        extent: Extent,
+        item: Item,
+        attempts: u32,
+        breaks_tables: bool,
         error: Error,
     ) -> Result<()> {
         let is_known = self.checkpoint.ledger.entry(extent, &item).is_some();

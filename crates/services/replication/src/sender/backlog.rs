@@ -69,7 +69,8 @@ impl Session<'_> {
     pub(super) async fn skip_dead(
         &mut self,
         items: Vec<Item>,
-        (horizon, until_ms): (u64, u64),
+        horizon: u64,
+        until_ms: u64,
     ) -> Result<Vec<Item>> {
         if horizon == 0 {
             return Ok(items);

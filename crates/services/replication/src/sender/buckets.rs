@@ -81,7 +81,7 @@ impl Session<'_> {
                 let dropped = self.drop_empty_bucket(&former).await;
                 if dropped.is_err() {
                     let breaks_tables = !self.checkpoint.is_consistent;
-                    self.bucket_done((Extent::Bucket, &bucket), breaks_tables, dropped).await?;
+                    self.bucket_done(Extent::Bucket, &bucket, breaks_tables, dropped).await?;
                     continue;
                 }
             }
@@ -95,7 +95,7 @@ impl Session<'_> {
             }
             let results = run_all(BUCKETS_AT_ONCE, work).await?;
             for ((extent, bucket), result) in some.iter().zip(results) {
-                first = first.and(self.bucket_done((*extent, bucket), false, result).await);
+                first = first.and(self.bucket_done(*extent, bucket, false, result).await);
             }
             first?;
         }
@@ -116,7 +116,7 @@ impl Session<'_> {
         for bucket in gone {
             self.empty_bucket(&bucket, false).await?;
             let dropped = self.drop_empty_bucket(&bucket).await;
-            self.bucket_done((Extent::Bucket, &bucket), false, dropped).await?;
+            self.bucket_done(Extent::Bucket, &bucket, false, dropped).await?;
         }
         Ok(())
     }

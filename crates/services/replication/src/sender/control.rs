@@ -99,7 +99,7 @@ impl Session<'_> {
             None => differing_keys(&own, &*self.link.target, Lane::Catalog).await?,
         };
         let mut rows = keys.into_iter().map(|key| own.export(key));
-        self.commit_rows(view, (Lane::Catalog, &state), &mut rows, own.export_counters()).await?;
+        self.commit_rows(view, Lane::Catalog, &state, &mut rows, own.export_counters()).await?;
         self.state = state;
         Ok(())
     }
@@ -108,7 +108,8 @@ impl Session<'_> {
     pub(super) async fn commit_rows(
         &self,
         view: &ControlView,
-        (lane, state): (Lane, &LaneState),
+        lane: Lane,
+        state: &LaneState,
         mut rows: &mut (dyn Iterator<Item = Result<ReplicatedRow>> + Send),
         counters: Counters,
     ) -> Result<()> {

@@ -350,7 +350,7 @@ impl Session<'_> {
         let (buckets, items) = self.select(&cut.view, phase, changes)?;
         let changed = buckets.into_values().map(|bucket| (bucket.clone(), Some(bucket)));
         Box::pin(self.place_buckets(changed.collect())).await?;
-        let mut items = self.skip_dead(items, (cut.horizon, cut.began_ms)).await?;
+        let mut items = self.skip_dead(items, cut.horizon, cut.began_ms).await?;
         self.check_set_aside(&items).await?;
         items.retain(|item| !self.is_left_out(&item.bucket) && !self.is_held_back(item));
         let is_sent = !items.is_empty();

@@ -178,7 +178,7 @@ impl Write<'_> {
                     let engine = &self.node.deps.engine;
                     return engine.commit_stored(&self.bucket, body, make).await.map_err(refusal);
                 };
-                Box::pin(self.store_from((tag_of(object, Some(number)), from), body, make)).await
+                Box::pin(self.store_from(tag_of(object, Some(number)), from, body, make)).await
             }
             _ => Err(Error::malformed("an item")),
         }

@@ -183,7 +183,8 @@ impl Write<'_> {
     /// Stores a body whose stream begins at the byte `from`, or keeps as much of it as arrives.
     pub(super) async fn store_from(
         &self,
-        (tag, from): (Tag, u64),
+        tag: Tag,
+        from: u64,
         body: StoredBody<'_>,
         make: &(dyn Fn(part::Body) -> Command + Sync),
     ) -> Result<()> {

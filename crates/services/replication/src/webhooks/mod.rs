@@ -223,7 +223,7 @@ impl Replication {
             if is_first {
                 self.align_orders(&heads).await?;
             }
-            self.ensure_cursors(&view, &heads, (&id, &spec), true).await?;
+            self.ensure_cursors(&view, &heads, &id, &spec, true).await?;
             drop(view);
             let mut list = self.webhooks().await?;
             let added = list.webhooks.iter_mut().find(|webhook| webhook.name == name);
@@ -285,7 +285,8 @@ impl Replication {
         &self,
         view: &ControlView,
         heads: &Heads,
-        (id, spec): (&str, &WebhookSpec),
+        id: &str,
+        spec: &WebhookSpec,
         is_new: bool,
     ) -> Result<()> {
         let scope = i32::from(if spec.tables { LogScope::Commits } else { LogScope::Rules });

@@ -76,7 +76,8 @@ pub(super) struct OldRows {
 
 /// `later` are the ids of the snapshots after the surveyed one.
 pub(super) fn old_rows_in(
-    (survey, later): (&Survey, &HashSet<i64>),
+    survey: &Survey,
+    later: &HashSet<i64>,
     inputs: &HashMap<Box<str>, usize>,
     manifest: &ManifestFile,
     bytes: &[u8],

@@ -27,7 +27,7 @@ impl Compaction<'_> {
     /// Makes at most one commit. Returns whether another pass would get further.
     async fn pass_over_deletes(&self, run: &str, left: &mut LeftFiles) -> Result<bool, Error> {
         let (row, base) = self.state().await?;
-        let setup = self.setup(run, (&row, &base.metadata), u64::MAX)?;
+        let setup = self.setup(run, &row, &base.metadata, u64::MAX)?;
         let table = Arc::new(base.metadata.clone());
         let survey = survey_deletes(self.api.reader(), &setup.locations, table);
         let Some(survey) = survey.await.map_err(|error| left.explain(&error))? else {

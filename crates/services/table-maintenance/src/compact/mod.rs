@@ -168,7 +168,7 @@ impl Compaction<'_> {
     async fn pass(&self, run: &str, bytes_max: u64, left: &mut LeftFiles) -> Result<Pass, Error> {
         let (row, base) = self.state().await?;
         (left.table, left.n_overtaken) = (table_path(&row), 0);
-        let setup = self.setup(run, (&row, &base.metadata), bytes_max)?;
+        let setup = self.setup(run, &row, &base.metadata, bytes_max)?;
         let store = self.store();
         let mut footers = None;
         if self.config.erasure.is_none() {
@@ -211,7 +211,8 @@ impl Compaction<'_> {
     fn setup<'r>(
         &self,
         run: &'r str,
-        (row, table): (&EntryRow, &TableMetadata),
+        row: &EntryRow,
+        table: &TableMetadata,
         bytes_max: u64,
     ) -> Result<Setup<'r>, Error> {
         let configured = self.config.get(Number::TargetFileSizeMb) * MB;
@@ -385,7 +386,7 @@ impl Compaction<'_> {
             }
             n_rounds += 1;
             if began.elapsed() < CATCH_UP_AFTER || n_rounds == PREPARATIONS_MAX {
-                return self.api.edit(self.warehouse, &row, (self.site.owner, None), replace).await;
+                return self.api.edit(self.warehouse, &row, self.site.owner, None, replace).await;
             }
         }
     }

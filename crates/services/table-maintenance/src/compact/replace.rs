@@ -279,7 +279,7 @@ impl Replace<'_> {
                 let inputs = Arc::clone(&self.inputs);
                 let later = Arc::clone(&later);
                 let manifest = listed.manifest.clone();
-                let scan = move || old_rows_in((&survey, &later), &inputs, &manifest, &bytes);
+                let scan = move || old_rows_in(&survey, &later, &inputs, &manifest, &bytes);
                 let found = on_own_thread(path, scan).await?;
                 state.old_rows.insert(path.to_owned(), found);
             }
@@ -314,13 +314,13 @@ impl Replace<'_> {
                 let mut groups: Vec<&Rewritten> = groups.iter().collect();
                 groups
                     .retain(|group| !group.old.iter().any(|at| changed.contains(&*files[*at].uri)));
-                self.replace_data((table, list), &groups, is_alone, &mut effect).await?
+                self.replace_data(table, list, &groups, is_alone, &mut effect).await?
             }
             // The old deletes apply to the files of the other writer, which were not examined.
             Change::Deletes(..) if !is_alone && self.format_version > 1 => None,
             Change::Deletes(survey, converted) => {
-                let conversion = (survey, converted);
-                self.replace_deletes((table, list), conversion, conflicting, &mut effect).await?
+                self.replace_deletes(table, list, survey, converted, conflicting, &mut effect)
+                    .await?
             }
         };
         let mut snapshot = None;
@@ -344,7 +344,8 @@ impl Replace<'_> {
 
     async fn replace_data(
         &self,
-        (table, list): (&TableMetadata, &[ListedManifest]),
+        table: &TableMetadata,
+        list: &[ListedManifest],
         groups: &[&Rewritten],
         is_alone: bool,
         effect: &mut Attempt,
@@ -373,7 +374,7 @@ impl Replace<'_> {
             }
         }
         let (mut builder, _) =
-            self.rewrite((table, list), &concerned, &Merge::default(), removals).await?;
+            self.rewrite(table, list, &concerned, &Merge::default(), removals).await?;
         for group in groups {
             // A group has old files, all of one partition.
             let old = &self.survey.files[group.old[0]].uri;
@@ -389,8 +390,10 @@ impl Replace<'_> {
 
     async fn replace_deletes(
         &self,
-        (table, list): (&TableMetadata, &[ListedManifest]),
-        (survey, converted): (&Arc<DeleteSurvey>, &Arc<Converted>),
+        table: &TableMetadata,
+        list: &[ListedManifest],
+        survey: &Arc<DeleteSurvey>,
+        converted: &Arc<Converted>,
         conflicting: &HashSet<usize>,
         effect: &mut Attempt,
     ) -> Result<Option<SnapshotBuilder>, Error> {
@@ -412,7 +415,7 @@ impl Replace<'_> {
         }
         let removals = Removals { converted: changes, ..Removals::default() };
         let (mut builder, removals) =
-            self.rewrite((table, list), &concerned, &merge, removals).await?;
+            self.rewrite(table, list, &concerned, &merge, removals).await?;
         if !removals.converted.sources.is_empty() {
             // Another writer has removed deletes, and the new files would bring them back.
             return Ok(None);
@@ -428,7 +431,8 @@ impl Replace<'_> {
     /// Begins a snapshot that lacks the removed files of the `concerned` manifests.
     async fn rewrite(
         &self,
-        (table, list): (&TableMetadata, &[ListedManifest]),
+        table: &TableMetadata,
+        list: &[ListedManifest],
         concerned: &HashSet<&str>,
         merge: &Merge,
         mut removals: Removals,

@@ -205,7 +205,8 @@ impl<'a> Change<'a> {
     }
 
     /// The row of a segment to change; `None` when the segment is in another use now.
-    pub(super) fn segment(&mut self, (number, incarnation): SegmentUse) -> Option<&mut SegmentRow> {
+    pub(super) fn segment(&mut self, segment: SegmentUse) -> Option<&mut SegmentRow> {
+        let (number, incarnation) = segment;
         let known = self.map.state.lock().segments.get(number).copied()?;
         let row = self.segments.entry(number).or_insert(known);
         (row.incarnation == incarnation).then_some(row)
@@ -232,7 +233,8 @@ impl<'a> Change<'a> {
     }
 }
 
-pub(super) fn is_current(state: &State, (number, incarnation): SegmentUse) -> bool {
+pub(super) fn is_current(state: &State, segment: SegmentUse) -> bool {
+    let (number, incarnation) = segment;
     let row = state.segments.get(number);
     row.is_some_and(|row| row.incarnation == incarnation)
 }

@@ -5,12 +5,15 @@ use crate::extent::ExtentRecord;
 use lakeport_types::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A shard, and the number of an attempt to write it.
+pub(super) type AttemptId = (ShardId, u64);
+
 #[derive(Default)]
 pub(super) struct State {
     pub(super) segments: Segments,
     /// Attempts that are not finished, by shard and number. One that is finished leaves when its
     /// rows are there: who looks here first, and then for the rows, does not miss it.
-    pub(super) open: BTreeMap<(ShardId, u64), OpenAttempt>,
+    pub(super) open: BTreeMap<AttemptId, OpenAttempt>,
     /// Keys staged for attempts that were given up. They go with the next change.
     pub(super) unneeded: Vec<Vec<u8>>,
     /// Segments in which an attempt ended that maintenance has not heard of.
@@ -35,7 +38,8 @@ impl ExtentMap {
     }
 
     /// The row of a segment in a certain use.
-    pub(crate) fn segment(&self, (number, incarnation): SegmentUse) -> Option<SegmentRow> {
+    pub(crate) fn segment(&self, segment: SegmentUse) -> Option<SegmentRow> {
+        let (number, incarnation) = segment;
         let row = self.state.lock().segments.get(number).copied();
         row.filter(|row| row.incarnation == incarnation)
     }
@@ -104,7 +108,7 @@ impl State {
     }
 
     /// What is staged for an attempt and for no other: a tombstone may be staged for several.
-    pub(super) fn staged_only_by(&self, id: (ShardId, u64)) -> Vec<Vec<u8>> {
+    pub(super) fn staged_only_by(&self, id: AttemptId) -> Vec<Vec<u8>> {
         let Some(attempt) = self.open.get(&id) else {
             return Vec::new();
         };
@@ -117,11 +121,7 @@ impl State {
     }
 
     /// Tells the attempts that a tombstone deletes of it, and returns them.
-    pub(super) fn note_delete(
-        &mut self,
-        shards: &[ShardId],
-        tombstone: u64,
-    ) -> Vec<(ShardId, u64)> {
+    pub(super) fn note_delete(&mut self, shards: &[ShardId], tombstone: u64) -> Vec<AttemptId> {
         let mut deleted = Vec::new();
         for shard in shards {
             for (id, open) in self.open.range_mut((*shard, 0)..=(*shard, tombstone)) {
@@ -133,7 +133,7 @@ impl State {
     }
 
     /// Forgets an attempt that came to its end, whatever that was.
-    pub(super) fn end(&mut self, id: (ShardId, u64)) {
+    pub(super) fn end(&mut self, id: AttemptId) {
         if let Some(open) = self.open.remove(&id) {
             self.ended.extend(open.extents.iter().map(use_of));
         }

@@ -160,7 +160,7 @@ async fn swapped_extents_are_seen() {
     put(&rig.drive, id(1), 5000).await.unwrap();
     put(&rig.drive, id(2), 5000).await.unwrap();
     let extent = 4096 + 8192;
-    rig.disk.swap((FIRST, 4096), (FIRST, 4096 + extent), 12288);
+    rig.disk.swap(FIRST, 4096, FIRST, 4096 + extent, 12288);
     for n in 1..3 {
         let answer = read_verified(&rig.drive, n, 5000).await.unwrap_err();
         assert_eq!(answer, Answer::corrupt(Damage::Block { block: 0 }));

@@ -117,7 +117,8 @@ impl BucketCache {
         &self,
         name: &BucketName,
         revision: u64,
-        (id, group): (BucketId, IndexGroupId),
+        id: BucketId,
+        group: IndexGroupId,
     ) {
         self.locations.insert(name.clone(), (revision, id, group));
     }

@@ -46,9 +46,8 @@ impl Engine {
             let map = view.range_map(&bucket).map_err(MetadataError::from)?;
             self.ranges().learn(map);
         }
-        let location = (bucket.id, bucket.index_group);
-        self.bucket_cache().keep_location(name, revision, location);
-        Ok(Some(location))
+        self.bucket_cache().keep_location(name, revision, bucket.id, bucket.index_group);
+        Ok(Some((bucket.id, bucket.index_group)))
     }
 
     /// The bucket as its group has it; `None` when the group says that it is gone.

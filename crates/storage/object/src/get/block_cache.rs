@@ -43,7 +43,8 @@ type Entry = (Bytes, usize);
 struct ByBuffer;
 
 impl Weighter<Key, Entry> for ByBuffer {
-    fn weight(&self, _: &Key, (_, capacity): &Entry) -> u64 {
+    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
+        let (_, capacity) = entry;
         (capacity + ENTRY_OVERHEAD) as u64
     }
 }

@@ -181,8 +181,8 @@ impl Engine {
         target: &Target,
         range: CellRange,
     ) -> Result<AlignedBuf, Miss> {
-        let blocks = (range.first_block, range.n_blocks());
-        self.read_row(target, range.shard, blocks, true).await
+        let n_blocks = range.n_blocks();
+        self.read_row(target, range.shard, range.first_block, n_blocks, true).await
     }
 }
 

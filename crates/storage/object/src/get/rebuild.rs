@@ -110,7 +110,7 @@ impl Engine {
         let trailer =
             trailer.map_err(|miss| lost(target, range, miss, "readable block checksums"))?;
         let wanted = [(range.shard, range.len as usize)];
-        let made = self.remake(target, &trailer, range, &wanted, (rows, bound));
+        let made = self.remake(target, &trailer, range, &wanted, rows, bound);
         made.await?.pop().ok_or_else(|| Error::Internal { what: "nothing was rebuilt".to_owned() })
     }
 
@@ -125,7 +125,8 @@ impl Engine {
         trailer: &CheckedTrailer,
         range: CellRange,
         wanted: &[(u8, usize)],
-        (rows, bound): (Rows, Duration),
+        rows: Rows,
+        bound: Duration,
     ) -> Result<Vec<AlignedBuf>, Error> {
         if let Ok(made) = self.remake_from(target, trailer, range, wanted, &rows) {
             return Ok(made);
@@ -211,8 +212,17 @@ impl Engine {
                 let watch = Stopwatch::start();
                 reading.push(watch.scope(async move {
                     let span = layout.blocks(read.shard, read.shard_offset, read.len);
-                    let blocks = (span.first_block, span.n_blocks);
-                    (read.shard, self.read_row(target, read.shard, blocks, how.is_checked).await)
+                    (
+                        read.shard,
+                        self.read_row(
+                            target,
+                            read.shard,
+                            span.first_block,
+                            span.n_blocks,
+                            how.is_checked,
+                        )
+                        .await,
+                    )
                 }));
                 watched.push((read.shard, watch));
             }

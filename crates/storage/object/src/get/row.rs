@@ -42,14 +42,15 @@ impl Engine {
         &self,
         target: &Target,
         shard: u8,
-        blocks: (u64, u32),
+        first_block: u64,
+        n_blocks: u32,
         is_checked: bool,
     ) -> Result<AlignedBuf, Miss> {
         let id = target.stripes.shard(shard);
-        let expected = target.stripes.layout.shard_len(shard);
+
         let mut miss = Miss::Absent;
         for drive in target.group.drives_of(shard) {
-            let read = self.read_from(drive, (target, id), blocks, expected, is_checked);
+            let read = self.read_from(drive, target, id, first_block, n_blocks, is_checked);
             match read.await {
                 Ok(data) => return Ok(data),
                 Err(found) => miss = miss.and(found),
@@ -62,11 +63,13 @@ impl Engine {
     async fn read_from(
         &self,
         drive: DriveId,
-        (target, shard): (&Target, ShardId),
-        (first_block, n_blocks): (u64, u32),
-        shard_len: u64,
+        target: &Target,
+        shard: ShardId,
+        first_block: u64,
+        n_blocks: u32,
         is_checked: bool,
     ) -> Result<AlignedBuf, Miss> {
+        let shard_len = target.stripes.layout.shard_len(shard.index);
         let started = Instant::now();
         let store = self.shards();
         let blocks = match store.read(drive, shard, first_block, n_blocks).await {

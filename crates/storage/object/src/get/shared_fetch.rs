@@ -10,8 +10,11 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+/// A range of bytes in a shard.
+pub(super) type ShardBytes = (ShardId, u64, u64);
+
 /// What is read, from where, how much, and whether in the background: a client must not wait at that priority.
-type Key = ((ShardId, u64, u64), bool);
+type Key = (ShardBytes, bool);
 type InFlight<T> = Arc<Mutex<HashMap<Key, WeakShared<BoxFuture<'static, T>>>>>;
 
 #[derive(Default)]
@@ -44,7 +47,7 @@ impl<T: Clone + Send + Sync + 'static> Fetches<T> {
     /// Joins the fetch of these bytes, or starts `fetch`. Each reader drives it, so one that pauses or leaves holds up no other.
     pub(super) fn join(
         &self,
-        bytes: (ShardId, u64, u64),
+        bytes: ShardBytes,
         fetch: BoxFuture<'static, T>,
     ) -> impl Future<Output = T> + use<T> {
         let key = (bytes, Priority::current() == Priority::Background);

@@ -165,7 +165,7 @@ impl Engine {
         let rows = self.collect_rows(target, range, without, Reading::unchecked(bound));
         let len_of = |shard| layout.shard_cell_len(stripe, shard) as usize;
         let wanted: Vec<(u8, usize)> = shards.iter().map(|s| (*s, len_of(*s))).collect();
-        let made = self.remake(target, trailer, range, &wanted, (rows.await?, bound));
+        let made = self.remake(target, trailer, range, &wanted, rows.await?, bound);
         let cells = made.await?;
         memory.shrink_to(cells.iter().map(AlignedBuf::capacity).sum());
         Ok(Stripe {

@@ -87,7 +87,8 @@ impl Engine {
     /// Lists what a bucket's versions in the index group `host` have in these placement groups, some `max` writes behind `after`.
     pub fn held_writes<'a>(
         &'a self,
-        (bucket, host): (&'a BucketHandle, IndexGroupId),
+        bucket: &'a BucketHandle,
+        host: IndexGroupId,
         groups: &'a [PlacementGroupId],
         after: Option<Bytes>,
         max: u32,

@@ -34,6 +34,13 @@ pub(super) struct Flushed {
     pub(super) last_failure: Option<ShardError>,
 }
 
+/// The shards that [`collect`] treats specially, each set with one bit per shard.
+pub(super) struct ShardSets {
+    pub(super) left_out: u32,
+    pub(super) slow: u32,
+    pub(super) streamed: u32,
+}
+
 /// Waits for the outcome of every feed. `None` is a shard without bytes, or one in `left_out`. Those in `slow` are
 /// waited for only until there is a quorum.
 ///
@@ -46,11 +53,13 @@ pub(super) struct Flushed {
 /// as it is `floor` shards: the quorum falls with drives that are found to be down.
 pub(super) async fn collect(
     feeds: Vec<Option<Feed>>,
-    (left_out, slow, streamed): (u32, u32, u32),
-    (floor, quorum): (u8, u8),
+    shards: ShardSets,
+    floor: u8,
+    quorum: u8,
     straggler_wait: Duration,
     room: impl FnOnce(usize) -> Option<Share>,
 ) -> Result<Flushed, Error> {
+    let ShardSets { left_out, slow, streamed } = shards;
     let mut bits = 0u32;
     let mut timely = 0u32;
     let mut late = 0u32;

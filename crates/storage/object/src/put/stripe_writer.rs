@@ -169,13 +169,24 @@ impl StripeWriter {
         self.send_trailers(&layout, &roots).await?;
         metrics::histogram!("lakeport_erasure_encode_duration_seconds").record(self.encoding);
         let feeds = self.shards.iter_mut().map(|s| s.feed.take()).collect();
-        let wanted = (self.group.write_floor, self.group.write_quorum);
         let cells = self.cell_bytes as usize * CELLS_OF_STRAGGLER;
         let budget = self.engine.upload_memory();
         let room = |n: usize| budget.try_take_spare(n * cells);
-        let shards = (self.left_out, self.slow, self.streamed());
+        let shards = flush::ShardSets {
+            left_out: self.left_out,
+            slow: self.slow,
+            streamed: self.streamed(),
+        };
         let wait = self.straggler_wait;
-        let mut flushed = flush::collect(feeds, shards, wanted, wait, room).await?;
+        let mut flushed = flush::collect(
+            feeds,
+            shards,
+            self.group.write_floor,
+            self.group.write_quorum,
+            wait,
+            room,
+        )
+        .await?;
         flushed.late |= self.late;
         flushed.last_failure = flushed.last_failure.or(self.last_failure);
         Ok(Written { layout, roots_hash, flushed })

@@ -127,7 +127,7 @@ impl Engine {
             return Ok(());
         };
         let (start, end) = RangeSelector::Prefix(prefix).span(&map);
-        self.begin_move(bucket, (&start, &end), target).await?;
+        self.begin_move(bucket, &start, &end, target).await?;
         for _ in 0..STEPS_FOR_NEW_TABLE {
             if !self.advance_move(bucket).await? {
                 break;
@@ -152,7 +152,7 @@ impl Engine {
         let Some(plan) = planned? else {
             return Ok(false);
         };
-        self.begin_move(&plan.bucket, (&plan.span.0, &plan.span.1), plan.target).await?;
+        self.begin_move(&plan.bucket, &plan.span.0, &plan.span.1, plan.target).await?;
         Ok(true)
     }
 

@@ -39,7 +39,8 @@ impl Engine {
     pub async fn begin_move(
         &self,
         bucket: &str,
-        (start, end): (&str, &str),
+        start: &str,
+        end: &str,
         target: IndexGroupId,
     ) -> Result<RangeMove, RangeError> {
         let begun = ranges::begin_move(self.metadata(), bucket, start, end, target).await?;

@@ -39,7 +39,7 @@ pub async fn begin_move(engine: &Engine, bucket: &BucketHandle, keys: RangeSelec
     let map = engine.range_map(bucket).await.unwrap();
     let (start, end) = keys.span(&map);
     let target = IndexGroupId(1 - map.group_of(&start).0);
-    let begun = engine.begin_move(bucket.name.as_str(), (&start, &end), target);
+    let begun = engine.begin_move(bucket.name.as_str(), &start, &end, target);
     begun.await.unwrap();
 }
 

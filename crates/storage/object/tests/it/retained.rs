@@ -144,7 +144,7 @@ async fn they_are_restriped() {
     let bodies = churn(&world, "t/a").await;
     world.put("t/a", &pattern(7, 100_000)).await.unwrap();
     let before = world.shards.all_shards();
-    let held = engine.held_writes((bucket, bucket.group), &[PlacementGroupId(0)], None, 99).await;
+    let held = engine.held_writes(bucket, bucket.group, &[PlacementGroupId(0)], None, 99).await;
     for write in held.unwrap().writes {
         engine.restripe(bucket, &write, &MovedCopies::default()).await.unwrap();
     }

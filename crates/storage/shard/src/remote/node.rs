@@ -57,7 +57,7 @@ impl RemoteNode<'_> {
         request: Frame,
         allowed: Duration,
     ) -> Result<reply::Kind, String> {
-        let answer = self.peers.call(self.node, lane, (SERVICE, ASK), request, allowed).await;
+        let answer = self.peers.call(self.node, lane, SERVICE, ASK, request, allowed).await;
         decode(answer.map_err(|e| e.to_string())?.head)
     }
 
@@ -116,7 +116,7 @@ impl RemoteNode<'_> {
         };
         let peers = Arc::clone(self.peers);
         let limits = self.limits.clone();
-        RemoteWrite::begin(peers, (self.node, drive), shard, begin, limits)
+        RemoteWrite::begin(peers, self.node, drive, shard, begin, limits)
     }
 
     pub(super) async fn read(

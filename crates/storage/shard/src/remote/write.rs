@@ -68,7 +68,8 @@ impl RemoteWrite {
     /// Begins to write. Whether the drive takes it is told by a later call.
     pub(super) fn begin(
         peers: Arc<Peers>,
-        (node, drive): (NodeId, DriveId),
+        node: NodeId,
+        drive: DriveId,
         shard: ShardId,
         begin: wire::Begin,
         limits: Limits,

@@ -8,6 +8,9 @@ use crate::{FileError, Json, TableMetadata};
 use std::collections::BTreeMap;
 use std::io::Read;
 
+/// Whether a manifest lists delete files, its partition spec's id, and its partition type.
+type ManifestKind = (bool, i32, String);
+
 /// Manifests are merged up to this size, which is the default target of Iceberg's writers.
 const MERGED_BYTES: i64 = 8 << 20;
 
@@ -29,7 +32,7 @@ pub struct ManifestCopier {
 struct OpenCopy {
     writer: ManifestWriter,
     /// Whether it has delete files, its partition spec, and its partition type.
-    kind: (bool, i32, String),
+    kind: ManifestKind,
     /// The entries of its sources in their manifest list, merged.
     source: ListedManifest,
 }
@@ -101,11 +104,7 @@ impl ManifestCopier {
         Ok(true)
     }
 
-    fn begin(
-        &self,
-        listed: &ListedManifest,
-        kind: (bool, i32, String),
-    ) -> Result<OpenCopy, FileError> {
+    fn begin(&self, listed: &ListedManifest, kind: ManifestKind) -> Result<OpenCopy, FileError> {
         let spec_id = kind.1;
         let unknown = || FileError::invalid(format!("the table has no partition spec {spec_id}"));
         let original_id = listed.manifest.added_snapshot_id.filter(|_| !self.adds_files);

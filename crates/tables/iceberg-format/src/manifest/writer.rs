@@ -139,7 +139,8 @@ impl ManifestWriter {
     pub fn add_deletes(
         &mut self,
         file: &NewDataFile,
-        (referenced, vector): (&str, Option<DeletedAs>),
+        referenced: &str,
+        vector: Option<DeletedAs>,
         partition: &[u8],
         sequence_number: i64,
     ) {

@@ -110,7 +110,7 @@ fn strings() {
 }
 
 /// The rows that pass of two columns `c` and `d` with these values, which have a source type. `None` if it is refused.
-fn passing_as((key, kind): (&str, &str), values: &[&str], filter: &str) -> Option<Vec<usize>> {
+fn passing_as(key: &str, kind: &str, values: &[&str], filter: &str) -> Option<Vec<usize>> {
     let mut typed = Field::primitive("c", "string");
     typed.metadata.insert(key.to_owned(), kind.into());
     let column: ArrayRef = Arc::new(StringArray::from(values.to_vec()));
@@ -134,7 +134,7 @@ fn uuids_are_compared_as_uuids() {
         ("c NOT LIKE 'F%'", None),
         ("c <> d", None),
     ] {
-        let passing = passing_as(("lakeport.icebergType", "uuid"), &values, filter);
+        let passing = passing_as("lakeport.icebergType", "uuid", &values, filter);
         assert_eq!(passing, expected, "{filter}");
     }
 }
@@ -150,15 +150,16 @@ fn times_of_day_are_compared_as_times() {
         ("c < '24:00:00'", None),
         ("c < '09:30:00.5000001'", None),
     ] {
-        let passing = passing_as(("lakeport.icebergType", "time"), &values, filter);
+        let passing = passing_as("lakeport.icebergType", "time", &values, filter);
         assert_eq!(passing, expected, "{filter}");
     }
 }
 
 #[test]
 fn the_padding_of_a_char_does_not_count() {
-    let kind = ("__CHAR_VARCHAR_TYPE_STRING", "char(4)");
-    let passing = |filter| passing_as(kind, &["us  ", "us", "usa "], filter);
+    let key = "__CHAR_VARCHAR_TYPE_STRING";
+    let kind = "char(4)";
+    let passing = |filter| passing_as(key, kind, &["us  ", "us", "usa "], filter);
     assert_eq!(passing("c <> 'us'"), Some(vec![2]));
     assert_eq!(passing("c IN ('eu', 'us ')"), Some(vec![0, 1]));
     assert_eq!(passing("c = d"), None);

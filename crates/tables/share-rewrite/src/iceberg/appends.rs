@@ -62,8 +62,10 @@ impl SnapshotChain {
         let name = self.uri(append, &format!("{} {key} {erased_below}", append.id));
         let hash = blake3::hash(name.as_bytes());
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
-        let id = (id, matches!(self.source, Source::Copies(..)));
-        self.rewriter.cached_listing(id, age_max, || Box::pin(self.clone().list(append))).await
+        let is_of_copies = matches!(self.source, Source::Copies(..));
+        self.rewriter
+            .cached_listing(id, is_of_copies, age_max, || Box::pin(self.clone().list(append)))
+            .await
     }
 
     async fn list(self, append: Append) -> Result<Listing, Error> {
@@ -102,7 +104,7 @@ impl SnapshotChain {
         let client = self.reader.recipient;
         let mut source = self.open(append.version).await?;
         if let Some(after) = append.after {
-            source = source.commits((after + 1, append.version), wanted, client).await?;
+            source = source.commits(after + 1, append.version, wanted, client).await?;
         }
         source.check_not_overwritten(client).await?;
         let view = source.view(Some(ChangesView { wanted, with_metadata: false, client })).await?;
@@ -225,7 +227,9 @@ impl SnapshotChain {
         let snapshot = Arc::clone(view.snapshot());
         let write = move |_: &Cancel| {
             let mut added = AddedManifests::new(&snapshot, append.id, append.sync())?;
-            files.into_iter().try_for_each(|file| added.add_copy(file))?;
+            files
+                .into_iter()
+                .try_for_each(|(path, size, metrics)| added.add_copy(path, size, metrics))?;
             Ok(added.finish())
         };
         self.rewriter.reader.run_blocking(SHOW_DEADLINE, write).await

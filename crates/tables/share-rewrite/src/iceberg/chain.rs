@@ -41,6 +41,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+/// A version of a table, and its time in milliseconds.
+type DatedVersion = (u64, i64);
+
 /// The names of a chain's files begin with this and the id of their snapshot.
 pub(super) const PREFIX: &str = "chain-";
 /// How long a load waits for its link. After that it gets a single snapshot.
@@ -133,15 +136,17 @@ impl Rewriter {
     pub fn snapshot_chain<'a>(
         self: &'a Arc<Self>,
         view: &'a ControlView,
-        (share, recipient): (Uuid, Uuid),
-        (table, iceberg): (&'a SharedTable, Option<(TableMetadata, HashSet<i64>)>),
+        share: Uuid,
+        recipient: Uuid,
+        table: &'a SharedTable,
+        iceberg: Option<(TableMetadata, HashSet<i64>)>,
         at: At,
     ) -> BoxFuture<'a, Result<Option<SnapshotChain>, Error>> {
         Box::pin(async move {
             if table.is_filtered() || !SnapshotChain::exists(view, table) {
                 return Ok(None);
             }
-            let table = self.resolve(view, (share, table.clone()), &Attributes::default()).await?;
+            let table = self.resolve(view, share, table.clone(), &Attributes::default()).await?;
             let iceberg = iceberg.map(|(metadata, live)| (Arc::new(metadata), live));
             let (head, source) = if let Some((metadata, _)) = &iceberg {
                 let state = self.state_of(&table, at).await?;
@@ -151,16 +156,11 @@ impl Rewriter {
                 ((snapshot.version, snapshot.timestamp.unwrap_or(0)), Source::Delta(snapshot))
             };
             let own = iceberg.filter(|_| SnapshotChain::has_own_snapshots(view, &table));
-            let mut chain = SnapshotChain::new(
-                self,
-                view,
-                (share, recipient),
-                Arc::new(table),
-                (head, source),
-            )?;
-            if let Some((chain, own)) = chain.as_mut().zip(own) {
+            let mut chain =
+                SnapshotChain::new(self, view, share, recipient, Arc::new(table), head, source)?;
+            if let Some((chain, (metadata, live))) = chain.as_mut().zip(own) {
                 chain.identity = hash_of(&json!([chain.identity, "own"]));
-                chain.lineage = Some(Arc::new(Lineage::open(chain, own, head.0).await?));
+                chain.lineage = Some(Arc::new(Lineage::open(chain, metadata, live, head.0).await?));
             }
             Ok(chain)
         })
@@ -191,7 +191,7 @@ impl IcebergCopies {
             let head = (snapshot.version, snapshot.timestamp.unwrap_or(0));
             let source = Source::Copies(snapshot, self.names.clone(), self.load.clone());
             let table = Arc::clone(&self.table);
-            SnapshotChain::new(&self.rewriter, view, (share, self.recipient), table, (head, source))
+            SnapshotChain::new(&self.rewriter, view, share, self.recipient, table, head, source)
         })
     }
 }
@@ -244,9 +244,11 @@ impl SnapshotChain {
     fn new(
         rewriter: &Arc<Rewriter>,
         view: &ControlView,
-        (share, recipient): (Uuid, Uuid),
+        share: Uuid,
+        recipient: Uuid,
         table: Arc<ResolvedTable>,
-        (head, source): ((u64, i64), Source),
+        head: DatedVersion,
+        source: Source,
     ) -> Result<Option<Self>, Error> {
         let Some(history) = view.share_history().filter(|_| head.0 >= table.start_version) else {
             return Ok(None);
@@ -297,7 +299,8 @@ impl SnapshotChain {
     /// The version of a recipient's first link. It is part of a load's ETag, because links can be dropped without a commit.
     pub fn recorded_start(
         view: &ControlView,
-        (share, recipient): (Uuid, Uuid),
+        share: Uuid,
+        recipient: Uuid,
         table: &SharedTable,
     ) -> Result<Option<u64>, Error> {
         let row = Reader::find(view, share, recipient)?.of_streams().row(view, table)?;
@@ -373,7 +376,7 @@ impl SnapshotChain {
             // Clients cache lists by their names, and a list changes when old links are dropped.
             let name = |id| format!("{}{}.avro", self.list_prefix(id), first.version);
             let list_of = |append: Append| self.uri(append, &name(append.id));
-            links::add_snapshots(metadata, (self.seed(), self.links()), list_of);
+            links::add_snapshots(metadata, self.seed(), self.links(), list_of);
             self.add_sizes(metadata);
         }
     }
@@ -513,7 +516,7 @@ impl SnapshotChain {
     }
 
     pub(super) async fn promise(&self, read: RecordRead) -> Result<(), Error> {
-        self.rewriter.record_promise((&self.view, &self.table.table, self.reader), read).await
+        self.rewriter.record_promise(&self.view, &self.table.table, self.reader, read).await
     }
 
     /// Whether the recipient may have read the table incrementally. Promises from before feature level 20 name no reader.
@@ -614,7 +617,7 @@ impl SnapshotChain {
         {
             return Ok(None);
         }
-        let commits = head.commits((last + 1, self.head.0), ChangesOf::Files, client).await?;
+        let commits = head.commits(last + 1, self.head.0, ChangesOf::Files, client).await?;
         let mut files = commits.files(client, false).await?;
         let scope = self.scope(view.source())?;
         let mut adding = HashSet::new();

@@ -116,7 +116,8 @@ impl Ancestor {
 impl Lineage {
     pub(super) async fn open(
         chain: &SnapshotChain,
-        (metadata, live): (Arc<TableMetadata>, HashSet<i64>),
+        metadata: Arc<TableMetadata>,
+        live: HashSet<i64>,
         version: u64,
     ) -> Result<Self, Error> {
         let table = &chain.table;
@@ -310,8 +311,7 @@ impl Lineage {
                 Ok(Listing { reachable, ..Listing::new() })
             };
             let id = std::array::from_fn(|at| hash.as_bytes()[at]);
-            let listing =
-                chain.rewriter.cached_listing((id, false), KEPT, || Box::pin(list)).await?;
+            let listing = chain.rewriter.cached_listing(id, false, KEPT, || Box::pin(list)).await?;
             if listing.reachable.contains(key) {
                 return Ok(true);
             }

@@ -84,7 +84,8 @@ pub(super) fn trim(links: &mut Vec<ChainLink>, now_ms: u64, window_ms: u64) {
 /// Gives the last snapshot of a table's metadata the ancestors of a chain that ends at its version.
 pub(super) fn add_snapshots(
     table: &mut Value,
-    (seed, links): (u64, &[ChainLink]),
+    seed: u64,
+    links: &[ChainLink],
     list_of: impl Fn(Append) -> String,
 ) {
     let mut current = table["snapshots"].as_array_mut().and_then(Vec::pop).unwrap_or_default();

@@ -275,10 +275,8 @@ impl IcebergCopies {
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
         let id = self.listing_id();
         let failed = &self.rewriter.listings.failed;
-        let listing = self
-            .rewriter
-            .cached_listing((id, true), age_max, || Box::pin(self.clone().list()))
-            .await;
+        let listing =
+            self.rewriter.cached_listing(id, true, age_max, || Box::pin(self.clone().list())).await;
         match &listing {
             Ok(_) => _ = failed.remove(&id),
             Err(error) if chain::is_transient(error) => {}
@@ -351,7 +349,8 @@ impl Rewriter {
     /// Returns a listing that is younger than `age_max`, or else makes it with `list`.
     async fn cached_listing(
         self: &Arc<Self>,
-        (id, is_of_copies): (ListingId, bool),
+        id: ListingId,
+        is_of_copies: bool,
         age_max: Duration,
         list: impl FnOnce() -> BoxFuture<'static, Result<Listing, Error>>,
     ) -> Result<Arc<Listing>, Error> {
@@ -396,7 +395,7 @@ impl Rewriter {
                 let problem = "are too long for Iceberg clients, though not for Delta Sharing";
                 return Err(Error::Parameter { name: "claims".to_owned(), problem });
             }
-            let names = Names::new(self.cache.gateway.sealer(), &table, (recipient, table.epoch));
+            let names = Names::new(self.cache.gateway.sealer(), &table, recipient, table.epoch);
             Ok(IcebergCopies {
                 rewriter: Arc::clone(self),
                 table: Arc::new(table),
@@ -412,7 +411,8 @@ impl Rewriter {
     pub fn iceberg_file<'a>(
         self: &'a Arc<Self>,
         view: &'a ControlView,
-        (grant, table): (&'a Grant, &'a SharedTable),
+        grant: &'a Grant,
+        table: &'a SharedTable,
         key: &'a str,
     ) -> BoxFuture<'a, Result<Option<GeneratedFile>, Error>> {
         Box::pin(async move {
@@ -421,7 +421,7 @@ impl Rewriter {
             let recipient = recipient.transpose()?.flatten().ok_or_else(|| gone(key))?;
             let id = recipient.id;
             let epoch = recipient.properties_epoch;
-            let names = Names::new(self.cache.gateway.sealer(), table, (id, epoch));
+            let names = Names::new(self.cache.gateway.sealer(), table, id, epoch);
             let parsed = names
                 .parse(key)
                 .filter(|(load, _)| load.1.is_none_or(|day| day.abs_diff(self.today()) <= 1));
@@ -434,7 +434,7 @@ impl Rewriter {
             let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
             let attributes = &Attributes { properties: recipient.properties, epoch, claims };
             let open = |version| async move {
-                let table = self.resolve(view, (grant.share_id, table.clone()), attributes).await?;
+                let table = self.resolve(view, grant.share_id, table.clone(), attributes).await?;
                 let table = table.on_day(day).ok_or_else(|| gone(key))?;
                 self.open_for_iceberg(table, id, At::Version(version)).await
             };

@@ -37,11 +37,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn new(
-        sealer: &Sealer,
-        table: &SharedTable,
-        (recipient, epoch): (Uuid, u32),
-    ) -> Self {
+    pub(super) fn new(sealer: &Sealer, table: &SharedTable, recipient: Uuid, epoch: u32) -> Self {
         let scope = format!("{} {} {recipient} {epoch}", table.id, table.generation);
         Self {
             key: blake3::keyed_hash(
@@ -71,7 +67,8 @@ impl Names {
     }
 
     /// What credentials record of a load: its version, and enough of its claims to tell a recipient's users apart.
-    pub(super) fn pin(&self, Load(version, _, claims): &Load) -> u64 {
+    pub(super) fn pin(&self, load: &Load) -> u64 {
+        let Load(version, _, claims) = load;
         let hash = self.check("", &serde_json::json!(claims).to_string());
         let claims = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
         (claims << VERSION_BITS) ^ version

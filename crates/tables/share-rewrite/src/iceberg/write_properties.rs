@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 8;
 const JSON_BYTES_MAX: usize = 8 << 10;
 
 /// Notes the `current` properties, and returns those for a query that begins at version `first`.
-fn choose(all: &mut Vec<WriteProperties>, current: &str, (first, latest): (u64, u64)) -> String {
+fn choose(all: &mut Vec<WriteProperties>, current: &str, first: u64, latest: u64) -> String {
     if all.last().is_none_or(|last| last.json != current) {
         all.retain(|old| old.first_version <= latest);
         let first_version = if all.is_empty() { 0 } else { latest + 1 };
@@ -59,8 +59,8 @@ impl Rewriter {
             };
             Ok((first, rules.head.as_ref().map_or(found.latest(), |head| head.version)))
         };
-        let versions = self.in_catalog(&table.source, versions).await?;
-        let edit = |row: &mut ReaderRow| choose(&mut row.write_properties, &current, versions);
+        let (first, latest) = self.in_catalog(&table.source, versions).await?;
+        let edit = |row: &mut ReaderRow| choose(&mut row.write_properties, &current, first, latest);
         match self.update_reader(table, reader.of_streams(), edit).await {
             Ok((_, json)) => {
                 rules.arguments.write_properties = serde_json::from_str(&json).map_err(internal)?;
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn a_change_applies_from_the_next_version() {
         let mut all = Vec::new();
-        for (current, versions, expected) in [
+        for (current, (first, latest), expected) in [
             ("a", (3, 3), "a"),
             ("b", (3, 3), "a"),
             ("c", (1, 3), "a"),
@@ -88,7 +88,7 @@ mod tests {
             ("d", (4, 10), "c"),
             ("d", (10, 10), "d"),
         ] {
-            assert_eq!(choose(&mut all, current, versions), expected);
+            assert_eq!(choose(&mut all, current, first, latest), expected);
         }
     }
 }

@@ -45,7 +45,7 @@ impl Rewriter {
     ) -> BoxFuture<'a, Result<TableNotes, Error>> {
         Box::pin(async move {
             let (context, snapshot) =
-                self.open_source((&table.source, &table.rules), At::Version(version)).await?;
+                self.open_source(&table.source, &table.rules, At::Version(version)).await?;
             let plan = context.plan(&snapshot).await?;
             let projection = &plan.projection;
             let shared = leaves(&projection.shared_fields());

@@ -96,8 +96,7 @@ impl Rewriter {
             }
         }
         for (id, objects) in by_table {
-            if let Err(error) = Box::pin(self.shorten_chains_of(&view, id, (bucket, objects))).await
-            {
+            if let Err(error) = Box::pin(self.shorten_chains_of(&view, id, bucket, objects)).await {
                 tracing::warn!(%error, bucket, "failed to drop the Iceberg snapshots of released files");
             }
         }
@@ -108,14 +107,15 @@ impl Rewriter {
         &self,
         view: &ControlView,
         id: Uuid,
-        objects: (&str, Vec<Stored<'_>>),
+        bucket: &str,
+        objects: Vec<Stored<'_>>,
     ) -> Result<(), Error> {
         let Some((found, table)) = view.table_by_id(id)?.zip(table_by_id(view, id)?) else {
             return Ok(());
         };
         let (readers, versions) = chains_of(view, found.share, &table)?;
         let versions = Vec::from_iter(versions);
-        if let Some(last_lost) = self.last_lost((view, &table), &versions, objects).await? {
+        if let Some(last_lost) = self.last_lost(view, &table, &versions, bucket, objects).await? {
             for reader in readers {
                 self.drop_links(&table, reader, last_lost + 1).await?;
             }
@@ -127,9 +127,12 @@ impl Rewriter {
     /// window. An earlier drop would end the streams that continue through a new grant or token.
     pub(crate) async fn drop_unreadable_links(
         &self,
-        (view, table): (&ControlView, &SharedTable),
-        (reader, granted): (Reader, TimestampMs),
-        (bucket, key): (&str, &str),
+        view: &ControlView,
+        table: &SharedTable,
+        reader: Reader,
+        granted: TimestampMs,
+        bucket: &str,
+        key: &str,
     ) -> Result<(), Error> {
         let links = reader.row(view, table)?.chain.unwrap_or_default().links;
         if links.is_empty() || key.ends_with(".metadata.json") {
@@ -137,21 +140,19 @@ impl Rewriter {
         }
         let since = readable_since(view, granted);
         let all = ReadView::WITH_RETAINED;
-        let object = (bucket, key);
-        let Some(found) = self.find_object(all, object).await? else {
+        let Some(found) = self.find_object(all, bucket, key).await? else {
             // The metadata that would tell which links need the file may have been released with it.
             if is_data_file(key) && n_links_before_grant(&links, granted) > 0 {
                 self.drop_links(table, reader, first_intact_after(&links, granted)).await?;
             }
             return Ok(());
         };
-        if self.find_object(all.without_removed_by(since), object).await?.is_some() {
+        if self.find_object(all.without_removed_by(since), bucket, key).await?.is_some() {
             return Ok(());
         }
         let versions = Vec::from_iter(links.iter().map(|link| link.version));
         let refused = vec![Stored { key, modified: found.modified, removed: None }];
-        if let Some(last_lost) = self.last_lost((view, table), &versions, (bucket, refused)).await?
-        {
+        if let Some(last_lost) = self.last_lost(view, table, &versions, bucket, refused).await? {
             // Otherwise each earlier compaction would fail another stream.
             let first_intact = first_intact_after(&links, since).max(last_lost + 1);
             self.drop_links(table, reader, first_intact).await?;
@@ -176,16 +177,18 @@ impl Rewriter {
     /// The last of some ascending versions for which [`Self::loses_files`] is true.
     async fn last_lost(
         &self,
-        table: (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         versions: &[u64],
-        (bucket, mut objects): (&str, Vec<Stored<'_>>),
+        bucket: &str,
+        mut objects: Vec<Stored<'_>>,
     ) -> Result<Option<u64>, Error> {
         // A binary search that tries the oldest version first, because usually no chain needs the objects.
         let mut n_lost = 0;
         let mut end = versions.len();
         let mut next = 0;
         while n_lost < end {
-            if self.loses_files(table, versions[next], bucket, &mut objects).await? {
+            if self.loses_files(view, table, versions[next], bucket, &mut objects).await? {
                 n_lost = next + 1;
             } else {
                 end = next;
@@ -198,7 +201,8 @@ impl Rewriter {
     /// Whether this version or a later one needs one of the objects. Those whose key has a live object are removed from the list.
     async fn loses_files(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         version: u64,
         bucket: &str,
         objects: &mut Vec<Stored<'_>>,
@@ -208,7 +212,7 @@ impl Rewriter {
         let all = self.needs(view, table, &[promised]).await?;
         for at in (0..objects.len()).rev() {
             if all.iter().any(|needs| needs.has_object(bucket, objects[at])) {
-                if self.find_object(ReadView::Live, (bucket, objects[at].key)).await?.is_none() {
+                if self.find_object(ReadView::Live, bucket, objects[at].key).await?.is_none() {
                     return Ok(true);
                 }
                 objects.swap_remove(at);

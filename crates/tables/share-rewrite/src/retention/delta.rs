@@ -57,7 +57,7 @@ impl Rewriter {
             let live = delta_table_ref(bucket, location, &table.options);
             let head = match (&table.publishing, &table.published) {
                 (Publishing::Delayed(delay), _) => {
-                    self.delayed_head(&live, (view, table), *delay).await?
+                    self.delayed_head(&live, view, table, *delay).await?
                 }
                 (Publishing::Manual, Some(published)) => self.pinned_head(&live, published).await?,
                 _ => None,
@@ -105,7 +105,8 @@ impl Rewriter {
     async fn delayed_head(
         &self,
         live: &TableRef,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         delay: Duration,
     ) -> Result<Option<Head>, Error> {
         let time = view.published_until(table, delay);

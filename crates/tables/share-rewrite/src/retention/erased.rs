@@ -17,8 +17,7 @@ impl Rewriter {
         table: &SharedTable,
     ) -> Result<Option<Arc<TableSnapshot>>, Error> {
         let open = async {
-            self.open_source((&table.source, &self.rules_of_owner(&table.options)?), At::Latest)
-                .await
+            self.open_source(&table.source, &self.rules_of_owner(&table.options)?, At::Latest).await
         };
         match open.await {
             Err(error)

@@ -119,14 +119,15 @@ impl Rewriter {
         &self,
         log: TableRef,
         life: LogLife,
-        versions: (u64, Option<u64>),
+        first: u64,
+        last: Option<u64>,
         only_changes: bool,
     ) -> Result<Part, Error> {
-        let commit = self.reader.find_commit(&log, versions.1.unwrap_or(versions.0)).await?;
+        let commit = self.reader.find_commit(&log, last.unwrap_or(first)).await?;
         Ok(Part::Delta {
             log,
             life,
-            versions,
+            versions: (first, last),
             only_changes,
             commit: commit.map(|commit| commit.identity),
         })
@@ -146,7 +147,7 @@ impl Rewriter {
                 promised.versions.iter().copied().filter(|version| *version != head.version);
             for version in others.chain([head.version]) {
                 parts.push(
-                    self.delta_part(head.locate(live.clone()), served, (version, None), false)
+                    self.delta_part(head.locate(live.clone()), served, version, None, false)
                         .await?,
                 );
             }
@@ -170,10 +171,10 @@ impl Rewriter {
             if let Some(first) = self.first_promised(&log, promised).await? {
                 let first = if life.from > served.from { 0 } else { first.min(last) };
                 for version in promised.snapshots.iter().flatten() {
-                    parts.push(self.delta_part(log.clone(), life, (*version, None), false).await?);
+                    parts.push(self.delta_part(log.clone(), life, *version, None, false).await?);
                 }
                 parts.push(
-                    self.delta_part(log, life, (first, Some(last)), promised.snapshots.is_some())
+                    self.delta_part(log, life, first, Some(last), promised.snapshots.is_some())
                         .await?,
                 );
             }
@@ -228,8 +229,10 @@ impl Rewriter {
             for part in parts {
                 let read = async {
                     Ok::<_, Error>(Arc::new(match part.clone() {
-                        Part::Delta { log, life, versions, only_changes, .. } => Needs::Delta(
-                            self.reader.promised_files(&log, versions, only_changes).await?,
+                        Part::Delta {
+                            log, life, versions: (first, last), only_changes, ..
+                        } => Needs::Delta(
+                            self.reader.promised_files(&log, first, last, only_changes).await?,
                             life,
                         ),
                         Part::Log(table, life) => Needs::Log(table, life),
@@ -247,7 +250,8 @@ impl Rewriter {
     pub(super) async fn find_object(
         &self,
         view: ReadView,
-        (bucket, key): (&str, &str),
+        bucket: &str,
+        key: &str,
     ) -> Result<Option<ObjectFacts>, Error> {
         match self.reader.table_store().for_files(view).head(bucket, key).await {
             Err(StoreError::NotFound { .. }) => Ok(None),
@@ -261,18 +265,18 @@ impl Rewriter {
         &self,
         view: &ControlView,
         table: &SharedTable,
-        object: (&str, &str),
+        bucket: &str,
+        key: &str,
         granted: TimestampMs,
     ) -> Result<bool, Error> {
         if view.promised(table)?.is_empty()
-            || self.find_object(ReadView::WITH_RETAINED, object).await?.is_none()
+            || self.find_object(ReadView::WITH_RETAINED, bucket, key).await?.is_none()
         {
             return Ok(false);
         }
-        let has_key =
-            |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(object.0, object.1));
+        let has_key = |all: &[Arc<Needs>]| all.iter().any(|needs| needs.has_key(bucket, key));
         let for_streams = ReadView::WITH_RETAINED.without_removed_by(readable_since(view, granted));
-        let is_recent = self.find_object(for_streams, object).await?.is_some();
+        let is_recent = self.find_object(for_streams, bucket, key).await?.is_some();
         let recent = &self.retention.recent;
         let name = (table.id, table.data_revision(), is_recent);
         if recent.get(&name).is_some_and(|(at, all)| at.elapsed() < TRUSTED_FOR && has_key(&all)) {
@@ -288,14 +292,17 @@ impl Rewriter {
     /// Whether the object with this commit order and time may be another than the published one.
     async fn may_be_unpublished(
         &self,
-        (view, table): (&ControlView, &SharedTable),
-        object: (&str, &str),
-        (order, written): (u64, TimestampMs),
+        view: &ControlView,
+        table: &SharedTable,
+        bucket: &str,
+        key: &str,
+        order: u64,
+        written: TimestampMs,
     ) -> Result<bool, Error> {
         if let Some(pin) = &table.published {
             let files = PublishedFiles::of_pin(table.source.bucket(), pin, LogLife::default());
             return Ok(files
-                .order_in(object.0)
+                .order_in(bucket)
                 .map_or(written > files.time.to, |bound| order > bound));
         }
         let Some(until) = super::published::delayed_until(view, table) else {
@@ -304,7 +311,10 @@ impl Rewriter {
         let before =
             ReadView::UpTo { order: order.saturating_sub(1), removed_after: TimestampMs(0) };
         Ok(written > until
-            || self.find_object(before, object).await?.is_some_and(|found| found.identity < order))
+            || self
+                .find_object(before, bucket, key)
+                .await?
+                .is_some_and(|found| found.identity < order))
     }
 }
 
@@ -312,42 +322,44 @@ impl Rewriter {
 impl RetainedFiles for Rewriter {
     async fn promised_object(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         grant: &Grant,
-        object: (&str, &str),
+        bucket: &str,
+        key: &str,
         live: Option<(u64, TimestampMs)>,
     ) -> Result<Option<u64>, lakeport_object::Error> {
-        if let Err(error) = self.note_download((view, table), grant, object.1).await {
+        if let Err(error) = self.note_download(view, table, grant, key).await {
             tracing::warn!(%error, "failed to record a stream of a shared table");
         }
-        self.check_manifest((view, table), object.1).await?;
+        self.check_manifest(view, table, key).await?;
         let find = async {
-            if let Some(live) = live
-                && !self.may_be_unpublished((view, table), object, live).await?
+            if let Some((order, written)) = live
+                && !self.may_be_unpublished(view, table, bucket, key, order, written).await?
             {
                 return Ok(None);
             }
             // The catalog writes metadata for recipients after the publication.
             let is_promised =
-                self.is_promised(view, table, object, granted_at(view, grant)?).await?;
+                self.is_promised(view, table, bucket, key, granted_at(view, grant)?).await?;
             if !is_promised
-                && (live.is_none() || [".json", ".avro"].iter().any(|end| object.1.ends_with(end)))
+                && (live.is_none() || [".json", ".avro"].iter().any(|end| key.ends_with(end)))
             {
                 return Ok(None);
             }
-            let last = self.find_object(ReadView::WITH_RETAINED, object).await?;
+            let last = self.find_object(ReadView::WITH_RETAINED, bucket, key).await?;
             // Only a name that several files may have had is worth reading the log for.
             if let Some(last) = &last
                 && self
-                    .may_be_unpublished((view, table), object, (last.identity, last.modified))
+                    .may_be_unpublished(view, table, bucket, key, last.identity, last.modified)
                     .await?
                 && let Some(files) =
                     self.head(view, table).await?.and_then(|head| head.files.clone())
             {
-                return match files.find(self.reader.table_store(), object.0, object.1).await {
+                return match files.find(self.reader.table_store(), bucket, key).await {
                     // An erasure has replaced the published manifest by one without some bounds, which has its time.
                     Err(StoreError::NotFound { .. })
-                        if object.1.rsplit('.').next() == Some("avro")
+                        if key.rsplit('.').next() == Some("avro")
                             && last.modified <= files.time.to =>
                     {
                         Ok(None)
@@ -361,7 +373,7 @@ impl RetainedFiles for Rewriter {
         let found = find.await.map_err(not_now)?;
         if live.is_none()
             && found.is_none()
-            && let Err(error) = self.note_missing_file((view, table), grant, object).await
+            && let Err(error) = self.note_missing_file(view, table, grant, bucket, key).await
         {
             tracing::warn!(%error, "failed to drop the unreadable snapshots of a shared table");
         }

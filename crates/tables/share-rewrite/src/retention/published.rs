@@ -66,7 +66,7 @@ impl Rewriter {
                 .transpose()?
         {
             let commit = match row.metadata_location.splitn(4, '/').nth(3) {
-                Some(key) => self.find_object(ReadView::WITH_RETAINED, (bucket, key)).await?,
+                Some(key) => self.find_object(ReadView::WITH_RETAINED, bucket, key).await?,
                 None => None,
             };
             let time =

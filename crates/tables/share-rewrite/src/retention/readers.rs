@@ -46,9 +46,11 @@ impl Rewriter {
     /// Manifests still name erased files and those from before a grant, so only a download shows that a reader has to reload.
     pub(super) async fn note_missing_file(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         grant: &Grant,
-        object @ (_, key): (&str, &str),
+        bucket: &str,
+        key: &str,
     ) -> Result<(), Error> {
         let Some(reader) = reader_of(view, grant)? else { return Ok(()) };
         let is_own_file = matches!(table.source, TableSource::Uniform(_))
@@ -57,21 +59,22 @@ impl Rewriter {
         if is_own_file
             && table.timeline.erased_below > 0
             && self
-                .find_object(ReadView::WITH_RETAINED, (table.source.bucket(), key))
+                .find_object(ReadView::WITH_RETAINED, table.source.bucket(), key)
                 .await?
                 .is_none()
         {
             return self.drop_erased_links(table, reader).await;
         }
-        let reader = (reader, granted_at(view, grant)?);
-        Box::pin(self.drop_unreadable_links((view, table), reader, object)).await
+        let granted = granted_at(view, grant)?;
+        Box::pin(self.drop_unreadable_links(view, table, reader, granted, bucket, key)).await
     }
 
     /// Refuses the download of a past manifest or manifest list that has an overwritten file. The download of that file itself does not
     /// tell which snapshot is read.
     pub(super) async fn check_manifest(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         key: &str,
     ) -> Result<(), lakeport_object::Error> {
         let is_manifest = key.ends_with(".avro") && key.contains("/metadata/");
@@ -87,8 +90,8 @@ impl Rewriter {
             };
             let head = self.head(view, table).await?;
             let latest = found.with_head(head.as_ref()).state(At::Latest)?;
-            let file = (key.to_owned(), key.contains("/snap-"));
-            self.reader.lists_overwritten(latest, head.as_deref(), file).await
+            let is_list = key.contains("/snap-");
+            self.reader.lists_overwritten(latest, head.as_deref(), key.to_owned(), is_list).await
         };
         match check.await {
             Ok(true) => {
@@ -111,7 +114,8 @@ impl Rewriter {
     /// Records that a recipient follows an Iceberg table, if it downloads the manifest list of an earlier snapshot.
     pub(super) async fn note_download(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         grant: &Grant,
         key: &str,
     ) -> Result<(), Error> {

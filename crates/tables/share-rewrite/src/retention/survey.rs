@@ -116,7 +116,7 @@ impl<'a> Survey<'a> {
                 && (self.share.is_none()
                     || self.share == view.table_by_id(id)?.map(|found| found.share))
             {
-                Box::pin(self.add_needs((&view, &table), &mut objects, &inside)).await?;
+                Box::pin(self.add_needs(&view, &table, &mut objects, &inside)).await?;
             }
         }
         Ok(Some(objects))
@@ -125,7 +125,8 @@ impl<'a> Survey<'a> {
     /// A table that can't be read is taken to need all objects in its locations.
     async fn add_needs(
         &self,
-        (view, table): (&ControlView, &SharedTable),
+        view: &ControlView,
+        table: &SharedTable,
         objects: &mut [(ObjectInfo, Need)],
         inside: &[usize],
     ) -> Result<(), Error> {

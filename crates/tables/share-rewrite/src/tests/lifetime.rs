@@ -96,7 +96,7 @@ async fn a_streamed_range_completes_only_with_the_listed_bytes() {
     let (snapshot, _) = world.source(&table).await;
     let rules = world.rules(&shared.options);
     let plan = Arc::new(Plan::of(&snapshot, &rules).unwrap());
-    let context = world.rewriter.context((&shared.source, &rules), &snapshot);
+    let context = world.rewriter.context(&shared.source, &rules, &snapshot);
     let job = Job::new(&context, &plan, entry.source).await.unwrap();
     for (start, end) in [(0, whole.len()), (3, 9), (whole.len() - 8, whole.len())] {
         let range = start as u64..end as u64;

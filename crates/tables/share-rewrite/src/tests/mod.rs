@@ -362,7 +362,7 @@ async fn different_restrictions_have_different_cache_keys() {
             let source = &shared.source;
             let options = &world.rules(&shared.options);
             let plan = std::sync::Arc::new(Plan::of(&snapshot, options).unwrap());
-            let context = world.rewriter.context((source, options), &snapshot);
+            let context = world.rewriter.context(source, options, &snapshot);
             let job = crate::copies::Job::new(&context, &plan, file.clone()).await.unwrap();
             // Partition columns that are only listed do not change a file.
             let metadata = plan.metadata(options).unwrap();

@@ -44,7 +44,7 @@ impl Tenants {
             let shared = world.share(&table, restriction.options(&table)).await;
             let rules = world.resolve(&shared).await.rules;
             let plan = Arc::new(Plan::of(&snapshot, &rules).unwrap());
-            let context = world.rewriter.context((&shared.source, &rules), &snapshot);
+            let context = world.rewriter.context(&shared.source, &rules, &snapshot);
             let file = SourceFile::of(&batches[0].row(0), None);
             jobs.push(Job::new(&context, &plan, file).await.unwrap());
             shares.push((restriction, shared));

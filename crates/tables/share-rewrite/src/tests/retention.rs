@@ -149,7 +149,7 @@ async fn only_promised_files_are_served_and_stay_retained() {
         for key in FILES {
             let is_served = pinned
                 .rewriter
-                .is_promised(&view, &table, (BUCKET, key), lakeport_types::TimestampMs(u64::MAX))
+                .is_promised(&view, &table, BUCKET, key, lakeport_types::TimestampMs(u64::MAX))
                 .await;
             assert_eq!(is_served, Ok(promised.contains(&key)), "{key}, history: {history}");
         }
@@ -257,11 +257,8 @@ async fn a_refused_file_shortens_a_chain_that_needs_it_from_before_the_grant() {
     ] {
         let view = pinned.rewriter.catalog().await.unwrap();
         let table = pinned.table().await;
-        let dropped = pinned.rewriter.drop_unreadable_links(
-            (&view, &table),
-            (READER, granted),
-            (BUCKET, key),
-        );
+        let dropped =
+            pinned.rewriter.drop_unreadable_links(&view, &table, READER, granted, BUCKET, key);
         dropped.await.unwrap();
         assert_eq!(pinned.chain().await, expected, "{key} with a grant at {granted:?}");
     }
@@ -280,11 +277,14 @@ async fn a_released_file_shortens_only_a_chain_from_before_the_grant() {
     for (granted_ms, expected) in [(5, &[1, 2, 3][..]), (15, &[2, 3]), (35, &[3])] {
         let view = pinned.rewriter.catalog().await.unwrap();
         let table = pinned.table().await;
-        let reader = (READER, TimestampMs(granted_ms));
+        let granted = TimestampMs(granted_ms);
         let dropped = pinned.rewriter.drop_unreadable_links(
-            (&view, &table),
-            reader,
-            (BUCKET, "t/absent.parquet"),
+            &view,
+            &table,
+            READER,
+            granted,
+            BUCKET,
+            "t/absent.parquet",
         );
         dropped.await.unwrap();
         assert_eq!(pinned.chain().await, expected, "a grant at {granted_ms}");

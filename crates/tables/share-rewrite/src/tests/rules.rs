@@ -16,9 +16,11 @@ use uuid::Uuid;
 /// Masks a column or some of its fields, and removes their values from `visible`.
 fn mask(
     dice: &Dice,
-    (column, name): (&Column, String),
+    column: &Column,
+    name: String,
     cells: Vec<&Cell>,
-    (options, visible): (&mut TableOptions, &mut BTreeSet<String>),
+    options: &mut TableOptions,
+    visible: &mut BTreeSet<String>,
 ) {
     if dice.one_in(3) {
         let masks = ["null", "redact", "first:3", "last:4", "constant:z"];
@@ -41,7 +43,7 @@ fn mask(
             Cell::Nested(all) => Some(all.iter().skip(first).step_by(step)),
             _ => None,
         });
-        mask(dice, (field, format!("{name}.{own}")), inner.flatten().collect(), (options, visible));
+        mask(dice, field, format!("{name}.{own}"), inner.flatten().collect(), options, visible);
     }
 }
 
@@ -74,9 +76,11 @@ async fn masks_hide_exactly_their_fields() {
         for (at, column) in table.columns.iter().enumerate() {
             mask(
                 &dice,
-                (column, column.name.clone()),
+                column,
+                column.name.clone(),
                 rows.iter().map(|row| &row[at]).collect(),
-                (&mut options, &mut visible),
+                &mut options,
+                &mut visible,
             );
         }
         n_hidden += n_shared - visible.len();
@@ -179,7 +183,7 @@ async fn n_changed_files(world: &World, shared: &SharedTable, version: u64) -> u
     let wanted = ChangesOf::Files;
     let client = Uuid::nil();
     let latest = world.rewriter.open(&world.resolve(shared).await, At::Latest).await.unwrap();
-    let commit = latest.commits((version, version), wanted, client).await.unwrap();
+    let commit = latest.commits(version, version, wanted, client).await.unwrap();
     let view =
         commit.view(Some(ChangesView { wanted, with_metadata: true, client })).await.unwrap();
     let mut files = commit.files(client, false).await.unwrap();

@@ -134,7 +134,7 @@ impl World {
     pub(super) async fn fill_drive(&self) {
         let body = lakeport_object::body_of(Bytes::from(vec![0; 100_000]));
         let cache = &self.rewriter.cache;
-        let put = cache.put(("other/", "filler"), Default::default(), None, body);
+        let put = cache.put("other/", "filler", Default::default(), Default::default(), None, body);
         put.await.unwrap();
         self.shards.set_capacity(DriveId(DRIVE), 100_000);
     }
@@ -239,7 +239,7 @@ impl World {
 
     pub(super) async fn resolve(&self, shared: &SharedTable) -> ResolvedTable {
         let Granted { view, share, table, .. } = self.granted(shared).await;
-        self.rewriter.resolve(&view, (share, table), &self.recipient).await.unwrap()
+        self.rewriter.resolve(&view, share, table, &self.recipient).await.unwrap()
     }
 
     /// Queries a version as the sharing API does.

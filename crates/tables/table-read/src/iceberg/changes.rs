@@ -85,7 +85,8 @@ impl TableReader {
     pub fn iceberg_commits_for(
         &self,
         latest: IcebergState,
-        (before, undo): (Option<IcebergState>, UndoContext),
+        before: Option<IcebergState>,
+        undo: UndoContext,
         versions: Vec<IcebergState>,
         wanted: ChangesOf,
         client: Uuid,
@@ -98,11 +99,10 @@ impl TableReader {
             let look = move |cancel: &Cancel| {
                 let files = files.until(cancel);
                 let table = latest.read_metadata(&files)?;
-                let mut changes =
-                    IcebergChanges::plan((&table, &undo), before.as_ref(), &versions)?;
+                let mut changes = IcebergChanges::plan(&table, &undo, before.as_ref(), &versions)?;
                 let earlier = versions.iter().rev().chain(&before);
-                let candidates = (&latest, earlier.collect());
-                let (described_by, other) = changes.survey(&files, &table, candidates)?;
+                let earlier = earlier.collect();
+                let (described_by, other) = changes.survey(&files, &table, &latest, earlier)?;
                 changes.into_commits(&files, described_by.clone(), &other, &caches, wanted)
             };
             let commits = self.pool.run(COMMITS_DEADLINE, look).await;
@@ -132,7 +132,8 @@ impl TableReader {
                     has_snapshot
                         && add_steps(
                             &mut Vec::new(),
-                            (&table, &UndoContext::default()),
+                            &table,
+                            &UndoContext::default(),
                             Some(&pair[0]),
                             &pair[1],
                         )
@@ -164,7 +165,8 @@ fn has_deletes(snapshot: &Snapshot) -> bool {
 /// Adds the steps from one snapshot to that of a version.
 fn add_steps(
     steps: &mut Vec<Step>,
-    (table, undo): (&IcebergMetadata, &UndoContext),
+    table: &IcebergMetadata,
+    undo: &UndoContext,
     previous: Option<&IcebergState>,
     state: &IcebergState,
 ) -> Result<(), Error> {
@@ -278,14 +280,12 @@ fn split(
     manifests.partition(|manifest| paths.contains(manifest.path.as_str()))
 }
 
-/// The latest version, and those of the requested range.
-type Candidates<'a> = (&'a IcebergState, Vec<&'a IcebergState>);
-
 /// The version whose schema can read the rows of all `needed` schemas, each given with the first version that changes such
 /// rows. That is the latest version or one with the last of these schemas: an earlier one might lack columns.
 fn choose_schema<'a>(
     table: &IcebergMetadata,
-    (latest, earlier): Candidates<'a>,
+    latest: &'a IcebergState,
+    earlier: Vec<&'a IcebergState>,
     needed: &[(u64, i32)],
 ) -> Result<&'a IcebergState, Error> {
     let can_read = |read: i32, written: i32| match table.schema(read).zip(table.schema(written)) {
@@ -362,13 +362,14 @@ impl Step {
 
 impl IcebergChanges {
     fn plan<'a>(
-        (table, undo): (&IcebergMetadata, &UndoContext),
+        table: &IcebergMetadata,
+        undo: &UndoContext,
         mut before: Option<&'a IcebergState>,
         versions: &'a [IcebergState],
     ) -> Result<Self, Error> {
         let mut steps = Vec::new();
         for state in versions {
-            add_steps(&mut steps, (table, undo), before, state)?;
+            add_steps(&mut steps, table, undo, before, state)?;
             before = Some(state);
         }
         let global_specs = without_partitions(table);
@@ -380,7 +381,8 @@ impl IcebergChanges {
         &mut self,
         files: &Files,
         table: &IcebergMetadata,
-        candidates: Candidates<'a>,
+        latest: &'a IcebergState,
+        earlier: Vec<&'a IcebergState>,
     ) -> Result<(&'a IcebergState, OtherFiles), Error> {
         let mut changed = BTreeMap::new();
         let mut kept = BTreeMap::new();
@@ -421,7 +423,7 @@ impl IcebergChanges {
                 return Err(Error::TooManyVersions { start, end });
             }
         }
-        let described_by = choose_schema(table, candidates, &needed)?;
+        let described_by = choose_schema(table, latest, earlier, &needed)?;
         let schema = table.schema(described_by.schema_id);
         let columns = key_columns_of(table, schema.unwrap_or(table.current_schema()));
         let kept: Vec<ManifestFile> = kept.into_values().collect();

@@ -160,8 +160,8 @@ impl DeletedKeys {
         columns: &KeyColumns,
         told: &Told<'_>,
     ) -> Result<DeletedRows, Error> {
-        let file = (target.uri, target.size);
-        let mut keys = Keys::open(files, file, compared, columns, told, &self.kinds)?;
+        let mut keys =
+            Keys::open(files, target.uri, target.size, compared, columns, told, &self.kinds)?;
         let mut found = DeletedRows::default();
         let mut at = 0;
         while let Some(rows) = keys.next()? {
@@ -187,8 +187,7 @@ impl<'a> Keys<'a> {
         kinds: &[DataType],
     ) -> Result<Self, Error> {
         let told = Told::default();
-        let location = (&*file.uri, file.size);
-        let keys = Self::open(files, location, &file.columns, columns, &told, kinds)?;
+        let keys = Self::open(files, &file.uri, file.size, &file.columns, columns, &told, kinds)?;
         if !keys.reader.has_all() {
             let what = format!("'{}' lacks its equality columns", file.uri);
             return Err(Error::invalid_metadata(what));
@@ -200,7 +199,8 @@ impl<'a> Keys<'a> {
     /// has settled them.
     fn open(
         files: &Files,
-        (uri, size): (&'a str, u64),
+        uri: &'a str,
+        size: u64,
         compared: &BTreeSet<i32>,
         columns: &KeyColumns,
         told: &Told<'_>,

@@ -92,7 +92,8 @@ fn listed_file(
 fn files_to_check(
     files: &Files,
     manifest: &ManifestFile,
-    (location, columns): (&str, &[(i32, String)]),
+    location: &str,
+    columns: &[(i32, String)],
     mut is_wanted: impl FnMut(&str) -> bool,
 ) -> Result<Vec<ListedFile>, Error> {
     let mut listed = Vec::new();
@@ -142,7 +143,7 @@ impl TableReader {
         let check = move |cancel: &Cancel| {
             let files = files.until(cancel);
             let mut lookups = Lookups::new(served.until(cancel));
-            if !lookups.find_changed((&files.table, METADATA_FOLDER), None)?
+            if !lookups.find_changed(&files.table, METADATA_FOLDER, None)?
                 && iceberg.has_unique_names.get().is_some()
             {
                 return Ok(());
@@ -152,17 +153,18 @@ impl TableReader {
             let mut check = OverwriteCheck { lookups, ..OverwriteCheck::new(&files, &table) };
             let mut has_reusable_names = false;
             for manifest in &iceberg.manifests {
-                let described = (table.location(), &check.columns[..]);
-                let listed = files_to_check(&files, manifest, described, |key| {
+                let location = table.location();
+                let columns = &check.columns[..];
+                let listed = files_to_check(&files, manifest, location, columns, |key| {
                     let is_reusable = !has_uuid_in_name(key);
                     has_reusable_names |= is_reusable;
                     is_reusable || check.lookups.has_changed(key)
                 })?;
                 let (unique, adopted): (Vec<_>, Vec<_>) =
                     listed.into_iter().partition(|file| file.has_unique_name);
-                let lister = (list.unwrap_or(&manifest.path), state.snapshot_id);
-                if check.has_overwritten(lister, &adopted, true)?
-                    || check.has_overwritten(lister, &unique, false)?
+                let lister = list.unwrap_or(&manifest.path);
+                if check.has_overwritten(lister, state.snapshot_id, &adopted, true)?
+                    || check.has_overwritten(lister, state.snapshot_id, &unique, false)?
                 {
                     return Err(Error::FilesOverwritten { version: state.version });
                 }
@@ -184,7 +186,8 @@ impl TableReader {
         &'a self,
         latest: IcebergState,
         head: Option<&'a Head>,
-        (key, is_list): (String, bool),
+        key: String,
+        is_list: bool,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let table = latest.table_ref()?.with_views(ReadView::Live, ReadView::WITH_RETAINED);
@@ -207,7 +210,7 @@ impl TableReader {
                     return Ok(false);
                 };
                 let has_changed =
-                    lookups.find_changed((&files.table, METADATA_FOLDER), Some(&lister))?;
+                    lookups.find_changed(&files.table, METADATA_FOLDER, Some(&lister))?;
                 let uri = format!("s3://{}/{key}", files.table.bucket);
                 let mut manifests = vec![ManifestFile::without_list(uri.clone())];
                 if is_list && !has_changed {
@@ -219,7 +222,7 @@ impl TableReader {
                 }
                 for manifest in &manifests {
                     let listed =
-                        files_to_check(&files, manifest, (&location, &current.columns), |key| {
+                        files_to_check(&files, manifest, &location, &current.columns, |key| {
                             lookups.has_changed(key) || !is_list && !has_uuid_in_name(key)
                         })?;
                     if !listed.is_empty() && lookups.has_overwritten(&lister, &listed, false)? {
@@ -278,7 +281,8 @@ impl<'a> OverwriteCheck<'a> {
                     Ok(())
                 })?;
                 if self.has_overwritten(
-                    (&manifest.path, manifest.added_snapshot_id),
+                    &manifest.path,
+                    manifest.added_snapshot_id,
                     &changed,
                     true,
                 )? {
@@ -293,7 +297,8 @@ impl<'a> OverwriteCheck<'a> {
     /// order is never trusted in a table that was copied here.
     fn has_overwritten(
         &mut self,
-        (path, snapshot_id): (&str, Option<i64>),
+        path: &str,
+        snapshot_id: Option<i64>,
         listed: &[ListedFile],
         trusts_order: bool,
     ) -> Result<bool, Error> {

@@ -174,9 +174,8 @@ pub(super) fn load_with(
         allows_newer_types: !state.leaves_out_columns,
     };
     let all = other.with(&manifests);
-    let described = (&fallbacks, &remedies);
     let (inventory, layout, is_for_rewrite) =
-        lay_out_for(state.used, files, &all, caches, translation, described)?;
+        lay_out_for(state.used, files, &all, caches, translation, &fallbacks, &remedies)?;
     let translated = Translation { layout: &layout, ..translation }.run()?;
     // Without footers it is not known which files have ids, and whose metrics follow an earlier name mapping.
     let stats =
@@ -219,7 +218,8 @@ fn lay_out_for(
     manifests: &[ManifestFile],
     caches: &DeleteCaches,
     translation: Translation<'_>,
-    (fallbacks, remedies): (&Fallbacks, &Remedies),
+    fallbacks: &Fallbacks,
+    remedies: &Remedies,
 ) -> Result<(Inventory, Layout, bool), Error> {
     if used != IcebergUse::Rewritten {
         let (inventory, layout) =

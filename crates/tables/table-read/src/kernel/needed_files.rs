@@ -137,7 +137,8 @@ impl NeededFiles {
     fn read(
         log: &Log,
         table: TableRef,
-        (version, with_data): (Option<u64>, bool),
+        version: Option<u64>,
+        with_data: bool,
         cancel: &Cancel,
     ) -> Result<Self, Error> {
         let engine = &*log.engine;
@@ -170,7 +171,8 @@ impl NeededFiles {
     fn extended(
         mut self,
         engine: &dyn Engine,
-        (first, last): (u64, u64),
+        first: u64,
+        last: u64,
         only_changes: bool,
         cancel: &Cancel,
     ) -> Result<Self, Error> {
@@ -237,7 +239,8 @@ impl TableReader {
     pub fn promised_files<'a>(
         &'a self,
         table: &'a TableRef,
-        (first, last): (u64, Option<u64>),
+        first: u64,
+        last: Option<u64>,
         only_changes: bool,
     ) -> BoxFuture<'a, Result<Option<NeededFiles>, Error>> {
         Box::pin(async move {
@@ -259,13 +262,12 @@ impl TableReader {
                 let needed = NeededFiles::read(
                     log,
                     first.table.clone(),
-                    (Some(first.version), !only_changes),
+                    Some(first.version),
+                    !only_changes,
                     cancel,
                 )?;
                 match last {
-                    Some(last) => {
-                        needed.extended(&*log.engine, (start, last), only_changes, cancel)
-                    }
+                    Some(last) => needed.extended(&*log.engine, start, last, only_changes, cancel),
                     None => Ok(needed),
                 }
             };
@@ -294,7 +296,7 @@ impl TableReader {
             }
             // The cached snapshot may be older than the last checkpoint, so the log is listed again.
             let table = table.clone();
-            let read = move |cancel: &_| NeededFiles::read(&log, table, (None, true), cancel);
+            let read = move |cancel: &_| NeededFiles::read(&log, table, None, true, cancel);
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
         })
     }

@@ -166,10 +166,10 @@ impl DeltaCheck {
     }
 
     fn find_changed(&mut self, lister: Option<&KeyContent>) -> Result<bool, Error> {
-        let table = (&self.log.table, "_delta_log/");
-        self.buckets
-            .iter_mut()
-            .try_fold(false, |any, one| Ok(one.find_changed(table, lister)? || any))
+        let metadata_folder = "_delta_log/";
+        self.buckets.iter_mut().try_fold(false, |any, one| {
+            Ok(one.find_changed(&self.log.table, metadata_folder, lister)? || any)
+        })
     }
 
     /// Asks for the lister only if one of the files has to be looked up.

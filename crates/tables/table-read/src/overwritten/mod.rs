@@ -86,7 +86,8 @@ impl Lookups {
     /// those that last changed before `lister` was written. `metadata_folder` has no data files, and is skipped.
     pub(crate) fn find_changed(
         &mut self,
-        (table, metadata_folder): (&TableRef, &str),
+        table: &TableRef,
+        metadata_folder: &str,
         lister: Option<&KeyContent>,
     ) -> Result<bool, Error> {
         let lister = if self.has_exact_order()? { lister } else { None };

@@ -101,8 +101,12 @@ impl ColumnBounds {
         let low = self.sorted.rank(&literal.low);
         let test = |file: &FileBounds| {
             if file.may_be_value {
-                let bounds = (order_of(file.min, high), order_of(file.max, low));
-                verdict(bounds, file.may_be_nan, comparison)
+                verdict(
+                    order_of(file.min, high),
+                    order_of(file.max, low),
+                    file.may_be_nan,
+                    comparison,
+                )
             } else {
                 MayBe::NULL
             }

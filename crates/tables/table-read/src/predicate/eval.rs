@@ -274,13 +274,14 @@ fn compare(values: &Values, comparison: Comparison, literal: &LiteralRange) -> M
     }
     let low = values.min.as_ref().and_then(|v| v.compare(&literal.high));
     let high = values.max.as_ref().and_then(|v| v.compare(&literal.low));
-    verdict((low, high), values.may_be_nan, comparison)
+    verdict(low, high, values.may_be_nan, comparison)
 }
 
 /// `low` is how a file's minimum compares with the literal's upper end, and `high` its maximum with the lower end.
 #[inline]
 pub(super) fn verdict(
-    (low, high): (Option<Ordering>, Option<Ordering>),
+    low: Option<Ordering>,
+    high: Option<Ordering>,
     nan: bool,
     comparison: Comparison,
 ) -> MayBe {

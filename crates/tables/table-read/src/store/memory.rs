@@ -33,13 +33,14 @@ impl MemoryTableStore {
     }
 
     pub fn put(&self, bucket: &str, key: &str, bytes: impl Into<Bytes>, modified: TimestampMs) {
-        self.insert(&mut self.objects.lock(), (bucket, key), bytes.into(), modified);
+        self.insert(&mut self.objects.lock(), bucket, key, bytes.into(), modified);
     }
 
     fn insert(
         &self,
         objects: &mut Objects,
-        (bucket, key): (&str, &str),
+        bucket: &str,
+        key: &str,
         bytes: Bytes,
         modified: TimestampMs,
     ) {
@@ -194,7 +195,7 @@ impl TableStore for MemoryTableStore {
             let key = key.to_owned();
             return Err(StoreError::Exists { key });
         }
-        self.insert(&mut objects, (bucket, key), bytes, SystemClock::new().wall());
+        self.insert(&mut objects, bucket, key, bytes, SystemClock::new().wall());
         drop(objects);
         if let Some(sse) = sse {
             self.encrypt(bucket, key, sse);

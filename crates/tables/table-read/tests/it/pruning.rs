@@ -106,7 +106,8 @@ fn files() -> impl Strategy<Value = Vec<File>> {
     prop::collection::vec((prop::option::of("[a-c]"), rows), 1..5)
 }
 
-fn action(n: usize, (p, rows): &File) -> Value {
+fn action(n: usize, file: &File) -> Value {
+    let (p, rows) = file;
     let values: Vec<i64> = rows.iter().flatten().copied().collect();
     let mut stats =
         json!({"numRecords": rows.len(), "nullCount": {"n": rows.len() - values.len()}});

@@ -19,7 +19,8 @@ impl Chunks {
     /// `roots` are the positions in the source of the columns of `target`, and have the same types. `None` if they must be
     /// encoded again: to follow the specification, to get statistics, or because not every client reads their encoding.
     pub(crate) fn of(
-        (source, footer_start): (&ParquetMetaData, u64),
+        source: &ParquetMetaData,
+        footer_start: u64,
         roots: &[usize],
         target: &SchemaDescriptor,
         spec: &WriteSpec,

@@ -38,8 +38,8 @@ pub(crate) struct ColumnSpec {
 
 impl ColumnSpec {
     /// A column of a Delta table, in the Iceberg metadata that is generated for it.
-    pub(crate) fn converted((path, field): (Vec<String>, (i32, SimpleType))) -> Self {
-        Self { path, mode: DELTA_DEFAULT.0, field: Some(field), names: Vec::new() }
+    pub(crate) fn converted(path: Vec<String>, id: i32, kind: SimpleType) -> Self {
+        Self { path, mode: DELTA_DEFAULT.0, field: Some((id, kind)), names: Vec::new() }
     }
 }
 
@@ -47,7 +47,7 @@ impl ColumnSpec {
 pub(super) type StoredName<'a> = &'a dyn Fn(&Column<'_>) -> Option<String>;
 
 impl Mode {
-    fn parse((name, value): (&str, &str)) -> Result<Self, WriteError> {
+    fn parse(name: &str, value: &str) -> Result<Self, WriteError> {
         let mode = match value.trim().to_ascii_lowercase().as_str() {
             "none" => Some(Self::None),
             "counts" => Some(Self::Counts),
@@ -66,7 +66,7 @@ impl Mode {
 pub(super) fn footer_bound_bytes(properties: Properties<'_>) -> Option<usize> {
     let mut all = properties.0.iter();
     all.try_fold(FOOTER_BOUND_BYTES, |bytes, (name, value)| {
-        let length = match Mode::parse((name, value)) {
+        let length = match Mode::parse(name, value) {
             Ok(Mode::Full) if name.starts_with(METRICS) => return None,
             Ok(Mode::Truncate(length)) if name.starts_with(METRICS) => length,
             _ if name == PREFIX_LENGTH => value.trim().parse().unwrap_or(0),
@@ -85,7 +85,7 @@ pub(super) fn of_iceberg(
     stored_name: StoredName<'_>,
 ) -> Result<Vec<ColumnSpec>, WriteError> {
     let default = properties.get("write.metadata.metrics.default");
-    let default = default.map(Mode::parse).transpose()?;
+    let default = default.map(|(name, value)| Mode::parse(name, value)).transpose()?;
     let n_inferred = properties.get("write.metadata.metrics.max-inferred-column-defaults");
     let n_inferred = parse(n_inferred, "a number of columns", |_| true)?;
     let is_sorted = |id: i32| {
@@ -109,7 +109,7 @@ pub(super) fn of_iceberg(
         };
         let own = properties.of_column("write.metadata.metrics.column.", &names);
         let mode = match (own, default.unwrap_or(inferred)) {
-            (Some(own), _) => Mode::parse(own)?,
+            (Some((name, value)), _) => Mode::parse(name, value)?,
             (None, Mode::None | Mode::Counts) if is_sorted(column.id) => ICEBERG_DEFAULT.0,
             (None, mode) => mode,
         };

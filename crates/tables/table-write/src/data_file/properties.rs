@@ -136,7 +136,8 @@ fn bloom_capacity(bytes_max: usize, fpp: f64) -> u64 {
 }
 
 pub(super) fn compression(
-    (name, codec): (&str, &str),
+    name: &str,
+    codec: &str,
     level: Property<'_>,
 ) -> Result<Compression, WriteError> {
     Ok(match codec.trim().to_ascii_lowercase().as_str() {

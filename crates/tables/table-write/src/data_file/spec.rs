@@ -103,11 +103,11 @@ impl WriteSpec {
         mut parquet: WriterPropertiesBuilder,
     ) -> Result<Self, WriteError> {
         let set = Properties(&properties);
-        if let Some(codec) = set.get(ICEBERG_CODEC).or(set.get(DELTA_CODEC)) {
+        if let Some((name, codec)) = set.get(ICEBERG_CODEC).or(set.get(DELTA_CODEC)) {
             let level = set.get("write.parquet.compression-level");
-            parquet = parquet.set_compression(compression(codec, level)?);
+            parquet = parquet.set_compression(compression(name, codec, level)?);
         } else if let Some(level) = set.get("write.parquet.compression-level") {
-            parquet = parquet.set_compression(compression((ICEBERG_CODEC, "zstd"), Some(level))?);
+            parquet = parquet.set_compression(compression(ICEBERG_CODEC, "zstd", Some(level))?);
         }
         let mut row_group_bytes = set.size("write.parquet.row-group-size-bytes")?;
         if row_group_bytes.is_some() {

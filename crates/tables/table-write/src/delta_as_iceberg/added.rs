@@ -30,8 +30,8 @@ impl AddedManifests {
     }
 
     /// Adds a copy by its URI, its size and its [metrics](super::CopyLayout::metrics).
-    pub fn add_copy(&mut self, copy: (String, u64, String)) -> Result<(), Error> {
-        self.add(&data_file(copy)?, &[])
+    pub fn add_copy(&mut self, path: String, size: u64, metrics: String) -> Result<(), Error> {
+        self.add(&data_file(path, size, metrics)?, &[])
     }
 
     /// Adds files of a Delta table. Blocks while their footers are read.

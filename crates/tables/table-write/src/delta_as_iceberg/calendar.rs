@@ -37,7 +37,8 @@ impl ModernColumns {
     pub(super) fn check(
         &self,
         files: &Files,
-        (key, size): (&str, u64),
+        key: &str,
+        size: u64,
         footer: &ParquetMetaData,
     ) -> Result<(), Error> {
         let calendar = Calendar::of(footer);

@@ -99,9 +99,7 @@ impl CopyLayout {
     }
 }
 
-pub(super) fn data_file(
-    (path, size, metrics): (String, u64, String),
-) -> Result<NewDataFile, Error> {
+pub(super) fn data_file(path: String, size: u64, metrics: String) -> Result<NewDataFile, Error> {
     let metrics: Metrics = serde_json::from_str(&metrics).map_err(internal)?;
     let facts = |ColumnMetrics(id, [size, n_values, n_nulls, n_nans], bounds)| {
         let [lower_bound, upper_bound] = bounds.map(|bound| hex::decode(bound?).ok());
@@ -197,8 +195,8 @@ impl CopiedTable {
             uri_of(&name)
         };
         let mut added = AddedManifests::of(table.clone(), sync);
-        for file in files {
-            let file = data_file(file)?;
+        for (path, size, metrics) in files {
+            let file = data_file(path, size, metrics)?;
             totals.files += 1;
             totals.rows += file.n_records.unsigned_abs();
             totals.bytes += file.size.unsigned_abs();

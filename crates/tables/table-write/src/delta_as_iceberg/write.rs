@@ -158,7 +158,7 @@ pub(super) fn describe(
     let footers = read_footers(files, &wanted.collect::<Vec<_>>())?;
     let described = new.iter().zip(&footers).map(|(file, footer)| {
         let root = footer.file_metadata().schema_descr().root_schema();
-        file.modern.check(files, (&file.key, file.size), footer)?;
+        file.modern.check(files, &file.key, file.size, footer)?;
         let fit = check(&table.columns, table.mapping, root)?;
         check_note(footer.file_metadata())?;
         hidden.add_file(&table.columns, footer.file_metadata().schema_descr())?;

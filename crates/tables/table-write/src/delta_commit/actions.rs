@@ -204,7 +204,7 @@ fn commit_info(base: Option<&TableSnapshot>, operation: &Operation, changes: &[C
 }
 
 /// A partition value or a tag.
-pub(crate) fn owned((name, value): (&str, Option<&str>)) -> (String, Option<String>) {
+pub(crate) fn owned(name: &str, value: Option<&str>) -> (String, Option<String>) {
     (name.to_owned(), value.map(str::to_owned))
 }
 
@@ -214,7 +214,7 @@ impl OldFile {
             path: row.path().to_owned(),
             size: row.size(),
             modified_ms: row.modification_time(),
-            tags: row.tags().map(owned).collect(),
+            tags: row.tags().map(|(name, value)| owned(name, value)).collect(),
             vector: row.deletion_vector().map(|vector| OldVector {
                 storage_type: vector.storage_type.to_owned(),
                 path_or_inline_dv: vector.path_or_inline.to_owned(),

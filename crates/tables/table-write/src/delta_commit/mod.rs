@@ -194,7 +194,8 @@ impl<'a> Committer<'a> {
         let mut files = self.reader.files(latest).await?;
         while let Some(batch) = files.next().await {
             for row in batch?.rows() {
-                let partition = row.partition_values().map(owned).collect();
+                let partition =
+                    row.partition_values().map(|(name, value)| owned(name, value)).collect();
                 partitions.entry(partition).or_default().push(OldFile::of(&row));
                 n_files += 1;
             }

@@ -90,7 +90,8 @@ impl DeltaMaintenance {
             && let Some(batch) = files.next().await
         {
             for row in batch?.rows() {
-                let partition = row.partition_values().map(owned).collect();
+                let partition =
+                    row.partition_values().map(|(name, value)| owned(name, value)).collect();
                 if footers.as_ref().is_some_and(|footers| footers.admit(row.path())) {
                     unchecked.push((partition, OldFile::of(&row)));
                 } else {

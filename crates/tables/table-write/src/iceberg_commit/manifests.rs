@@ -72,7 +72,8 @@ pub struct NewDeletes {
 }
 
 impl PartitionTuple {
-    pub(crate) fn of(file: &DataFile<'_>, (spec_id, key): Scope, avro_type: &Arc<str>) -> Self {
+    pub(crate) fn of(file: &DataFile<'_>, scope: Scope, avro_type: &Arc<str>) -> Self {
+        let (spec_id, key) = scope;
         Self { spec_id, key, avro_type: Arc::clone(avro_type), avro: file.raw_partition().to_vec() }
     }
 }
@@ -117,7 +118,7 @@ impl SnapshotBuilder {
         };
         for (file, partition) in files {
             // The entry inherits its sequence number, so the manifest is valid for every attempt.
-            self.add(&kind, file, (partition, None), None)?;
+            self.add(&kind, file, partition, None, None)?;
             self.changes.partitions.insert((spec_id, partition.clone()));
         }
         Ok(())
@@ -202,8 +203,9 @@ impl SnapshotBuilder {
             return Err(FileError::Invalid { what });
         };
         let mut files = files.iter();
-        let partition = (&*partition.avro, Some(&partition.key));
-        files.try_for_each(|file| self.add(&kind, file, partition, Some(sequence_number)))
+        let key = Some(&partition.key);
+        files
+            .try_for_each(|file| self.add(&kind, file, &partition.avro, key, Some(sequence_number)))
     }
 
     /// Adds position deletes with the data sequence number `sequence_number`. The caller removes
@@ -214,7 +216,7 @@ impl SnapshotBuilder {
         let kind = Kind { has_deletes: true, spec_id: *spec_id, partition_type, partitions: None };
         let mut open = self.take_writer(&kind)?;
         let writer = open.writer_for(Some(key));
-        writer.add_deletes(&new.file, (&new.data_file, new.vector), avro, sequence_number);
+        writer.add_deletes(&new.file, &new.data_file, new.vector, avro, sequence_number);
         self.put_back(&kind, open);
         self.changes.add_deletes(&new.file, new.vector);
         self.changes.partitions.insert((*spec_id, key.as_bytes().to_vec()));
@@ -256,7 +258,8 @@ impl SnapshotBuilder {
         &mut self,
         kind: &Kind,
         file: &NewDataFile,
-        (partition, key): (&[u8], Option<&PartitionKey>),
+        partition: &[u8],
+        key: Option<&PartitionKey>,
         sequence_number: Option<i64>,
     ) -> Result<(), FileError> {
         let mut open = self.take_writer(kind)?;

@@ -62,7 +62,8 @@ pub(super) fn identify(
     fields: &Fields,
     columns: &TableColumns,
     mapping: Option<&NameMapping>,
-    (mode, unknown): (RewriteMode, UnknownColumns),
+    mode: RewriteMode,
+    unknown: UnknownColumns,
 ) -> Result<Identified, Error> {
     let mut identifier = Identifier {
         columns,
@@ -242,14 +243,13 @@ mod tests {
     use lakeport_iceberg_format::TableMetadata;
     use serde_json::json;
 
-    const COMPACT: (RewriteMode, UnknownColumns) = (RewriteMode::Compact, UnknownColumns::Refused);
+    const COMPACT: Policy = (RewriteMode::Compact, UnknownColumns::Refused);
     const ALL: RewriteMode = RewriteMode::All { truncates_timestamps: true };
 
     /// The ids that the fields of a file get in a table with the columns `a` and `b`, whose mapping lists only `a`.
-    fn ids(
-        file: &[(&str, Option<i32>)],
-        policy: (RewriteMode, UnknownColumns),
-    ) -> Result<Vec<Option<i32>>, String> {
+    type Policy = (RewriteMode, UnknownColumns);
+
+    fn ids(file: &[(&str, Option<i32>)], policy: Policy) -> Result<Vec<Option<i32>>, String> {
         let column = |id: i32, name: &str| json!({"id": id, "name": name, "required": false, "type": "long"});
         let table = json!({
             "format-version": 1, "location": "s3://b/t", "last-updated-ms": 0, "last-column-id": 2,
@@ -262,12 +262,12 @@ mod tests {
         let fields = file.iter().map(|(name, id)| {
             id.iter().copied().fold(Field::new(*name, DataType::Int64, true), with_id)
         });
-        let found = identify(&fields.collect(), &columns, Some(&mapping), policy)
+        let found = identify(&fields.collect(), &columns, Some(&mapping), policy.0, policy.1)
             .map_err(|e| e.to_string())?;
         Ok(found.fields.iter().map(|field| field_id(field)).collect())
     }
 
-    fn sharing(has_all_schemas: bool) -> (RewriteMode, UnknownColumns) {
+    fn sharing(has_all_schemas: bool) -> Policy {
         (ALL, UnknownColumns::Ignored { has_all_schemas })
     }
 

@@ -150,7 +150,7 @@ impl<'a> Inputs<'a> {
     fn identify(&self, metadata: &ArrowReaderMetadata) -> Result<Identified, Error> {
         let mapping = self.survey.mapping.as_ref();
         let mode = self.survey.mode;
-        identify(metadata.schema().fields(), &self.columns, mapping, (mode, self.unknown))
+        identify(metadata.schema().fields(), &self.columns, mapping, mode, self.unknown)
     }
 
     pub(super) fn project(

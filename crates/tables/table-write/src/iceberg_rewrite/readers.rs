@@ -179,20 +179,21 @@ impl<'a> ParquetReader<'a> {
             }
         }
         let default = ArrowSchemaConverter::new().convert(schema).ok()?;
-        Chunks::of((&**footer, self.footer_start), roots, descriptor.unwrap_or(&default), spec)
+        Chunks::of(footer, self.footer_start, roots, descriptor.unwrap_or(&default), spec)
     }
 
     /// Describes a file with the schema `target`, made of this one's chunks. It may be listed only after [`Self::can_serve`].
     pub fn splice(
         &self,
-        (target, columns): (&SchemaDescriptor, &[ColumnSource]),
+        target: &SchemaDescriptor,
+        columns: &[ColumnSource],
         with_index: bool,
         patch: Option<&ParquetMetaData>,
     ) -> Result<Option<Splice>, Error> {
         let offsets =
             with_index.then(|| OffsetIndexes::read(&self.tail, self.footer())).transpose();
         let offsets = offsets.map_err(|error| self.tail.explain(&error))?.unwrap_or_default();
-        Ok(Splice::of((self.footer(), self.footer_start), target, columns, (&offsets, patch)))
+        Ok(Splice::of(self.footer(), self.footer_start, target, columns, (&offsets, patch)))
     }
 
     /// Whether clients find the values of a copy in a spliced file, and no others. `None` if that takes decoding columns,

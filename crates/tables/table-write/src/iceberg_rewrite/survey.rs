@@ -408,8 +408,9 @@ impl Oldest {
 pub(super) fn target<'a>(
     file: &DataFile<'a>,
     sequence_number: i64,
-    (spec_id, partition): &Scope,
+    scope: &Scope,
 ) -> DeleteTarget<'a> {
+    let (spec_id, partition) = scope;
     DeleteTarget {
         uri: file.path,
         size: file.size,

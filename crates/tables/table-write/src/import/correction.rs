@@ -217,8 +217,10 @@ impl Descriptions {
     /// `key`, in the object at the JSON pointer `holder`. `old` is the table's description so far.
     pub(super) fn apply(
         &self,
-        (schema, old): (&mut Value, Option<&str>),
-        (holder, key): (&str, &str),
+        schema: &mut Value,
+        old: Option<&str>,
+        holder: &str,
+        key: &str,
         effects: &mut Effects,
     ) -> Result<(), ImportError> {
         let mut note = |of: &str, old: Option<&str>, new: &str| {

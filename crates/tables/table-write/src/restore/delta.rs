@@ -165,13 +165,13 @@ fn identity(row: &FileRow<'_>) -> String {
 }
 
 fn remove(row: &FileRow<'_>) -> Change {
-    let partition = row.partition_values().map(owned).collect();
+    let partition = row.partition_values().map(|(name, value)| owned(name, value)).collect();
     Change { partition, removed: vec![OldFile::of(row)], added: Vec::new() }
 }
 
 fn add(row: &FileRow<'_>) -> Value {
     let file = OldFile::of(row);
-    let partition = row.partition_values().map(owned);
+    let partition = row.partition_values().map(|(name, value)| owned(name, value));
     let mut add = json!({
         "path": file.path,
         "partitionValues": partition.collect::<Partition>(),

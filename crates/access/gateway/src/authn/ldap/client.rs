@@ -333,7 +333,8 @@ impl Connection {
     /// The entry with an ID, which is looked for at its last DN first. Without an ID it is the one that has this DN.
     pub(super) async fn locate(
         &self,
-        (dn, id): (&str, &[u8]),
+        dn: &str,
+        id: &[u8],
         bases: &[String],
         filter: &str,
     ) -> Result<Option<Entry>, LdapError> {
@@ -357,9 +358,8 @@ impl Connection {
 
     /// As [`Self::locate`]. It searches for no group.
     pub(super) async fn user_at(&self, dn: &str, id: &[u8]) -> Result<Option<LdapUser>, LdapError> {
-        let found = self
-            .locate((dn, id), &self.config.user_base_dns, &self.config.any_user_filter())
-            .await?;
+        let found =
+            self.locate(dn, id, &self.config.user_base_dns, &self.config.any_user_filter()).await?;
         found.map(|entry| self.user_of(&entry)).transpose()
     }
 

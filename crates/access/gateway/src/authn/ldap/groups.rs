@@ -46,7 +46,7 @@ fn has_deny(view: &ControlView, group: &Group) -> Result<bool, LdapError> {
 impl Connection {
     /// The entry at a DN below the groups' base DNs, unless it can have no members.
     pub(super) async fn group_at(&self, dn: &str) -> Result<Option<LdapGroup>, LdapError> {
-        let find = |filter| self.locate((dn, &[]), &self.config.group_base_dns, filter);
+        let find = |filter| self.locate(dn, &[], &self.config.group_base_dns, filter);
         let entry = if find(NO_GROUP).await?.is_some() {
             find(HAS_MEMBERS).await?
         } else {
@@ -64,7 +64,7 @@ impl Connection {
     pub(super) async fn follow_group(&self, group: &Group) -> Result<LdapGroup, LdapError> {
         let old = group.ldap.clone().unwrap_or_default();
         let dn = if old.dn.is_empty() { ldap_dn(&group.name).unwrap_or_default() } else { &old.dn };
-        Ok(match self.locate((dn, &old.entry_id), &self.config.group_base_dns, ANY_ENTRY).await? {
+        Ok(match self.locate(dn, &old.entry_id, &self.config.group_base_dns, ANY_ENTRY).await? {
             Some(entry) => {
                 LdapGroup { entry_id: entry.id().into(), dn: entry.dn, is_missing: false, ..old }
             }
@@ -144,7 +144,8 @@ impl Connection {
     /// Fills in the groups of the user whose row has this name.
     pub(super) async fn add_groups(
         &self,
-        (view, mapped): (&ControlView, &[Group]),
+        view: &ControlView,
+        mapped: &[Group],
         name: &str,
         user: &mut LdapUser,
     ) -> Result<(), LdapError> {

@@ -130,7 +130,7 @@ impl Gateway {
                 return Ok(None);
             };
             let name = accounts::name_of(view, &user)?;
-            connection.add_groups((view, &groups::mapped_groups(view)?), &name, &mut user).await?;
+            connection.add_groups(view, &groups::mapped_groups(view)?, &name, &mut user).await?;
             Ok(Some((name, user)))
         })
     }
@@ -225,7 +225,7 @@ async fn follow_user(
         return Ok(None);
     }
     if let Some(mapped) = mapped {
-        connection.add_groups((view, mapped), &user.name, &mut found).await?;
+        connection.add_groups(view, mapped, &user.name, &mut found).await?;
     }
     Ok(Some(found))
 }

@@ -79,7 +79,7 @@ impl Gateway {
             }
             let name = name_of(&view, &user)?;
             let mapped = mapped_groups(&view)?;
-            connection.add_groups((&view, &mapped), &name, &mut user).await?;
+            connection.add_groups(&view, &mapped, &name, &mut user).await?;
             // So the rows don't grow with people who have no use for this store.
             if view.user(&name)?.is_none() && user.groups.is_empty() {
                 return Err(LdapError::Refused(NO_POLICY));

@@ -89,7 +89,8 @@ impl SignIn<'_> {
     pub fn finish<'a>(
         &'a self,
         gateway: &'a Gateway,
-        (state, code): (&'a str, &'a str),
+        state: &'a str,
+        code: &'a str,
         client_secret: Option<&'a str>,
         address: IpAddr,
     ) -> BoxFuture<'a, Result<Principal, String>> {

@@ -241,7 +241,8 @@ impl Gateway {
         self: &Arc<Self>,
         jobs: &mut JobSet,
         engine: Engine,
-        (cpus, n_drives): (usize, usize),
+        cpus: usize,
+        n_drives: usize,
         memory_bytes: usize,
     ) {
         for class in RequestClass::ALL {

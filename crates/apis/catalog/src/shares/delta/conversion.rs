@@ -82,7 +82,8 @@ impl Conversion {
     pub(super) async fn of(
         mut converted: ConvertedFiles,
         written: &InMemory,
-        (location, version): (&Location, u64),
+        location: &Location,
+        version: u64,
     ) -> Result<Self, Error> {
         let folder = location.join(&format!("{GENERATED_FOLDER}/{version}"))?;
         let written = std::mem::take(&mut *written.0.lock());

@@ -97,7 +97,8 @@ impl Record {
         self,
         api: &CatalogApi,
         bucket: &BucketHandle,
-        (file, commit): (&Location, &str),
+        file: &Location,
+        commit: &str,
     ) -> Result<Self, Error> {
         let text = serde_json::to_vec(&self).unwrap_or_default();
         let new = NewFile {

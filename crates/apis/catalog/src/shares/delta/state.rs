@@ -243,7 +243,7 @@ impl State {
             };
             let conversion =
                 match write_iceberg_metadata(&api.reader, &snapshot, table, options).await {
-                    Ok(files) => Conversion::of(files, &written, (&self.location, version)).await?,
+                    Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
                     Err(error) => return Err(unreadable(&error)),
                 };
@@ -307,7 +307,7 @@ impl State {
             elapsed_ms = began.elapsed().as_secs_f64() * 1e3,
             "generated Iceberg metadata for a Delta table"
         );
-        record.keep(api, &bucket, (&self.file, &commit)).await
+        record.keep(api, &bucket, &self.file, &commit).await
     }
 
     /// Finds the record of the latest earlier conversion whose entries can be reused.

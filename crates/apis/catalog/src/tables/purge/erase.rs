@@ -91,7 +91,7 @@ pub(super) async fn erase(
         let own = recorded.first_commit_order..=purge.last_commit_order;
         let site = Site { location, ..site };
         areas.push(Area {
-            others: OtherTables::find(api, site, (purge.table, &folders), own.clone()).await?,
+            others: OtherTables::find(api, site, purge.table, &folders, own.clone()).await?,
             borrowed: Borrowed::find(api, warehouse, site, purge.table).await?,
             location,
             own,

@@ -7,7 +7,7 @@ use crate::gate::{check_announced_features, protocol_for};
 use crate::ndjson::{StateLines, TableFacts};
 use crate::query::answer::choose_for;
 use crate::query::read::{Head, Pin, Read};
-use lakeport_share_rewrite::{ChangesView, SourceTable};
+use lakeport_share_rewrite::{ChangesView, Reading, SourceTable};
 use lakeport_table_read::{At, ChangesOf, Error as TableError, Feature, TableSnapshot};
 
 impl Read<'_> {
@@ -53,7 +53,7 @@ impl Read<'_> {
             At::Timestamp(time) => Some(self.last_known(time, start).await?),
             At::Version(_) | At::Latest => start.checked_sub(1),
         };
-        self.check_known(&latest, (start, known)).await?;
+        self.check_known(&latest, start, known).await?;
         if start > latest.version() {
             let version = start;
             let latest = latest.version();
@@ -71,7 +71,7 @@ impl Read<'_> {
     /// The highest version that a recipient may have read by a time after which `next` was published first. A fork loses
     /// publications too, so that can be any version, unless `next` was published before the fork.
     async fn last_known(&self, time: i64, next: u64) -> Result<u64, Error> {
-        let (view, table, _) = self.found.for_history();
+        let Reading { view, table, .. } = self.found.for_history();
         let common_ms = view.share_history().unwrap_or_default().common_ms.cast_signed();
         if time > common_ms {
             return Ok(u64::MAX);
@@ -87,23 +87,24 @@ impl Read<'_> {
     async fn check_known(
         &self,
         latest: &SourceTable,
-        versions: (u64, Option<u64>),
+        first: u64,
+        known: Option<u64>,
     ) -> Result<(), Error> {
         let checked =
-            self.api.tables.check_known(self.found.for_history(), latest.table_id(), versions);
+            self.api.tables.check_known(self.found.for_history(), latest.table_id(), first, known);
         checked.await.map_err(|error| self.found.explain(error))
     }
 
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
     async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
-        let (view, table, reader) = self.found.for_history();
+        let Reading { view, table, reader } = self.found.for_history();
         let latest = self.api.latest_version(table).await?;
         // After a fork, a client that asks by time may hold commits that no longer exist.
         if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
             let source = self.api.open(table, At::Latest).await?;
-            self.check_known(&source, (latest + 1, Some(latest + 1))).await?;
+            self.check_known(&source, latest + 1, Some(latest + 1)).await?;
         }
-        self.api.tables.promise_changes((view, &**table, reader), latest).await?;
+        self.api.tables.promise_changes(view, table, reader, latest).await?;
         Err(refusal.into())
     }
 

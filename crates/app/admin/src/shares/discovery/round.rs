@@ -43,7 +43,7 @@ pub(super) struct Round<'a> {
 impl Round<'_> {
     /// The table whose own options a new one of this name gets.
     pub(super) fn predecessor(&self, name: &str) -> Option<&SharedTable> {
-        self.rows.predecessor((self.schema, self.source), name)
+        self.rows.predecessor(self.schema, self.source, name)
     }
 
     /// Whether the schema has discovered the table that has this name now.
@@ -110,7 +110,7 @@ impl Round<'_> {
         let Some(after) = exposure::preview(self.view, &command, now)? else {
             return Ok(());
         };
-        for overlap in exposure::new_overlaps((self.view, &after), self.share.id)? {
+        for overlap in exposure::new_overlaps(self.view, &after, self.share.id)? {
             let added = self.command.add_tables.iter().position(|table| {
                 let name = format!("{}.{}", table.schema, table.name);
                 name == overlap.opened.name || name == overlap.withheld.name
@@ -168,7 +168,7 @@ impl Round<'_> {
         for added in &self.command.add_tables {
             let waiting: Vec<Uuid> = self
                 .rows
-                .waiting((self.schema, self.source), &added.name)
+                .waiting(self.schema, self.source, &added.name)
                 .map(|old| old.id)
                 .collect();
             for id in waiting {
@@ -179,7 +179,7 @@ impl Round<'_> {
         let names: BTreeSet<String> = excluded_names(self.source).collect();
         if !names.is_empty() {
             let is_named = |name: &str| names.contains(&fold_name(name));
-            for row in self.rows.missing(self.view, (self.schema, self.source), is_named, new_id)? {
+            for row in self.rows.missing(self.view, self.schema, self.source, is_named, new_id)? {
                 self.rows.add(row);
             }
         }

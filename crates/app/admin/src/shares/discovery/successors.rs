@@ -108,12 +108,8 @@ fn is_withheld(
         return Ok(false);
     };
     let tables = view.tables(share, None, usize::MAX)?;
-    let withheld = Withheld::of(
-        view,
-        (share, &tables),
-        &mut Rows::of(view, share)?,
-        (&table.schema, &source),
-    )?;
+    let withheld =
+        Withheld::of(view, share, &tables, &mut Rows::of(view, share)?, &table.schema, &source)?;
     let former_names =
         &lineage::entry_of(view, &source.bucket, id)?.unwrap_or_default().former_names;
     Ok(withheld
@@ -124,7 +120,8 @@ fn is_withheld(
 /// Has a source remember a discovered table that leaves it without a successor.
 fn remember(
     view: &ControlView,
-    (share, table): (Uuid, &SharedTable),
+    share: Uuid,
+    table: &SharedTable,
     command: &mut UpdateShare,
 ) -> Result<(), AdminError> {
     if table.is_declared() {
@@ -149,7 +146,8 @@ fn remember(
 /// successor waits. That one keeps its turn while it exists, or a table that is rebuilt often would never advance.
 fn after_delay(
     view: &ControlView,
-    (table, delay): (&SharedTable, Duration),
+    table: &SharedTable,
+    delay: Duration,
     holder: Option<Successor>,
     command: &mut UpdateShare,
 ) -> Result<Option<Successor>, AdminError> {
@@ -299,7 +297,7 @@ impl ShareDiscovery {
                 break;
             }
             // A failure must not hold up the other tables.
-            if let Err(error) = self.replace(&view, (share.id, table), &mut command).await {
+            if let Err(error) = self.replace(&view, share.id, table, &mut command).await {
                 failure = Some(error);
             }
         }
@@ -311,7 +309,8 @@ impl ShareDiscovery {
     pub(crate) async fn replace(
         &self,
         view: &ControlView,
-        (share, table): (Uuid, &SharedTable),
+        share: Uuid,
+        table: &SharedTable,
         command: &mut UpdateShare,
     ) -> Result<(), AdminError> {
         if !is_followed(table) {
@@ -322,7 +321,7 @@ impl ShareDiscovery {
         if let Publishing::Delayed(delay) = table.publishing
             && is_held(table)
         {
-            successor = after_delay(view, (table, delay), successor, command)?;
+            successor = after_delay(view, table, delay, successor, command)?;
         } else if successor.is_none() {
             set_pending(table, None, command);
         }
@@ -334,7 +333,7 @@ impl ShareDiscovery {
             return Ok(());
         }
         if id.is_empty() || is_withheld(view, share, table, id)? {
-            remember(view, (share, table), command)?;
+            remember(view, share, table, command)?;
         } else {
             let mut retained = None;
             if holder.as_ref() != Some(id) {
@@ -410,7 +409,7 @@ impl ShareDiscovery {
             // A table that returns is bound as it was before.
             let earlier = lineage::bindings(&lineage.relatives).remove(&id);
             let bound = earlier.as_deref().unwrap_or_default();
-            let carried = self.rewriter.carry_binding((&source, options, retained), bound).await;
+            let carried = self.rewriter.carry_binding(&source, options, retained, bound).await;
             match carried {
                 Ok(binding) => options.schema_binding = binding,
                 Err(error) if is_temporary(&error) => return Err(unreadable(table, &error)),

@@ -170,7 +170,7 @@ impl ShareDiscovery {
         let Some(entry) = changed_entry(&control, table.source.bucket(), old)? else {
             return Ok(true);
         };
-        let options = match self.followed_options(&control, (&table, old), &entry).await {
+        let options = match self.followed_options(&control, &table, old, &entry).await {
             Ok(options) => options,
             Err(error) if error.class() == ErrorClass::InvalidInput => {
                 // It keeps the last definition that was served, with which the next one is compared.
@@ -201,7 +201,8 @@ impl ShareDiscovery {
     async fn followed_options(
         &self,
         control: &ControlView,
-        (table, old): (&SharedTable, &SharedView),
+        table: &SharedTable,
+        old: &SharedView,
         entry: &(WarehouseRow, EntryRow),
     ) -> Result<TableOptions, AdminError> {
         let Definition { view, base } = Definition::read(&self.metadata, control, entry).await?;
@@ -224,7 +225,7 @@ impl ShareDiscovery {
         if !is_same {
             // The comparison went by names, so it holds only while they mean the same columns.
             let earlier = &table.options.schema_binding;
-            let carried = self.rewriter.carry_binding((&table.source, &new, None), earlier).await;
+            let carried = self.rewriter.carry_binding(&table.source, &new, None, earlier).await;
             new.schema_binding = carried.map_err(of_storage)?;
         }
         if new.encoded_len() > TABLE_OPTIONS_BYTES_MAX {

@@ -19,7 +19,8 @@ impl Edit<'_> {
     /// it keeps its id, its published version and its history.
     pub(crate) async fn approve_view(
         &mut self,
-        (table, reviewed): (&SharedTable, Option<u64>),
+        table: &SharedTable,
+        reviewed: Option<u64>,
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
         let name = format!("{}.{}", table.schema, table.name);
@@ -32,7 +33,7 @@ impl Edit<'_> {
         let mut new = with_view(old.clone(), None)?.changed(change, &no_source, false)?;
         let named = table_view(self.view, table)?.source;
         let mut base = requested(&named)?;
-        self.admin.resolve_view((self.caller, self.view), &mut base, &mut new).await?;
+        self.admin.resolve_view(self.caller, self.view, &mut base, &mut new).await?;
         if new.options.view.is_none() {
             let word = shell_word(&format!("{}/{}", table.schema, table.name));
             return Err(AdminError::invalid(format!("the view of '{name}' no longer exists"))
@@ -49,18 +50,18 @@ impl Edit<'_> {
             options.start_version = change.start_version.or(current);
             options.absent_columns = change.absent_columns.clone().or(options.absent_columns);
             self.remove_table(&table.schema, &table.name);
-            let added = self.add_table((&table.schema, &table.name), &named, &options, false);
+            let added = self.add_table(&table.schema, &table.name, &named, &options, false);
             return Box::pin(added).await.map(drop);
         }
         self.authorize(&name, &base, &old, &new).await?;
         let source = Source::find(self.view, &table.schema, &table.name, table.source.clone())?;
         self.verify_other_options(&source, table, change).await?;
-        let mut new = self.with_rule((&old, new), &no_source, false)?;
+        let mut new = self.with_rule(&old, new, &no_source, false)?;
         if self.closure(&source, &old).await?.is_some() {
             new.options.n_reopenings += 1;
         }
         new.options.schema_binding.clear();
-        let check = Box::pin(self.read((&source, Some(table)), change, &mut new)).await?;
+        let check = Box::pin(self.read(&source, Some(table), change, &mut new)).await?;
         self.checks.push(check);
         self.estimate(&name, &table.source, &new.options).await;
         self.expose(name, &new);
@@ -107,8 +108,12 @@ impl Edit<'_> {
         if kept.is_empty() {
             return Ok(());
         }
-        let candidate = (&table.source, &others, None);
-        match self.admin.rewriter.carry_binding(candidate, &others.schema_binding).await {
+        match self
+            .admin
+            .rewriter
+            .carry_binding(&table.source, &others, None, &others.schema_binding)
+            .await
+        {
             Ok(_) => Ok(()),
             Err(TableError::InvalidView { what }) => {
                 let remedy = "check the options that apply besides the view, and pass them too";

@@ -14,7 +14,8 @@ impl Edit<'_> {
     /// Reads a table, binds the filters of `terms`, and resolves the start version of `change`. `old` is its row so far.
     pub(super) async fn read(
         &self,
-        (source, old): (&Source, Option<&SharedTable>),
+        source: &Source,
+        old: Option<&SharedTable>,
         change: &TableOptionsView,
         terms: &mut Terms,
     ) -> Result<TableCheckView, AdminError> {
@@ -29,8 +30,11 @@ impl Edit<'_> {
             let earlier = old.map_or("", |old| old.options.schema_binding.as_str());
             let bound = rewriter
                 .bind(
-                    (&source.table, &terms.options, source.retained.as_ref()),
-                    (earlier, published),
+                    &source.table,
+                    &terms.options,
+                    source.retained.as_ref(),
+                    earlier,
+                    published,
                     absent,
                 )
                 .await;
@@ -158,7 +162,7 @@ impl Edit<'_> {
             history: terms.history,
             added: self.admin.gateway.clock().wall(),
             options: terms.options.clone(),
-            ..SharedTable::new(self.admin.new_uuid(), ("", ""), source.table.clone())
+            ..SharedTable::new(self.admin.new_uuid(), "", "", source.table.clone())
         }
     }
 }

@@ -56,9 +56,12 @@ impl Edit<'_> {
     /// not looked at. Returns whether the table stays closed, with the binding that it has.
     pub(super) async fn stays_closed(
         &mut self,
-        (name, source): (&str, &Source),
-        (old, new): (&Terms, &mut Terms),
-        (change, addressed): (&TableOptionsView, Addressed),
+        name: &str,
+        source: &Source,
+        old: &Terms,
+        new: &mut Terms,
+        change: &TableOptionsView,
+        addressed: Addressed,
     ) -> Result<bool, AdminError> {
         let rewriter = &self.admin.rewriter;
         let binding = &old.options.schema_binding;
@@ -86,8 +89,12 @@ impl Edit<'_> {
         }
         if kept.is_empty() {
             // It opens if the columns that have changed are no longer named.
-            let carried = rewriter
-                .carry_binding((&source.table, &new.options, source.retained.as_ref()), binding);
+            let carried = rewriter.carry_binding(
+                &source.table,
+                &new.options,
+                source.retained.as_ref(),
+                binding,
+            );
             if let Ok(carried) = carried.await {
                 new.options.schema_binding = carried;
                 new.options.n_reopenings += 1;

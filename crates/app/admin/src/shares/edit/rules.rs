@@ -66,7 +66,8 @@ impl Edit<'_> {
     /// Adds the share's rule to the terms that a request gives in place of `old`.
     pub(super) fn with_rule(
         &self,
-        (old, new): (&Terms, Terms),
+        old: &Terms,
+        new: Terms,
         base: &OwnOptions,
         is_delta: bool,
     ) -> Result<Terms, AdminError> {
@@ -81,8 +82,10 @@ impl Edit<'_> {
     /// The terms of a table or source after a change of its own options, or of its source's, which are now `base`.
     pub(super) fn changed_terms(
         &mut self,
-        (name, old): (&str, &Terms),
-        (change, addressed): (&TableOptionsView, Addressed),
+        name: &str,
+        old: &Terms,
+        change: &TableOptionsView,
+        addressed: Addressed,
         base: &OwnOptions,
         is_delta: bool,
     ) -> Result<Terms, AdminError> {
@@ -90,7 +93,7 @@ impl Edit<'_> {
             Addressed::Itself => old.changed(change, base, is_delta),
             Addressed::Confirmed | Addressed::Implicitly => old.following(change, base, is_delta),
         };
-        let new = new.and_then(|new| self.with_rule((old, new), base, is_delta));
+        let new = new.and_then(|new| self.with_rule(old, new, base, is_delta));
         let new = new.map_err(|error| error.about(&format!("table '{name}'")))?;
         if !self.states_rule
             && new.options.inherited.is_some()
@@ -242,7 +245,7 @@ impl Edit<'_> {
                 continue;
             }
             let mut own = UpdateShare::default();
-            Box::pin(self.admin.discovery.replace(&after, (self.id, &table), &mut own)).await?;
+            Box::pin(self.admin.discovery.replace(&after, self.id, &table, &mut own)).await?;
             if !own.add_tables.is_empty() && !self.is_removed(&table.schema, &table.name) {
                 // The successor has the altered options already.
                 self.command

@@ -69,7 +69,8 @@ impl Edit<'_> {
         may_read_source(self.caller, &new).await?;
         source::bind(self.view, &mut new)?;
         let terms = self.with_rule(
-            (&Terms::default(), Terms::of_source(&new)),
+            &Terms::default(),
+            Terms::of_source(&new),
             &OwnOptions::default(),
             source::is_delta(&new),
         )?;
@@ -77,7 +78,8 @@ impl Edit<'_> {
         if source::is_delta(&new) {
             may_write(
                 self.caller,
-                (&new.bucket, &new.prefix),
+                &new.bucket,
+                &new.prefix,
                 &Terms::default().options,
                 &terms.options,
             )
@@ -95,15 +97,18 @@ impl Edit<'_> {
     pub(crate) async fn alter_source(
         &mut self,
         schema: &str,
-        (old, mut new): (&SchemaSource, SchemaSource),
+        old: &SchemaSource,
+        mut new: SchemaSource,
         change: &TableOptionsView,
     ) -> Result<(), AdminError> {
         let name = format!("{schema}.*");
         let was = Terms::of_source(old);
         let no_source = OwnOptions::default();
         let mut terms = self.changed_terms(
-            (&name, &was),
-            (change, Addressed::Itself),
+            &name,
+            &was,
+            change,
+            Addressed::Itself,
             &no_source,
             source::is_delta(&new),
         )?;
@@ -116,7 +121,8 @@ impl Edit<'_> {
             may_read_source(self.caller, &new).await?;
             may_write(
                 self.caller,
-                (&new.bucket, &new.prefix),
+                &new.bucket,
+                &new.prefix,
                 &Terms::of_source(old).options,
                 &terms.options,
             )

@@ -17,10 +17,8 @@ use prost::Message;
 type Sources = [(String, SchemaSource)];
 
 /// The source that a schema has among these, if that is the same namespace or prefix.
-fn find<'a>(
-    all: &'a Sources,
-    (schema, source): &(String, SchemaSource),
-) -> Option<&'a SchemaSource> {
+fn find<'a>(all: &'a Sources, entry: &(String, SchemaSource)) -> Option<&'a SchemaSource> {
+    let (schema, source) = entry;
     let is_same = |other: &SchemaSource| source_location(other) == source_location(source);
     all.iter().find(|(name, other)| name == schema && is_same(other)).map(|(_, source)| source)
 }
@@ -58,7 +56,7 @@ impl Edit<'_> {
         else {
             return Ok(None);
         };
-        Ok(Rows::of(self.view, self.id)?.waiting((schema, &source), name).next().cloned())
+        Ok(Rows::of(self.view, self.id)?.waiting(schema, &source, name).next().cloned())
     }
 
     /// Call it after all steps.
@@ -121,10 +119,8 @@ impl Edit<'_> {
     }
 
     /// A restricted source withholds the tables that were moved from it to another. This row does that once it is gone.
-    fn former_tables(
-        &self,
-        (schema, source): &(String, SchemaSource),
-    ) -> Result<WithheldTable, AdminError> {
+    fn former_tables(&self, entry: &(String, SchemaSource)) -> Result<WithheldTable, AdminError> {
+        let (schema, source) = entry;
         let all = if sources::is_delta(source) {
             TableSource::Delta {
                 bucket: source.bucket.clone(),
@@ -133,7 +129,7 @@ impl Edit<'_> {
         } else {
             TableSource::Uniform(lineage::named(&source.bucket, &source.namespace, "*"))
         };
-        let mut table = SharedTable::new(self.admin.new_uuid(), (schema, "*"), all);
+        let mut table = SharedTable::new(self.admin.new_uuid(), schema, "*", all);
         table.options.lineage = Some(lineage::extended(self.view, &table, source.former.clone())?);
         Ok(WithheldTable { table, is_removed: true })
     }
@@ -163,8 +159,9 @@ impl Edit<'_> {
         &mut self,
         rows: &mut Rows,
         old: Option<&SchemaSource>,
-        (schema, new): &(String, SchemaSource),
+        entry: &(String, SchemaSource),
     ) -> Result<(), AdminError> {
+        let (schema, new) = entry;
         rows.all.retain(|_, WithheldTable { table, is_removed }| {
             let is_own = !table.discovered || fold_name(&table.schema) == fold_name(schema);
             let Some(name) = recorded_name(new, &table.source).filter(|_| is_own) else {
@@ -179,7 +176,7 @@ impl Edit<'_> {
             |name: &str| is_excluded(new, name) && !old.is_some_and(|old| is_excluded(old, name));
         rows.write(&mut self.command);
         let mut bytes = self.command.encoded_len();
-        for row in rows.missing(self.view, (schema, new), is_new, || self.admin.new_uuid())? {
+        for row in rows.missing(self.view, schema, new, is_new, || self.admin.new_uuid())? {
             bytes += WithheldRow::from(row.clone()).encoded_len();
             if bytes > COMMAND_BYTES_MAX * 3 / 4 {
                 self.cautions.push(format!(

@@ -60,7 +60,11 @@ mod tests {
     use super::*;
 
     /// `columns` are written as `SOURCE` or `SOURCE:NAME`.
-    fn view((columns, filter): (&str, &str)) -> SharedView {
+    /// A view's columns and its filter.
+    type Definition = (&'static str, &'static str);
+
+    fn view(definition: Definition) -> SharedView {
+        let (columns, filter) = definition;
         let columns = columns.split(' ').map(|column| {
             let (source, name) = column.split_once(':').unwrap_or((column, column));
             ViewColumn { source: source.into(), name: name.into() }

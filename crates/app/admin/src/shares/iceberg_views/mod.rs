@@ -33,8 +33,9 @@ impl Definition {
     pub(super) async fn read(
         reader: &MetadataReader,
         control: &ControlView,
-        (warehouse, entry): &(WarehouseRow, EntryRow),
+        found: &(WarehouseRow, EntryRow),
     ) -> Result<Self, AdminError> {
+        let (warehouse, entry) = found;
         let metadata = reader.view(warehouse, entry).await.map_err(unreadable)?;
         let query =
             ViewQuery::parse(&metadata.metadata, &warehouse.name).map_err(AdminError::invalid)?;
@@ -101,7 +102,8 @@ impl Admin {
     /// The caller must be allowed to load the view; its access to the base table is not checked.
     pub(crate) async fn resolve_view(
         &self,
-        (caller, control): (&Caller, &ControlView),
+        caller: &Caller,
+        control: &ControlView,
         table: &mut TableSource,
         terms: &mut Terms,
     ) -> Result<(), AdminError> {

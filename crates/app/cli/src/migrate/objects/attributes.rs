@@ -159,7 +159,8 @@ pub(super) fn legal_hold(is_on: bool) -> (&'static str, Element) {
 pub(super) async fn update(
     s3: &S3,
     object: Object<'_>,
-    (name, document): (&str, Element),
+    name: &str,
+    document: Element,
 ) -> Result<(), ClientError> {
     let request = object.request(Method::PUT).query(name, "").header(BYPASS, "true")?;
     s3.send(&request.document(document.to_xml())?).await.map(drop)

@@ -82,8 +82,8 @@ async fn compare_key(
                 let newer = &history.source[at..];
                 Box::pin(copier.replace(path, &Vec::from_iter(newer), newer)).await?;
             } else {
-                for update in wanted.attributes.updates(&found.attributes) {
-                    attributes::update(&run.target.s3, object, update).await?;
+                for (name, document) in wanted.attributes.updates(&found.attributes) {
+                    attributes::update(&run.target.s3, object, name, document).await?;
                 }
                 run.report.totals.borrow_mut().updated_versions += 1;
             }

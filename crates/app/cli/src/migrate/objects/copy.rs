@@ -112,9 +112,8 @@ impl<'a> Copier<'a> {
         let delete = object.request(Method::DELETE).header(BYPASS, "true")?;
         match s3.send(&delete).await {
             Err(error) if status_of(&error) == Some(403) => {
-                attributes::update(s3, object, attributes::legal_hold(false))
-                    .await
-                    .map_err(|_| error)?;
+                let (name, document) = attributes::legal_hold(false);
+                attributes::update(s3, object, name, document).await.map_err(|_| error)?;
                 s3.send(&delete).await.map(drop)
             }
             result => result.map(drop),

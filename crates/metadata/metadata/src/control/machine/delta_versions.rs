@@ -19,14 +19,12 @@ use lakeport_proto::control::{DeltaVersionRow, DroppedTableRow, EntryFacts, Entr
 use prost::Message;
 use uuid::Uuid;
 
-/// A warehouse's id and name.
-pub(super) type Warehouse<'a> = (Uuid, &'a str);
-
 /// Numbers the versions of a new table. One that was dropped from this warehouse continues its numbers. Any other starts
 /// with the versions that it had before it was registered, or else with the one that it is now.
 pub(super) fn begin(
     change: &mut Change<'_>,
-    (warehouse, name): Warehouse<'_>,
+    warehouse: Uuid,
+    name: &str,
     table: &mut EntryRow,
     facts: &EntryFacts,
     mut history: Vec<DeltaVersionRow>,
@@ -123,7 +121,7 @@ pub(super) fn next(
     let n_kept = n_kept(change);
     for _ in 0..DELTA_VERSIONS_DROPPED_MAX {
         if table.delta_version - table.first_delta_version < n_kept
-            || is_oldest_promised(change, (warehouse, uuid), table)?
+            || is_oldest_promised(change, warehouse, uuid, table)?
         {
             break;
         }
@@ -135,7 +133,8 @@ pub(super) fn next(
 
 fn is_oldest_promised(
     change: &Change<'_>,
-    (warehouse, uuid): (Uuid, Uuid),
+    warehouse: Uuid,
+    uuid: Uuid,
     table: &EntryRow,
 ) -> Result<bool, Stop> {
     let oldest = table.first_delta_version;
@@ -146,16 +145,18 @@ fn is_oldest_promised(
     }
     let next_key = key::delta_version(warehouse, uuid, oldest + 1);
     let next: DeltaVersionRow = change.lookup("table version", &next_key)?.unwrap_or_default();
-    is_promised(change, uuid, (oldest, next.committed_ms.max(next.timestamp_ms)))
+    is_promised(change, uuid, oldest, next.committed_ms.max(next.timestamp_ms))
 }
 
 /// Deletes the versions of a table that is dropped, and keeps the last ones for its return.
 pub(super) fn end(
     change: &mut Change<'_>,
-    (warehouse, name): Warehouse<'_>,
+    warehouse: Uuid,
+    name: &str,
     uuid: Uuid,
     table: &EntryRow,
-    (purge_key, stays_published): (Bytes, bool),
+    purge_key: Bytes,
+    stays_published: bool,
 ) -> Result<(), Stop> {
     let is_kept = feature_level(change)? >= PROTECTION;
     let mut versions = Vec::new();

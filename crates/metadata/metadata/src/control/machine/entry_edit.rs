@@ -105,8 +105,14 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         };
         if row.kind() == EntryKind::EntryTable {
             retained_tables::take(self.change, self.warehouse_id, uuid)?;
-            let warehouse = (self.warehouse_id, self.warehouse.name.as_str());
-            delta_versions::begin(self.change, warehouse, &mut row, &facts, create.history)?;
+            delta_versions::begin(
+                self.change,
+                self.warehouse_id,
+                self.warehouse.name.as_str(),
+                &mut row,
+                &facts,
+                create.history,
+            )?;
         } else if !create.history.is_empty() {
             return Err(check::invalid("a view has no versions"));
         }
@@ -208,10 +214,16 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         entry_locations::release(self.change, self.warehouse_id, uuid, &row);
         self.change.delete(&self.uuid_key(uuid));
         if row.kind() == EntryKind::EntryTable {
-            let warehouse = (self.warehouse_id, self.warehouse.name.as_str());
             let purge_key = remove.undrop.as_ref().map(|terms| terms.purge_key.clone());
-            let terms = (purge_key.unwrap_or_default(), remove.stays_published);
-            delta_versions::end(self.change, warehouse, uuid, &row, terms)?;
+            delta_versions::end(
+                self.change,
+                self.warehouse_id,
+                &self.warehouse.name,
+                uuid,
+                &row,
+                purge_key.unwrap_or_default(),
+                remove.stays_published,
+            )?;
             if let Some(terms) = &remove.undrop {
                 retained_tables::retain(self.change, self.warehouse_id, &row, terms)?;
             }

@@ -112,7 +112,8 @@ pub(super) fn is_shared(change: &Change<'_>, entry: Uuid) -> Result<bool, Stop> 
 pub(super) fn is_promised(
     change: &Change<'_>,
     entry: Uuid,
-    (version, superseded_ms): (u64, u64),
+    version: u64,
+    superseded_ms: u64,
 ) -> Result<bool, Stop> {
     let links = key::uuid(key::SHARED_ENTRY, entry);
     let now_ms = change.now_ms();

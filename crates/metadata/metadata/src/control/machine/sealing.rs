@@ -80,20 +80,24 @@ fn check_start(
 
 fn replace(change: &mut Change<'_>, key_id: &str, secret: ResealedSecret) -> Result<(), Stop> {
     let sealed = Sealed { key_id: key_id.to_owned(), ciphertext: secret.ciphertext };
-    let new = (secret.revision, check::sealed("secret", Some(sealed))?);
+    let new = check::sealed("secret", Some(sealed))?;
     match secret.place {
         Some(Place::AccessKeyId(id)) => {
             change.revise(Area::Iam);
             let key = key::name(key::ACCESS_KEY, &id);
-            replace_in(change, &key, new, |row: &mut AccessKeyRow| (row.revision, &mut row.secret))
+            replace_in(change, &key, secret.revision, new, |row: &mut AccessKeyRow| {
+                (row.revision, &mut row.secret)
+            })
         }
         Some(Place::SigningKey(number)) => {
             let key = key::number64(key::SIGNING_KEY, number);
-            replace_in(change, &key, new, |row: &mut SigningKeyRow| (row.revision, &mut row.secret))
+            replace_in(change, &key, secret.revision, new, |row: &mut SigningKeyRow| {
+                (row.revision, &mut row.secret)
+            })
         }
         Some(Place::Name(name)) => {
             let key = key::name(key::SEALED_SECRET, &name);
-            replace_in(change, &key, new, |row: &mut SealedSecretRow| {
+            replace_in(change, &key, secret.revision, new, |row: &mut SealedSecretRow| {
                 (row.revision, &mut row.secret)
             })
         }
@@ -105,7 +109,8 @@ fn replace(change: &mut Change<'_>, key_id: &str, secret: ResealedSecret) -> Res
 fn replace_in<M: Message + Default>(
     change: &mut Change<'_>,
     key: &[u8],
-    (based_on, new): (u64, Sealed),
+    based_on: u64,
+    new: Sealed,
     fields: fn(&mut M) -> (u64, &mut Option<Sealed>),
 ) -> Result<(), Stop> {
     let Some(mut row) = change.lookup::<M>("sealed secret", key)? else {

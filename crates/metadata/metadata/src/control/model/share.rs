@@ -148,7 +148,7 @@ pub struct SharedTable {
 
 impl SharedTable {
     /// A table that is not in a share yet, without options or history.
-    pub fn new(id: Uuid, (schema, name): (&str, &str), source: TableSource) -> Self {
+    pub fn new(id: Uuid, schema: &str, name: &str, source: TableSource) -> Self {
         Self {
             id,
             schema: schema.to_owned(),

@@ -27,7 +27,7 @@ impl Rows for Previewed {
     }
 
     fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, direction: Direction) -> RowIter<'_> {
-        scan_changed(&*self.base, &self.changes, (from, to), direction)
+        scan_changed(&*self.base, &self.changes, from, to, direction)
     }
 }
 

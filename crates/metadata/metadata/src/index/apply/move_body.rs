@@ -77,7 +77,7 @@ fn move_version(
                 return Err(gone());
             }
             let set = versions::set_of(&parts)?;
-            move_part(tx, &set, (c.part_end, c.part_number), &c.former_write_id, write)?;
+            move_part(tx, &set, c.part_end, c.part_number, &c.former_write_id, write)?;
             Ok(None)
         }
         _ => Err(gone()),
@@ -92,14 +92,15 @@ pub(super) fn apply_shared(tx: &mut Tx<'_, '_>, c: MoveSharedPart) -> Step<Outco
         return Err(gone());
     }
     let write = c.write.unwrap_or_default();
-    move_part(tx, &set, (c.part_end, c.part_number), &c.former_write_id, write)?;
+    move_part(tx, &set, c.part_end, c.part_number, &c.former_write_id, write)?;
     Ok(Outcome::Done(Done {}))
 }
 
 fn move_part(
     tx: &mut Tx<'_, '_>,
     set: &keys::UploadId,
-    (end, number): (u64, u32),
+    end: u64,
+    number: u32,
     former: &[u8],
     write: Striped,
 ) -> Step<()> {

@@ -30,7 +30,7 @@ pub(super) fn commit(tx: &mut Tx<'_, '_>, c: CommitPart) -> Step<Outcome> {
         tx.check_fence(&write, striped)?;
         references::create(tx, striped)?;
     }
-    store(tx, (bucket.id, &c.key, &id), number, part, before)
+    store(tx, bucket.id, &c.key, &id, number, part, before)
 }
 
 pub(super) fn copy(tx: &mut Tx<'_, '_>, c: CopyPart) -> Step<Outcome> {
@@ -69,7 +69,7 @@ pub(super) fn copy(tx: &mut Tx<'_, '_>, c: CopyPart) -> Step<Outcome> {
     }
     let before: Option<Part> = tx.get(&keys::part(&id, number), WHAT)?;
     versions::hold(tx, &kind)?;
-    store(tx, (bucket.id, &c.key, &id), number, part, before)
+    store(tx, bucket.id, &c.key, &id, number, part, before)
 }
 
 pub(super) fn is_encrypted(upload: &Upload) -> bool {
@@ -79,7 +79,9 @@ pub(super) fn is_encrypted(upload: &Upload) -> bool {
 /// Writes a part whose bytes are held already, and lets go of the one it replaces.
 pub(super) fn store(
     tx: &mut Tx<'_, '_>,
-    (bucket_id, key, id): (u64, &str, &UploadId),
+    bucket_id: u64,
+    key: &str,
+    id: &UploadId,
     number: u16,
     mut part: Part,
     before: Option<Part>,

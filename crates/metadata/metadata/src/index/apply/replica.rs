@@ -105,7 +105,7 @@ pub(super) fn change(tx: &mut Tx<'_, '_>, c: ReplicateChange) -> Step<Outcome> {
             if let Some((slot, row)) =
                 rows::version_of_order(tx.rows(), bucket.id, &c.key, wanted.commit_order)?
             {
-                update(tx, &bucket, &c.key, (slot, row.full()?), wanted);
+                update(tx, &bucket, &c.key, slot, row.full()?, wanted);
             }
         }
         Some(Kind::Remove(order)) => {
@@ -161,7 +161,7 @@ pub(super) fn put(
         } else {
             versions::release_body(tx, object.body.take())?;
         }
-        update(tx, bucket, key, (slot, there), object);
+        update(tx, bucket, key, slot, there, object);
         return Ok(committed);
     }
     if object.is_null_version
@@ -210,7 +210,8 @@ fn update(
     tx: &mut Tx<'_, '_>,
     bucket: &Bucket,
     key: &str,
-    (slot, there): (VersionSlot, ObjectVersion),
+    slot: VersionSlot,
+    there: ObjectVersion,
     wanted: ObjectVersion,
 ) {
     let mut lock = wanted.lock;

@@ -74,5 +74,5 @@ fn commit_part(tx: &mut Tx<'_, '_>, hold_id: u64, c: CommitPart) -> Step<Outcome
     let held = reserved(tx, hold_id, held_by_part(&part))?;
     let before: Option<Part> = tx.get(&keys::part(&id, number), parts::WHAT)?;
     holds::hold(tx, &held)?;
-    parts::store(tx, (bucket.id, &c.key, &id), number, part, before)
+    parts::store(tx, bucket.id, &c.key, &id, number, part, before)
 }

@@ -130,7 +130,8 @@ impl Model {
         bucket: u64,
         key: &str,
         object: Option<(String, Bytes)>,
-        (id, order): (String, u64),
+        id: String,
+        order: u64,
     ) {
         let bucket = self.buckets.get_mut(&bucket).unwrap();
         let is_null = bucket.versioning != Versioning::Enabled;

@@ -145,7 +145,7 @@ impl Both {
         (write, striped)
     }
 
-    fn condition(&self, at: (u64, &str), condition: If) -> (Option<Precondition>, Condition) {
+    fn condition(&self, at: Object<'_>, condition: If) -> (Option<Precondition>, Condition) {
         let live = self.m.live_etag(at.0, at.1);
         match condition {
             If::Nothing => (None, Condition::None),
@@ -210,12 +210,8 @@ impl Both {
         }
     }
 
-    fn put_command(
-        &mut self,
-        (bucket, key): (u64, &str),
-        etag: &str,
-        body: body::Kind,
-    ) -> CommitVersion {
+    fn put_command(&mut self, at: Object<'_>, etag: &str, body: body::Kind) -> CommitVersion {
+        let (bucket, key) = at;
         CommitVersion {
             bucket_id: bucket,
             range_epoch: INITIAL_RANGE_EPOCH,
@@ -225,7 +221,7 @@ impl Both {
         }
     }
 
-    fn put(&mut self, at: (u64, &str), inline: bool, condition: If, retry: Option<u8>) {
+    fn put(&mut self, at: Object<'_>, inline: bool, condition: If, retry: Option<u8>) {
         let etag = self.etag();
         let (kind, bytes) = self.body(inline);
         let (precondition, wanted) = self.condition(at, condition);
@@ -256,11 +252,13 @@ impl Both {
         if let Some(known) = known {
             self.remembered.insert(known, committed.clone());
         }
-        let named = (committed.version_id, committed.commit_order);
-        self.m.change(|m| m.put(at.0, at.1, Some((etag, bytes)), named));
+        let id = committed.version_id;
+        let order = committed.commit_order;
+        self.m.change(|m| m.put(at.0, at.1, Some((etag, bytes)), id, order));
     }
 
-    fn delete(&mut self, (bucket, key): (u64, &str), condition: If) {
+    fn delete(&mut self, at: Object<'_>, condition: If) {
+        let (bucket, key) = at;
         let (precondition, wanted) = self.condition((bucket, key), condition);
         let command =
             DeleteObject { bucket_id: bucket, precondition, ..self.g.delete_command(key, "") };
@@ -277,7 +275,7 @@ impl Both {
         } else {
             assert!(deleted.delete_marker);
             let order = self.newest_order(bucket, key);
-            self.m.change(|m| m.put(bucket, key, None, (deleted.version_id, order)));
+            self.m.change(|m| m.put(bucket, key, None, deleted.version_id, order));
         }
     }
 
@@ -288,7 +286,8 @@ impl Both {
         newest.object.as_ref().unwrap().commit_order
     }
 
-    fn delete_version(&mut self, (bucket, key): (u64, &str), nth: usize) {
+    fn delete_version(&mut self, at: Object<'_>, nth: usize) {
+        let (bucket, key) = at;
         if let Some(version) = self.nth(bucket, key, nth) {
             self.remove(bucket, key, &version.id);
         }
@@ -303,7 +302,7 @@ impl Both {
         assert_eq!(deleted.delete_marker, removed.is_some_and(|v| v.object.is_none()));
     }
 
-    fn copy(&mut self, from: (u64, &str), nth: usize, to: (u64, &str), condition: If) {
+    fn copy(&mut self, from: Object<'_>, nth: usize, to: Object<'_>, condition: If) {
         let source = self.nth(from.0, from.1, nth);
         let (precondition, wanted) = self.condition(to, condition);
         let command = CopyVersion {
@@ -326,11 +325,13 @@ impl Both {
         }
         let Outcome::Committed(committed) = outcome else { panic!("{outcome:?}") };
         assert_eq!(committed.etag, etag);
-        let named = (committed.version_id, committed.commit_order);
-        self.m.change(|m| m.put(to.0, to.1, Some((etag, bytes)), named));
+        let id = committed.version_id;
+        let order = committed.commit_order;
+        self.m.change(|m| m.put(to.0, to.1, Some((etag, bytes)), id, order));
     }
 
-    fn tags(&mut self, (bucket, key): (u64, &str), nth: usize) {
+    fn tags(&mut self, at: Object<'_>, nth: usize) {
+        let (bucket, key) = at;
         let Some(version) = self.nth(bucket, key, nth) else {
             return;
         };
@@ -351,7 +352,8 @@ impl Both {
         }
     }
 
-    fn begin(&mut self, upload: u8, (bucket, key): (u64, &str)) {
+    fn begin(&mut self, upload: u8, at: Object<'_>) {
+        let (bucket, key) = at;
         if self.m.uploads.contains_key(&upload) {
             return;
         }
@@ -372,7 +374,8 @@ impl Both {
     }
 
     /// The first striped bytes of a version are written again.
-    fn move_body(&mut self, (bucket, key): (u64, &str), nth: usize) {
+    fn move_body(&mut self, at: Object<'_>, nth: usize) {
+        let (bucket, key) = at;
         let Some(version) = self.nth(bucket, key, nth) else {
             return;
         };
@@ -436,7 +439,7 @@ impl Both {
         }
     }
 
-    fn copy_part(&mut self, upload: u8, number: u32, from: (u64, &str)) {
+    fn copy_part(&mut self, upload: u8, number: u32, from: Object<'_>) {
         let Some(source) = self.nth(from.0, from.1, 0) else {
             return;
         };
@@ -507,12 +510,13 @@ impl Both {
         assert!(committed.etag.ends_with(&format!("-{}", named.len())));
         let bytes: Vec<model::Bytes> =
             named.iter().map(|part| found.parts[&part.number].1.clone()).collect();
-        let named = (committed.version_id.clone(), committed.commit_order);
+        let id = committed.version_id.clone();
+        let order = committed.commit_order;
         let object = Some((committed.etag.clone(), model::Bytes::Parts(upload)));
         self.m.change(|m| {
             m.uploads.remove(&upload);
             m.sets.insert(upload, bytes);
-            m.put(bucket, &key, object, named);
+            m.put(bucket, &key, object, id, order);
         });
         self.completed.insert(upload, (command, committed));
     }
@@ -566,7 +570,7 @@ impl Both {
     }
 
     /// A write from before the fence arrives late.
-    fn late_put(&mut self, at: (u64, &str)) {
+    fn late_put(&mut self, at: Object<'_>) {
         let striped = self.g.write_of_epoch(self.epoch - 1);
         if self.epoch == 1 {
             return;
@@ -577,8 +581,13 @@ impl Both {
     }
 }
 
-fn bucket_and_key((bucket, key): (usize, usize)) -> (u64, &'static str) {
-    (BUCKETS[bucket], KEYS[key])
+/// Indices into `BUCKETS` and `KEYS`.
+type Indices = (usize, usize);
+/// A bucket and a key.
+type Object<'a> = (u64, &'a str);
+
+fn bucket_and_key(at: Indices) -> Object<'static> {
+    (BUCKETS[at.0], KEYS[at.1])
 }
 
 /// Every fifth write is committed with a shard missing, and nobody heals it.

@@ -105,13 +105,13 @@ pub(super) fn micros(ms: u64) -> i64 {
     i64::try_from(ms.saturating_mul(1_000)).unwrap_or(i64::MAX)
 }
 
-fn iceberg_field((id, (name, column)): (i64, &(&str, Column))) -> Value {
+fn iceberg_field(id: i64, name: &str, column: &Column) -> Value {
     json!({ "id": id, "name": name, "type": column.types().0, "required": false })
 }
 
 pub(super) fn schema() -> Value {
     let columns = (1..).zip(COLUMNS.iter().chain(&LATER_COLUMNS));
-    json!({ "type": "struct", "fields": columns.map(iceberg_field).collect::<Vec<_>>() })
+    json!({ "type": "struct", "fields": columns.map(|(id, (name, column))| iceberg_field(id, name, column)).collect::<Vec<_>>() })
 }
 
 /// The commit that adds the later columns to a table with this metadata; `None` unless one was never in it. A column
@@ -125,7 +125,10 @@ pub(super) fn upgrade(metadata: &Value) -> Option<Value> {
         .iter()
         .filter(|(name, _)| !names.iter().any(|known| known.as_str() == Some(*name)));
     let last_id = metadata["last-column-id"].as_i64()?;
-    let added: Vec<Value> = (last_id + 1..).zip(missing).map(iceberg_field).collect();
+    let added: Vec<Value> = (last_id + 1..)
+        .zip(missing)
+        .map(|(id, (name, column))| iceberg_field(id, name, column))
+        .collect();
     if added.is_empty() {
         return None;
     }

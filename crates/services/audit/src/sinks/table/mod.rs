@@ -28,6 +28,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+/// The table's UUID and the journal's cursor, for which a batch was prepared.
+type Basis = (Option<Uuid>, Cursor);
+
 /// JSON of one commit: about 40,000 records.
 const BATCH_BYTES: usize = 24 << 20;
 /// Old rows are looked for eight times within the retention, and at least this often.
@@ -43,7 +46,7 @@ pub(super) struct TableSink {
 /// A batch whose files are stored and not committed yet.
 struct Prepared {
     /// The table and the cursor that they continue.
-    basis: (Option<Uuid>, Cursor),
+    basis: Basis,
     snapshot: StagedSnapshot,
     /// Without its lines.
     batch: Batch,
@@ -135,7 +138,7 @@ impl TableSink {
         &self,
         audit: &Audit,
         metadata: &TableMetadata,
-        basis: (Option<Uuid>, Cursor),
+        basis: Basis,
         io: &FileIo,
     ) -> Result<Prepared, String> {
         let batch = audit.0.journal.read_after(basis.1, BATCH_BYTES).await;

@@ -17,7 +17,8 @@ use lakeport_proto::control::{
 /// Adds the statements that a policy or a group has in the backup, and has had later.
 fn add_statements(
     found: &mut Statements,
-    (view, all): (&ControlView, &[Subject]),
+    view: &ControlView,
+    all: &[Subject],
     object: &Object,
     name: &str,
 ) -> Step {
@@ -33,7 +34,7 @@ fn add_statements(
     }
     let stored = view.group(name)?.map(|group| group.policies).unwrap_or_default();
     let mut policies = later.flat_map(|state| &state.policies).chain(&stored);
-    policies.try_for_each(|policy| add_statements(found, (view, all), &Object::Policy, policy))
+    policies.try_for_each(|policy| add_statements(found, view, all, &Object::Policy, policy))
 }
 
 /// What is left of a policy once a later version applies too; `None` if that takes nothing away.
@@ -58,7 +59,7 @@ impl Work<'_> {
             (Object::Group, groups, &last.groups),
         ] {
             for name in [except(last, held), except(held, last)].concat() {
-                add_statements(&mut differing, (&view, all), &object, &name)?;
+                add_statements(&mut differing, &view, all, &object, &name)?;
                 done.extend(held.contains(&name).then(|| format!("{object} {name} removed")));
                 held.retain(|other| *other != name);
             }

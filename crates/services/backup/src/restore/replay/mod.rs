@@ -132,7 +132,8 @@ impl Replay {
     pub fn run(
         mut self,
         control: &mut OfflineControl,
-        (revision, newest): (u64, NewestAccess),
+        revision: u64,
+        newest: NewestAccess,
         locks: LockReplay,
     ) -> Result<Replayed, Error> {
         self.gaps.extend(newest.gaps);

@@ -48,7 +48,8 @@ impl Differences<'_> {
     fn add(
         &mut self,
         object: Object,
-        (id, name): (Option<Uuid>, &str),
+        id: Option<Uuid>,
+        name: &str,
         after: Option<Access>,
     ) -> &mut Entry {
         let change = AccessChange {
@@ -74,7 +75,8 @@ impl Differences<'_> {
             let last = newest.share_by_id(share.id)?;
             self.add(
                 Object::Share,
-                (Some(share.id), &share.name),
+                Some(share.id),
+                &share.name,
                 last.map(|last| last.restrictions().into()),
             );
             for volume in backup.volumes(share.id, None, usize::MAX)? {
@@ -84,7 +86,8 @@ impl Differences<'_> {
                 }) {
                     self.add(
                         Object::Volume,
-                        (None, &format!("{}.{}", volume.schema, volume.name)),
+                        None,
+                        &format!("{}.{}", volume.schema, volume.name),
                         None,
                     )
                     .share = Some(share.id.to_string());
@@ -95,7 +98,7 @@ impl Differences<'_> {
                     backup.recipient(id)?.and_then(|one| one.name),
                     newest.is_granted(id, share.id)?,
                 ) {
-                    self.add(Object::Grant, (None, &share.name), None).recipient = Some(name);
+                    self.add(Object::Grant, None, &share.name, None).recipient = Some(name);
                 }
             }
         }
@@ -104,14 +107,14 @@ impl Differences<'_> {
             if let (Some(name), None) =
                 (backup.recipient(id)?.and_then(|one| one.name), newest.recipient(id)?)
             {
-                self.add(Object::Recipient, (Some(id), &name), None);
+                self.add(Object::Recipient, Some(id), &name, None);
             }
             for token in backup.tokens_of_recipient(id)? {
                 let last = newest.token(token.id)?.map(|last| last.expires);
                 if last != Some(token.expires) {
                     let last = last
                         .map(|end| Access { expires_at: end.map(print_time), ..Access::default() });
-                    self.add(Object::Token, (Some(token.id), &token.id.to_string()), last);
+                    self.add(Object::Token, Some(token.id), &token.id.to_string(), last);
                 }
             }
         }
@@ -123,7 +126,7 @@ impl Differences<'_> {
         let newest = self.newest;
         for user in backup.users(None, usize::MAX)? {
             if newest.user(&user.name)?.is_none_or(|last| last.created != user.created) {
-                self.add(Object::User, (None, &user.name), None);
+                self.add(Object::User, None, &user.name, None);
             }
         }
         for (kind, object) in [
@@ -132,7 +135,7 @@ impl Differences<'_> {
         ] {
             for (key, _) in backup.raw_rows(&[kind])? {
                 if newest.raw_row(&key)?.is_none() && is_compared(&backup, newest, &key)? {
-                    self.add(object.clone(), (None, &String::from_utf8_lossy(&key[1..])), None);
+                    self.add(object.clone(), None, &String::from_utf8_lossy(&key[1..]), None);
                 }
             }
         }
@@ -141,7 +144,7 @@ impl Differences<'_> {
         if old.map(|row| row.revision) != last.as_ref().map(|row| row.revision) {
             let last = last
                 .map(|row| Access { document: digest_of(&row.sealed_secret), ..Access::default() });
-            self.add(Object::IdentityProvider, (None, &ldap_name("")), last);
+            self.add(Object::IdentityProvider, None, &ldap_name(""), last);
         }
         // Blocks and denials also hold for the directory's users and groups that the backup does not know.
         let users = newest
@@ -160,13 +163,15 @@ impl Differences<'_> {
                     let policy = newest.policy(name)?.map(|policy| policy.document);
                     self.add(
                         Object::Policy,
-                        (None, name),
+                        None,
+                        name,
                         Some(Access { policy, ..Access::default() }),
                     );
                 }
                 self.add(
                     object,
-                    (None, &name),
+                    None,
+                    &name,
                     Some(Access { enabled: Some(enabled), policies, ..Access::default() }),
                 );
             }

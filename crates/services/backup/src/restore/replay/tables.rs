@@ -43,7 +43,8 @@ impl<'a> Last<'a> {
     /// Says what it has changed. The error is the reason for removing the table instead.
     fn impose(
         &self,
-        history: (&mut bool, &mut u64),
+        history: &mut bool,
+        start_version: &mut u64,
         options: &mut TableOptions,
     ) -> Result<Vec<String>, &'static str> {
         let own = Restrictions::of(options).filters;
@@ -82,7 +83,7 @@ impl<'a> Last<'a> {
             };
             done.push("columns, masks and filters restricted as they were later".to_owned());
         }
-        done.extend(narrow(history, options, &self.restrictions));
+        done.extend(narrow(history, start_version, options, &self.restrictions));
         Ok(done)
     }
 
@@ -97,7 +98,8 @@ impl<'a> Last<'a> {
 
 /// Turns off what the last state has off, and says what that was.
 fn narrow(
-    (history, start_version): (&mut bool, &mut u64),
+    history: &mut bool,
+    start_version: &mut u64,
     options: &mut TableOptions,
     last: &Restrictions<'_>,
 ) -> Vec<String> {
@@ -240,7 +242,7 @@ impl Work<'_> {
         let view = self.view()?;
         let mut table = old.clone();
         let done =
-            match last.impose((&mut table.history, &mut table.start_version), &mut table.options) {
+            match last.impose(&mut table.history, &mut table.start_version, &mut table.options) {
                 Ok(done) => done.join(", "),
                 Err(why) => return self.withhold(share, old, why),
             };
@@ -288,12 +290,13 @@ impl Work<'_> {
     fn restrict_source(
         &mut self,
         share: &Share,
-        (schema, mut source): (&str, SchemaSource),
+        schema: &str,
+        mut source: SchemaSource,
         last: Option<&Last<'_>>,
     ) -> Step {
         let mut options = source.options.take().unwrap_or_default();
         let imposed = last.ok_or("removed").and_then(|last| {
-            let mut done = last.impose((&mut source.history, &mut 0), &mut options)?;
+            let mut done = last.impose(&mut source.history, &mut 0, &mut options)?;
             let excluded = except(last.restrictions.exclude, &source.exclude);
             options.own.take_if(|_| !done.is_empty());
             done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
@@ -351,7 +354,7 @@ impl Work<'_> {
             .zip(newest)
             .is_some_and(|(last, newest)| last.covers(&Restrictions::of_source(&newest)));
         match view.schema(share.id, schema)?.and_then(|schema| schema.source).filter(|_| !is_done) {
-            Some(source) => self.restrict_source(&share, (schema, source), last.as_ref()),
+            Some(source) => self.restrict_source(&share, schema, source, last.as_ref()),
             None => Ok(()),
         }
     }
@@ -432,7 +435,7 @@ impl Work<'_> {
                 .unwrap_or_default();
             self.withhold(
                 &share,
-                &SharedTable::new(id, (schema, name), source),
+                &SharedTable::new(id, schema, name, source),
                 "excluded, because it was removed or restricted",
             )?;
         }
@@ -464,7 +467,7 @@ impl Work<'_> {
                     options: last.options.as_ref(),
                     is_closed: false,
                 });
-                self.restrict_source(&share, (&schema, source), last.as_ref())?;
+                self.restrict_source(&share, &schema, source, last.as_ref())?;
             }
             self.follow_tables(&share, newest)?;
         }

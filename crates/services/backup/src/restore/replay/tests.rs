@@ -170,7 +170,7 @@ fn restore(feature_level: u32, records: Vec<AuditRecord>) -> (ControlView, Vec<b
     let locks = replay.locks();
     let revision = control.view().unwrap().revision();
     let listed =
-        replay.run(&mut control, (revision, Default::default()), locks).unwrap().restrictions;
+        replay.run(&mut control, revision, Default::default(), locks).unwrap().restrictions;
     let repeated = listed.iter().map(|one| one.repeatable).collect();
     (control.view().unwrap(), repeated)
 }

@@ -97,7 +97,7 @@ impl Tables<'_> {
         let mut live = self.live_log(&table).await?;
         let version = past.keys().filter_map(|name| version_of(name)).max().unwrap_or(0);
         let state = self.replay(root, &past, &table).await?;
-        let (step, rollback) = self.plan(&table, (&past, &live), state.as_ref()).await?;
+        let (step, rollback) = self.plan(&table, &past, &live, state.as_ref()).await?;
         if !self.may(name, step)? {
             return Ok(None);
         }
@@ -125,14 +125,14 @@ impl Tables<'_> {
             }
             self.renumber_shares(restored).await?;
             if let Some(state) = state.as_ref().filter(|_| !run.spec.dry_run) {
-                self.rewind_bindings(restored, (&state.snapshot.metadata.id, version)).await?;
+                self.rewind_bindings(restored, &state.snapshot.metadata.id, version).await?;
             }
             if run.spec.dry_run {
                 let n_missing = past.keys().filter(|name| !live.contains_key(*name)).count();
                 run.report(|report| report.restored += n_missing as u64);
                 run.did(format!("{}/{}", table.bucket, table.key(LOG)), "restore");
             } else {
-                self.write_log((root, &table), &past, &live).await?;
+                self.write_log(root, &table, &past, &live).await?;
             }
         }
         self.resume_shares(restored, step).await?;
@@ -164,7 +164,8 @@ impl Tables<'_> {
     async fn plan(
         &self,
         table: &TableRef,
-        (past, live): (&Log, &Log),
+        past: &Log,
+        live: &Log,
         then: Option<&DeltaState>,
     ) -> Result<(Step, Option<Rollback>), Failure> {
         let spec = &self.run.spec;
@@ -327,7 +328,8 @@ impl Tables<'_> {
 
     async fn write_log(
         &self,
-        (root, table): (&str, &TableRef),
+        root: &str,
+        table: &TableRef,
         past: &Log,
         live: &Log,
     ) -> Result<(), Failure> {

@@ -257,10 +257,12 @@ impl Tables<'_> {
     pub(super) async fn rewind_bindings(
         &self,
         restored: Restored<'_>,
-        to: (&str, u64),
+        table: &str,
+        version: u64,
     ) -> Result<()> {
-        let rewind =
-            |binding: &mut String| rewind_binding(binding, to, self.run.started_ms).is_some();
+        let rewind = |binding: &mut String| {
+            rewind_binding(binding, table, version, self.run.started_ms).is_some()
+        };
         let tables = self.shares.tables_of(restored);
         let sources = self.shares.sources_of(restored);
         let tables =
@@ -319,7 +321,7 @@ impl Tables<'_> {
             return Ok(());
         };
         for Shared { share, item: table, .. } in self.shares.tables_of(restored) {
-            self.resume(share, (&table.schema, &table.name), false, Some(version)).await?;
+            self.resume(share, &table.schema, &table.name, false, Some(version)).await?;
             let consequence = match &table.publishing {
                 _ if table
                     .published
@@ -344,7 +346,7 @@ impl Tables<'_> {
         let view = self.run.node.view().await?;
         for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
             if view.table(share.id, schema, name)?.is_none() {
-                self.resume(share, (schema, name), false, Some(version)).await?;
+                self.resume(share, schema, name, false, Some(version)).await?;
             }
         }
         Ok(())
@@ -358,7 +360,7 @@ impl Tables<'_> {
                     Restored::Delta { version, .. } => Some(version),
                     Restored::Iceberg { .. } => None,
                 };
-                self.resume(share, (&table.schema, &table.name), true, last).await?;
+                self.resume(share, &table.schema, &table.name, true, last).await?;
             }
             if *is_detached || step != Step::Nothing || self.run.spec.table.is_some() {
                 if share.updated.0 > self.run.at_ms {
@@ -392,7 +394,7 @@ impl Tables<'_> {
         let area = self.area;
         for Shared { share, item: (schema, _), is_detached, .. } in &self.shares.sources {
             if *is_detached && area.is_new {
-                self.resume(share, (schema, ""), true, None).await?;
+                self.resume(share, schema, "", true, None).await?;
                 run.note(format!(
                     "Share '{}' discovers restored tables in '{schema}.*' under its current rules.",
                     share.name
@@ -418,7 +420,7 @@ impl Tables<'_> {
                 continue;
             }
             if *is_detached {
-                self.resume(share, (&volume.schema, &volume.name), true, None).await?;
+                self.resume(share, &volume.schema, &volume.name, true, None).await?;
             }
             run.note(format!(
                 "Share '{}' serves the restored files in its volume '{name}'.",
@@ -431,7 +433,8 @@ impl Tables<'_> {
     async fn resume(
         &self,
         share: &Share,
-        (schema, name): (&str, &str),
+        schema: &str,
+        name: &str,
         attaches: bool,
         last_version: Option<u64>,
     ) -> Result<()> {
@@ -467,7 +470,7 @@ impl Tables<'_> {
 
 /// Nodes check the commits after a binding's version, and remember the result by its text
 /// (`docs/internals/formats/rewrite-cache.md`). `None` if it is not a binding of this table.
-fn rewind_binding(binding: &mut String, (table, version): (&str, u64), now_ms: u64) -> Option<()> {
+fn rewind_binding(binding: &mut String, table: &str, version: u64, now_ms: u64) -> Option<()> {
     let mut fields = serde_json::from_str::<serde_json::Value>(binding)
         .ok()
         .filter(|all| all["table"] == table)?;

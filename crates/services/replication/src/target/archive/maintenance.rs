@@ -67,7 +67,7 @@ impl Archive {
             let allowed = state.ended.map_or(Duration::ZERO, |at| now - at).min(STEP_MAX);
             let step = async {
                 self.begin_change().await?;
-                let expired = self.expire(&mut state, (window_ms, through_ms), allowed).await;
+                let expired = self.expire(&mut state, window_ms, through_ms, allowed).await;
                 expired.and(self.convert(&mut state, allowed).await)
             };
             let error = step.boxed().await.err();
@@ -90,7 +90,8 @@ impl Archive {
     async fn expire(
         &self,
         state: &mut Maintenance,
-        (window_ms, through_ms): (u64, u64),
+        window_ms: u64,
+        through_ms: u64,
         allowed: Duration,
     ) -> Result<()> {
         let _alone = self.releasing.lock().await;
@@ -171,7 +172,7 @@ impl Archive {
             let is_within = after.starts_with(folder);
             if chunks.is_empty() && (is_within || after < folder) {
                 let after = if is_within { after } else { "" };
-                chunks = self.list_sizes((folder, ""), after, super::PAGE).await?;
+                chunks = self.list_sizes(folder, "", after, super::PAGE).await?;
             }
         }
         let most = (ITEMS_AT_ONCE * CHUNK_BYTES / 2) as u64;

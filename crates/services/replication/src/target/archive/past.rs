@@ -35,7 +35,7 @@ fn existed(item: &Item, at_ms: u64) -> bool {
 }
 
 /// What is left of a span, which includes its end, without gaps, which don't.
-fn without((mut from, to): (u64, u64), mut gaps: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+fn without(mut from: u64, to: u64, mut gaps: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     gaps.sort_unstable();
     let mut spans = Vec::new();
     for (start, end) in gaps {
@@ -120,9 +120,9 @@ impl Source for Archive {
         let bucket = all.swap_remove(at).bucket;
         let checkpoint = self.checkpoint().await?;
         let window = self.window().await?;
-        let whole =
-            (window.complete_from_ms.max(lives[at].0), checkpoint.as_of_ms.min(lives[at].1));
-        let spans = without(whole, checkpoint.gaps_of(&BucketRef::from(&bucket)));
+        let first_ms = window.complete_from_ms.max(lives[at].0);
+        let last_ms = checkpoint.as_of_ms.min(lives[at].1);
+        let spans = without(first_ms, last_ms, checkpoint.gaps_of(&BucketRef::from(&bucket)));
         if at_ms == LATEST || spans.iter().any(|(from, to)| (*from..=*to).contains(&at_ms)) {
             return Ok(bucket);
         }
@@ -210,8 +210,8 @@ mod tests {
 
     #[test]
     fn no_time_in_a_gap_is_restorable() {
-        assert_eq!(without((5, 20), vec![(12, 14), (0, 7), (10, 13)]), [(7, 9), (14, 20)]);
-        assert_eq!(without((5, 20), vec![(8, u64::MAX), (30, 40)]), [(5, 7)]);
-        assert!(without((u64::MAX, 20), Vec::new()).is_empty());
+        assert_eq!(without(5, 20, vec![(12, 14), (0, 7), (10, 13)]), [(7, 9), (14, 20)]);
+        assert_eq!(without(5, 20, vec![(8, u64::MAX), (30, 40)]), [(5, 7)]);
+        assert!(without(u64::MAX, 20, Vec::new()).is_empty());
     }
 }

@@ -148,7 +148,8 @@ impl Archive {
     /// Names and sizes in a folder, at any depth, for as long as the names have a prefix.
     pub(super) async fn list_sizes(
         &self,
-        (folder, prefix): (&str, &str),
+        folder: &str,
+        prefix: &str,
         after: &str,
         max: usize,
     ) -> Result<Vec<(String, u64)>> {
@@ -176,12 +177,12 @@ impl Archive {
     /// Names and sizes that continue a prefix, which may end within a name.
     pub(super) async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, u64)>> {
         let folder = prefix.rsplit_once('/').map_or("", |(folder, _)| folder);
-        self.list_sizes((folder, prefix), prefix, usize::MAX).await
+        self.list_sizes(folder, prefix, prefix, usize::MAX).await
     }
 
     /// Names in a folder, at any depth.
     pub(crate) async fn list(&self, folder: &str, after: &str, max: usize) -> Result<Vec<String>> {
-        let found = self.list_sizes((folder, ""), after, max).await?;
+        let found = self.list_sizes(folder, "", after, max).await?;
         Ok(found.into_iter().map(|(name, _)| name).collect())
     }
 

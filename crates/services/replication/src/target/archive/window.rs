@@ -274,7 +274,7 @@ impl Archive {
             } else {
                 ""
             };
-            let names = self.list_sizes((&folder, &prefix), after, PAGE).await?;
+            let names = self.list_sizes(&folder, &prefix, after, PAGE).await?;
             let work = names.iter().map(|(name, _)| self.erase_one(name, row).boxed()).collect();
             run_all(ITEMS_AT_ONCE, work).await?;
             if let Some((last, _)) = names.get(PAGE - 1) {

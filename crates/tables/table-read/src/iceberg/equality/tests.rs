@@ -82,7 +82,7 @@ fn files_that_do_not_name_their_columns() {
     let size = folder.write("deletes", deletes);
     let uri = "s3://lake/t/deletes";
     let all = told(Some(&mapping), None);
-    let keys = Keys::open(&folder.files, (uri, size), &compared, &columns, &all, &[]);
+    let keys = Keys::open(&folder.files, uri, size, &compared, &columns, &all, &[]);
     let mut keys = keys.unwrap();
     let mut deleted = DeletedKeys::empty(Arc::default());
     while let Some(rows) = keys.next().unwrap() {

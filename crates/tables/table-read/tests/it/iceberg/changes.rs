@@ -39,7 +39,8 @@ async fn changes(
     let states = versions.map(state).collect();
     let commits = reader.iceberg_commits_for(
         story.last(),
-        (before, Default::default()),
+        before,
+        Default::default(),
         states,
         ChangesOf::Rows,
         Uuid::nil(),

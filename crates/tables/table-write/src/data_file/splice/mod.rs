@@ -78,7 +78,8 @@ pub struct Splice {
 impl Splice {
     /// A file with the names, field ids and logical types of `target`. `None` if its columns must be encoded again.
     pub(crate) fn of(
-        (source, footer_start): (&ParquetMetaData, u64),
+        source: &ParquetMetaData,
+        footer_start: u64,
         target: &SchemaDescriptor,
         columns: &[ColumnSource],
         additions: Additions<'_>,
@@ -96,7 +97,7 @@ impl Splice {
         file.push(Part::Generated(Bytes::from_static(MAGIC)))?;
         let mut indexes = Vec::new();
         let groups = (0..source.num_row_groups())
-            .map(|at| file.add_group((source, at), additions, (&schema, &leaves), &mut indexes));
+            .map(|at| file.add_group(source, at, additions, &schema, &leaves, &mut indexes));
         let mut groups = groups.collect::<Option<Vec<_>>>()?;
         // Some readers fail if only some chunks have an offset index.
         if let Some(indexes) =
@@ -139,11 +140,14 @@ impl Splice {
 
     fn add_group(
         &mut self,
-        (source, at): (&ParquetMetaData, usize),
-        (offsets, patch): Additions<'_>,
-        (schema, leaves): (&SchemaDescPtr, &[Leaf<'_>]),
+        source: &ParquetMetaData,
+        at: usize,
+        additions: Additions<'_>,
+        schema: &SchemaDescPtr,
+        leaves: &[Leaf<'_>],
         indexes: &mut Vec<Option<ChunkIndex>>,
     ) -> Option<RowGroupMetaData> {
+        let (offsets, patch) = additions;
         let group = source.row_group(at);
         let start = self.size.cast_signed();
         let mut chunks = Vec::new();
@@ -155,7 +159,7 @@ impl Splice {
                 (Leaf::Stored(leaf), _) => {
                     let pages =
                         offsets.pages(group.columns().get(*leaf).filter(|chunk| is_common(chunk))?);
-                    moved((source, 0), (at, *leaf), pages, column, offset)?
+                    moved(source, 0, at, *leaf, pages, column, offset)?
                 }
                 (Leaf::Patch, Some(patch)) => {
                     let leaf = patched.next()?;
@@ -163,7 +167,7 @@ impl Splice {
                         .page_index()
                         .and_then(|all| all.offset_index(at, leaf))
                         .map(|index| index.page_locations().clone());
-                    moved((patch, PATCH_START), (at, leaf), pages, column, offset)?
+                    moved(patch, PATCH_START, at, leaf, pages, column, offset)?
                 }
                 (Leaf::Patch, None) => constant::chunk(&null, group.num_rows(), column, offset)?,
                 (Leaf::Constant(value), _) => {
@@ -239,8 +243,10 @@ fn is_common(chunk: &ColumnChunkMetaData) -> bool {
 
 /// Describes a chunk at another offset. The ranges of its file are counted from `base`.
 fn moved(
-    (file, base): (&ParquetMetaData, u64),
-    (group, leaf): (usize, usize),
+    file: &ParquetMetaData,
+    base: u64,
+    group: usize,
+    leaf: usize,
     pages: Option<Vec<PageLocation>>,
     column: &ColumnDescPtr,
     offset: i64,

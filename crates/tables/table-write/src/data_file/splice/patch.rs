@@ -46,7 +46,8 @@ impl<'a, W: Write + Send> PatchWriter<'a, W> {
     pub fn new(
         source: &'a ParquetMetaData,
         mut spec: WriteSpec,
-        (schema, descriptor): (&SchemaRef, &SchemaDescriptor),
+        schema: &SchemaRef,
+        descriptor: &SchemaDescriptor,
         sink: W,
     ) -> Result<Self, WriteError> {
         spec.parquet = spec

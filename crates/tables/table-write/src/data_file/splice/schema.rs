@@ -38,7 +38,7 @@ pub(super) fn splice<'a>(
     columns: &'a [ColumnSource],
 ) -> Option<(SchemaDescPtr, Vec<Leaf<'a>>)> {
     let mut leaves = Vec::new();
-    let fields = fields((stored, 0), target, columns, &mut leaves)?;
+    let fields = fields(stored, 0, target, columns, &mut leaves)?;
     let root = Type::group_type_builder(target.name()).with_fields(fields).build().ok()?;
     Some((Arc::new(SchemaDescriptor::new(Arc::new(root))), leaves))
 }
@@ -64,7 +64,8 @@ fn id(kind: &Type) -> Option<i32> {
 
 /// The fields of a group. A stored type comes with the position of its first leaf.
 fn fields<'a>(
-    (stored, mut next_leaf): (&Type, usize),
+    stored: &Type,
+    mut next_leaf: usize,
     target: &Type,
     sources: &'a [ColumnSource],
     leaves: &mut Vec<Leaf<'a>>,
@@ -80,7 +81,10 @@ fn fields<'a>(
     }
     for (wanted, source) in target.get_fields().iter().zip(sources) {
         all.push(match source {
-            ColumnSource::Stored(at, inner) => field(*siblings.get(*at)?, wanted, inner, leaves)?,
+            ColumnSource::Stored(at, inner) => {
+                let (sibling, leaf) = *siblings.get(*at)?;
+                field(sibling, leaf, wanted, inner, leaves)?
+            }
             ColumnSource::Constant(value) if target.is_schema() => {
                 leaves.extend((0..n_leaves(wanted)?).map(|_| Leaf::Constant(value)));
                 Arc::clone(wanted)
@@ -96,7 +100,8 @@ fn fields<'a>(
 }
 
 fn field<'a>(
-    (stored, first_leaf): (&Type, usize),
+    stored: &Type,
+    first_leaf: usize,
     target: &Type,
     sources: &'a [ColumnSource],
     leaves: &mut Vec<Leaf<'a>>,
@@ -113,12 +118,12 @@ fn field<'a>(
     }
     let inner = match [stored, target].map(|kind| kind.get_basic_info().converted_type()) {
         [ConvertedType::NONE, ConvertedType::NONE] => {
-            fields((stored, first_leaf), target, sources, leaves)?
+            fields(stored, first_leaf, target, sources, leaves)?
         }
         [ConvertedType::LIST, ConvertedType::LIST] | [ConvertedType::MAP, ConvertedType::MAP] => {
             let stored = entries(stored, sources.len())?;
             let target = entries(target, sources.len())?;
-            let inner = fields((stored, first_leaf), target, sources, leaves)?;
+            let inner = fields(stored, first_leaf, target, sources, leaves)?;
             vec![group(target, Repetition::REPEATED, inner)?]
         }
         _ => return None,

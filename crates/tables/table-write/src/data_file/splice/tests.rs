@@ -42,14 +42,15 @@ fn stored(rows: &RecordBatch, group_rows: usize) -> (Vec<u8>, ParquetMetaData) {
 
 /// Checks that the spliced file has these rows, and returns its bytes.
 fn check(
-    (bytes, footer): &(Vec<u8>, ParquetMetaData),
+    file: &(Vec<u8>, ParquetMetaData),
     columns: &[ColumnSource],
     expected: &RecordBatch,
 ) -> Bytes {
+    let (bytes, footer) = file;
     let target = ArrowSchemaConverter::new().convert(&expected.schema()).unwrap();
     let offsets = OffsetIndexes::read(&Bytes::from(bytes.clone()), footer).unwrap();
     let splice =
-        Splice::of((footer, bytes.len() as u64), &target, columns, (&offsets, None)).unwrap();
+        Splice::of(footer, bytes.len() as u64, &target, columns, (&offsets, None)).unwrap();
     let at = |offset: u64| usize::try_from(offset).unwrap();
     let parts = splice.parts.iter().map(|part| match part {
         Part::Generated(own) => &own[..],

@@ -93,10 +93,11 @@ impl Scan {
     fn pages(
         &self,
         parquet: &ParquetFile,
-        (leaf, converter): &(usize, StatisticsConverter<'_>),
+        column: &(usize, StatisticsConverter<'_>),
         at: usize,
         rows: &Range<usize>,
     ) -> Option<(Vec<Range<usize>>, Bounds)> {
+        let (leaf, converter) = column;
         let group = self.metadata.metadata().row_group(at);
         let chunk = group.column(*leaf);
         let read = |range: Range<u64>| {

@@ -42,8 +42,8 @@ impl Table<'_> {
         let mut metadata = base.metadata.clone();
         let new = &preparation.descriptions;
         let mut schema: Value = serde_json::from_str(&metadata.schema_string).unwrap_or_default();
-        let old = (&mut schema, metadata.description.as_deref());
-        new.apply(old, ("/metadata", "comment"), &mut preparation.effects)?;
+        let old = metadata.description.as_deref();
+        new.apply(&mut schema, old, "/metadata", "comment", &mut preparation.effects)?;
         if !new.columns.is_empty() {
             metadata.schema_string = schema.to_string();
         }
@@ -129,7 +129,10 @@ impl Table<'_> {
             let mut source = SourceEncryption::default();
             let listed = snapshot.scan_files(&Cancel::default(), |batch| {
                 for row in batch.rows() {
-                    all.push((OldFile::of(&row), row.partition_values().map(owned).collect()));
+                    all.push((
+                        OldFile::of(&row),
+                        row.partition_values().map(|(name, value)| owned(name, value)).collect(),
+                    ));
                 }
                 let what = "it has too many files for one overwrite; compact it first".to_owned();
                 (all.len() <= crate::OVERWRITE_FILES_MAX)

@@ -39,8 +39,8 @@ impl Table<'_> {
         let table = parse(&metadata.0)?;
         let new = &preparation.descriptions;
         let mut schema = metadata.schema().clone();
-        let old = (&mut schema, table.properties().get(COMMENT).map(String::as_str));
-        new.apply(old, ("", "doc"), &mut preparation.effects)?;
+        let old = table.properties().get(COMMENT).map(String::as_str);
+        new.apply(&mut schema, old, "", "doc", &mut preparation.effects)?;
         if preparation.is_dry || preparation.effects.changes.is_empty() {
             return Ok(preparation.without_rows());
         }

@@ -24,7 +24,7 @@ fn columns(schema: &Value, outer: &[String], target: &mut Target) -> Result<Vec<
             }
             target.defaults.insert(name.to_owned());
         }
-        let kind = kind(&field["type"], &field["required"], (outer, name), target)?;
+        let kind = kind(&field["type"], &field["required"], outer, name, target)?;
         Ok(Column { name: name.to_owned(), kind })
     });
     columns.collect()
@@ -33,7 +33,8 @@ fn columns(schema: &Value, outer: &[String], target: &mut Target) -> Result<Vec<
 fn kind(
     json: &Value,
     is_required: &Value,
-    (outer, name): (&[String], &str),
+    outer: &[String],
+    name: &str,
     target: &mut Target,
 ) -> Result<Kind, String> {
     let path = [outer, &[name.to_owned()]].concat();
@@ -41,7 +42,7 @@ fn kind(
         target.required.insert(path.clone());
     }
     let mut inner = |name: &str| {
-        kind(&json[name], &json[format!("{name}-required")], (&path, name), target).map(Box::new)
+        kind(&json[name], &json[format!("{name}-required")], &path, name, target).map(Box::new)
     };
     Ok(match json.as_str().or(json["type"].as_str()).unwrap_or_default() {
         "list" => Kind::List(inner("element")?),
@@ -114,7 +115,7 @@ pub(super) fn retype(schema: &mut Value, columns: &[Column], next_id: &mut i32) 
 
 fn simple_kind(field: &Value) -> Option<Kind> {
     let json = Some(&field["type"]).filter(|json| json.is_string())?;
-    kind(json, &Value::Null, (&[], ""), &mut Target::default()).ok()
+    kind(json, &Value::Null, &[], "", &mut Target::default()).ok()
 }
 
 /// A field of a simple type, with the type that Delta Sharing gives it.

@@ -93,7 +93,8 @@ impl Cells {
 }
 
 /// A cell's name, such as `B7`.
-fn reference((row, column): CellPosition) -> String {
+fn reference(position: CellPosition) -> String {
+    let (row, column) = position;
     format!("{}{}", column_name(column), u64::from(row) + 1)
 }
 

@@ -231,7 +231,8 @@ fn read_formats(archive: &mut ZipArchive<FileReader>) -> Result<Vec<Rc<Format>>,
 
 impl<'a> MarkReader<'a> {
     /// The marks of the next cell, which calamine found at this position.
-    pub(super) fn read(&mut self, (row, column): CellPosition) -> Result<Marks<'a>, Problem> {
+    pub(super) fn read(&mut self, position: CellPosition) -> Result<Marks<'a>, Problem> {
+        let (row, column) = position;
         let mut style = None::<usize>;
         let mut is_formula = false;
         let column = column as usize;
