@@ -360,7 +360,8 @@ async fn the_balancer_splits_by_size_or_load_only_when_it_is_on() {
         let world = world().await;
         set(&world, limit, "50").await;
         fill_two_folders(&world).await;
-        assert!(!balance(&world).await, "off by default");
+        set(&world, "ranges.auto", "off").await;
+        assert!(!balance(&world).await, "it is off");
         set(&world, "ranges.auto", "on").await;
         if limit == "ranges.split_writes" {
             assert!(!balance(&world).await, "no writes were sampled yet");
@@ -429,7 +430,8 @@ async fn empty_ranges_are_merged_once_there_are_many() {
     for key in ["t00/data", "t00x"] {
         world.put(key, &Bytes::new()).await.unwrap();
     }
-    assert!(!balance(&world).await, "off by default");
+    set(&world, "ranges.auto", "off").await;
+    assert!(!balance(&world).await, "it is off");
     set(&world, "ranges.auto", "on-demand").await;
     while balance(&world).await {}
     let map = world.engine.range_map(&world.bucket).await.unwrap();
