@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_stay_in_the_future_while_older_nodes_apply_them() {
+    fn stamps_stay_in_the_future_until_the_cluster_time_is_recorded() {
         let clock = clock();
         let future = TimestampMs(START + 86_400_000);
         let guard = ClockGuard::new(clock.clone(), TimestampMs(0));

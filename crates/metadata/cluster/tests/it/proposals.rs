@@ -4,7 +4,7 @@ use crate::support::{
 };
 use lakeport_cluster::{COMMAND_BYTES_MAX, ClusterNode, FAMILIES};
 use lakeport_kv::{Direction, Kv, MemKv};
-use lakeport_metadata::{Freshness, MetadataError};
+use lakeport_metadata::{Freshness, MetadataError, is_future};
 use lakeport_proto::control::{SetSetting, command::Kind as Control};
 use lakeport_proto::index::{BucketSettings, CreateBucket, command::Kind as Command};
 use lakeport_types::TimestampMs;
@@ -132,7 +132,7 @@ async fn too_large_a_command_and_an_unknown_group_are_refused() {
 }
 
 #[tokio::test]
-async fn committed_time_never_goes_back_whatever_the_clock_does() {
+async fn committed_time_goes_back_only_from_the_future_whatever_the_clock_does() {
     let kv: Arc<dyn Kv> = Arc::new(MemKv::with_crashes());
     let clock = manual_clock();
     let start = 1_700_000_000_000u64;
@@ -160,7 +160,8 @@ async fn committed_time_never_goes_back_whatever_the_clock_does() {
             client.propose_control(setting).await.unwrap();
             let view = client.control(Freshness::Linearizable).await.unwrap();
             let now = view.committed_time();
-            assert!(now >= last, "{now:?} after {last:?}");
+            assert!(now >= last || is_future(last.0, now), "{now:?} after {last:?}");
+            assert!(now.0 >= start, "{now:?} follows a clock that is behind");
             // A jump of two days while the node leads is followed slowly.
             if round == 1 {
                 assert!(now.0 < start + 10_000, "{now:?}");

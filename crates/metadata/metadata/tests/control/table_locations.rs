@@ -217,6 +217,10 @@ fn added_locations_lead_to_their_tables() {
 fn only_a_restored_table_is_in_the_shares_of_its_uuid() {
     for is_shared_before_upgrade in [true, false] {
         let mut world = lake();
+        // The level of the first release.
+        for command in raise_level_to(7) {
+            world.done(command);
+        }
         if !is_shared_before_upgrade {
             world = upgraded(world);
         }
