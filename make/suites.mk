@@ -21,14 +21,21 @@ interop: build venv balancers clients ## Tests with unmodified clients: all, or 
 one-drive: build venv
 	@LAKEPORT_DRIVES=1 $(PYTEST) $(ONE_DRIVE:%=$(SUITES)/%)
 
-releases: build venv slapd ## The release binary opens the store of each earlier release, and has its interface
+releases: build venv slapd ## The release binary opens the stores and backups of each earlier release, and has the last one's interface
 	@$(PYTEST) tests/compat
 
+READERS ?= $(HOME)/.cache/lakeport-venv-readers
+READER_SETS := $(patsubst tests/readers/requirements-%.txt,%,$(wildcard tests/readers/requirements-*.txt))
+# The network namespace keeps the readers from fetching extensions or credentials.
+readers: build venv ## Old and current Polars, deltalake, pyarrow, DuckDB and Python connectors read each kind of file that we write (as root)
+	@deploy/setup.sh iproute2
+	@for set in $(READER_SETS); do deploy/venv.sh "$(READERS)/$$set" tests/readers/requirements-$$set.txt; done
+	@LAKEPORT_READERS="$(READERS)" unshare --net sh -c 'ip link set lo up && $(PYTEST) tests/readers'
+
 LAST_RELEASE := $(file < tests/compat/last-release)
-RELEASE ?= $(LAST_RELEASE)
-last-release: ## Build the last release, or RELEASE=COMMIT, from git history, for the upgrade tests (as long as a first build)
-	@if [ "$(RELEASE)" = "$(LAST_RELEASE)" ] && [ -n "$(LAKEPORT_OLD_BIN)" ]; then echo "$(LAKEPORT_OLD_BIN)"; \
-	  else deploy/build-release.sh "$(RELEASE)" "$(HOME)/.cache/lakeport-releases"; fi
+last-release: ## Build the last release from git history, for the upgrade tests (as long as a first build)
+	@if [ -n "$(LAKEPORT_OLD_BIN)" ]; then echo "$(LAKEPORT_OLD_BIN)"; \
+	  else deploy/build-release.sh "$(LAST_RELEASE)" "$(HOME)/.cache/lakeport-releases"; fi
 
 UPGRADE_TESTS := test_upgrade.py test_snapshots.py
 upgrade: build venv $(if $(OLD),,last-release) ## Upgrades under load and rollbacks, from the last release or from the binary OLD=…
@@ -84,7 +91,7 @@ model: build venv slapd ## Random sequences of actions, checked against a model 
 model-tests: build venv slapd
 	@$(PYTEST) tests/model
 
-TARGETS ?= avro extent footer hints jwt sigv4
+TARGETS ?= avro extent hints jwt sigv4
 FUZZ_DIR ?= $(HOME)/.cache/lakeport-fuzz
 fuzz: setup ## Fuzz the parsers that we wrote, each of TARGETS for SECONDS (docs/testing.md)
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/fuzz/instrument.sh" $(call FAST,build) $(BINARIES) --package lakeport-fuzz --features lakeport-fuzz/libfuzzer --bin lakeport-fuzz

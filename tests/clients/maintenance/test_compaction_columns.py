@@ -252,7 +252,7 @@ def test_initial_defaults_are_written_down(new, s3):
     assert response.ok, response.text
     assert t.compact() == ""
     listed = s3.list_objects_v2(Bucket=t.warehouse, Prefix=f"{t.table.location().split('/', 3)[3]}/data/")["Contents"]
-    [key] = (file["Key"] for file in listed if file["Key"].endswith("-00000.parquet"))
+    [key] = (file["Key"] for file in listed if file["Key"].endswith("-00000-v2.parquet"))
     body = s3.get_object(Bucket=t.warehouse, Key=key)["Body"].read()
     [row] = pq.read_table(pa.BufferReader(body), columns=["l", "day", "point"]).to_pylist()
     assert row == {"l": [{"a": 1, "b": "x"}], "day": datetime(2024, 2, 29), "point": {"x": 7}}
