@@ -1,8 +1,8 @@
 //! Finds the data files whose footers older Parquet readers reject, so that compaction replaces them.
 //!
-//! Releases up to 0.3.0 wrote such a footer for every file with a floating-point column. Only a file with a name that they
-//! generated can be one of them, and [`data_file_name`] gives later files other names. A candidate whose footer is sound
-//! is noted in a record in the table's location, so its footer is read once.
+//! Releases up to 0.3.0 wrote a new column order for floats, and column indexes that readers of 2024 can't decode. Only a
+//! file with a name that they generated can be affected, and [`data_file_name`] gives later files other names. A candidate
+//! whose footer is sound is noted in a record in the table's location, so it is read once.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use lakeport_table_read::low_level::{Files, has_new_column_order};
@@ -122,7 +122,9 @@ impl FooterCheck {
             return Ok(false);
         };
         let is_ours = footer.file_metadata().created_by() == Some(AFFECTED_WRITER);
-        if is_ours && has_new_column_order(&footer) {
+        let mut chunks = footer.row_groups().iter().flat_map(|group| group.columns());
+        let has_column_index = chunks.any(|chunk| chunk.column_index_offset().is_some());
+        if is_ours && (has_column_index || has_new_column_order(&footer)) {
             return Ok(true);
         }
         let mut state = self.state();

@@ -2,8 +2,10 @@
 //!
 //! The `parquet` crate always declares `IEEE_754_TOTAL_ORDER` for floats and `INT96_TIMESTAMP_ORDER` for INT96. Readers that
 //! predate those orders, such as Polars 1.42 and deltalake 1.2, reject the whole file. [`write_footer`] declares `TYPE_ORDER`
-//! instead, and keeps only the bounds that are valid under it. [`RowWriter`] and [`ChunkWriter`] end their files with it,
-//! and `clippy.toml` refuses the crate's own writers everywhere else.
+//! instead, and keeps only the bounds that are valid under it. It also encodes column indexes as readers of 2024, such as
+//! deltalake 0.22, require.
+//!
+//! [`RowWriter`] and [`ChunkWriter`] end their files with it, and `clippy.toml` refuses the crate's own writers everywhere else.
 
 mod bounds;
 #[cfg(test)]
@@ -16,7 +18,9 @@ pub use writer::{ChunkWriter, FinishedFile, RowWriter};
 use parquet::basic::ColumnOrder;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::FOOTER_SIZE;
-use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataWriter};
+use parquet::file::metadata::{
+    FooterTail, ParquetMetaData, ParquetMetaDataReader, ParquetMetaDataWriter,
+};
 use parquet::file::writer::TrackedWrite;
 use std::io::{self, Write};
 
@@ -25,6 +29,10 @@ const ORDER_BYTES: usize = 3;
 const TYPE_ORDER: u8 = 0x1c;
 const IEEE_754_TOTAL_ORDER: u8 = 0x2c;
 const INT96_TIMESTAMP_ORDER: u8 = 0x3c;
+/// The header of a struct's first field, if that is a list. The low half of the next byte is the type of its elements.
+const FIRST_FIELD_IS_LIST: u8 = 0x19;
+/// Thrift has two codes for booleans in a list. The crate writes 2, and its versions of 2024 read only this one.
+const OF_BOOLEANS: u8 = 1;
 
 /// Returns the end of a Parquet file that follows its first `start` bytes: the page indexes that `metadata` holds, the
 /// footer, its length and the magic. Page indexes that `metadata` only points to stay where they are.
@@ -43,7 +51,30 @@ pub fn write_footer(metadata: &ParquetMetaData, start: u64) -> Result<Vec<u8>> {
     #[expect(clippy::disallowed_methods, reason = "the one place that writes a footer")]
     ParquetMetaDataWriter::new_with_tracked(sink, &portable).finish()?;
     declare_type_order(&mut end, portable.file_metadata().schema_descr().num_columns())?;
+    if portable.page_index().is_some() {
+        recode_column_indexes(&mut end, start)?;
+    }
     Ok(end)
+}
+
+/// Decodes the footer in a result of [`write_footer`].
+fn decode(end: &[u8]) -> Result<ParquetMetaData> {
+    let (rest, tail) = end.split_at(end.len() - FOOTER_SIZE);
+    let len = FooterTail::try_from(tail)?.metadata_length();
+    ParquetMetaDataReader::decode_metadata(&rest[rest.len() - len..])
+}
+
+/// Sets the element type of `null_pages`, the first field of each column index in `end`, which is at `start` in its file.
+fn recode_column_indexes(end: &mut [u8], start: u64) -> Result<()> {
+    let footer = decode(end)?;
+    let chunks = footer.row_groups().iter().flat_map(|group| group.columns());
+    for at in chunks.filter_map(|chunk| chunk.column_index_range()?.start.checked_sub(start)) {
+        let Some([FIRST_FIELD_IS_LIST, list, ..]) = end.get_mut(usize::try_from(at)?..) else {
+            return Err(ParquetError::General("a column index does not begin with a list".into()));
+        };
+        *list = *list & 0xf0 | OF_BOOLEANS;
+    }
+    Ok(())
 }
 
 /// Whether a footer declares a column order that older readers reject.

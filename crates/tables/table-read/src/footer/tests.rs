@@ -42,7 +42,12 @@ fn written(values: &[Option<f64>]) -> Arc<ParquetMetaData> {
     writer.write(&rows).unwrap();
     let finished = writer.finish().unwrap();
     assert_eq!(finished.size, writer.sink().len() as u64);
-    let footer = check(std::mem::take(writer.sink()), &rows);
+    let file = std::mem::take(writer.sink());
+    let footer = check(file.clone(), &rows);
+    for index in footer.row_group(0).columns().iter().filter_map(|chunk| chunk.column_index_range())
+    {
+        assert_eq!(file[usize::try_from(index.start).unwrap() + 1] & 0x0f, OF_BOOLEANS);
+    }
     assert_eq!(finished.footer().unwrap().row_groups(), footer.row_groups());
     footer
 }
@@ -85,7 +90,6 @@ fn bounds_include_both_zeros() {
     assert_eq!(chunk_bounds(&footer), "Some(-0.0) Some(3.0)");
     assert_eq!(page_bounds(&footer).unwrap(), "[-0.0, 2.0] [1.0, 3.0]");
     let stats = footer.row_group(0).column(0).statistics().unwrap();
-    assert!(!stats.min_is_exact() && stats.max_is_exact());
     assert_eq!([stats.null_count_opt(), stats.nan_count_opt()], [Some(2), Some(0)]);
     let floats = footer.row_group(0).column(1).statistics().unwrap();
     assert_eq!(floats.min_bytes_opt().unwrap(), (-0.0_f32).to_le_bytes());

@@ -1,13 +1,12 @@
 //! The writers of the `parquet` crate, with the footer of [`write_footer`] in place of their own.
 
-use super::{Skip, write_footer};
+use super::{Skip, decode, write_footer};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::errors::{ParquetError, Result};
-use parquet::file::FOOTER_SIZE;
-use parquet::file::metadata::{FooterTail, KeyValue, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::{KeyValue, ParquetMetaData};
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::types::TypePtr;
@@ -40,9 +39,7 @@ impl FinishedFile {
 
     /// Returns the footer as a reader finds it, without page indexes.
     pub fn footer(&self) -> Result<ParquetMetaData> {
-        let (rest, tail) = self.end.split_at(self.end.len() - FOOTER_SIZE);
-        let len = FooterTail::try_from(tail)?.metadata_length();
-        ParquetMetaDataReader::decode_metadata(&rest[rest.len() - len..])
+        decode(&self.end)
     }
 }
 
