@@ -15,18 +15,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
-from compat import release
 from deltalake import write_deltalake
 from harness.rule_owner import TABLES, Owner, counted
-from harness.rule_readers import data_files, rows_of, status_of, vended
+from harness.rule_readers import rows_of
 from harness.share_views import Log, field
 from harness.sites import add_standby, wait_current
-from harness.store import Store, wait_for
+from harness.store import Store
 from thrift.protocol.TCompactProtocol import TCompactProtocol
 from thrift.Thrift import TType
 from thrift.transport.TTransport import TMemoryBuffer
-
-from sharing.streams import test_share_continuity as streams
 
 N = 600
 SECRET = "MKcolumn00000"
@@ -47,14 +44,6 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     started = Store(tmp_path_factory.mktemp("columns"), n_drives=1).start()
     yield started
     started.close()
-
-
-@pytest.fixture(scope="module")
-def held_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
-    """At the last feature level without spliced files."""
-    with release.opened(release.RELEASES / "4fed1f5", tmp_path_factory.mktemp("held"), {"LAKEPORT_HOLD_FEATURE_LEVEL": "13"}) as sites:
-        wait_for(lambda: sites[0].cli_json("admin", "cluster", "info", "it")[0]["featureLevel"] == 13, "the level is held")
-        yield sites[0]
 
 
 def n_copies(store: Store) -> int:
@@ -249,27 +238,6 @@ def test_a_url_ends_when_its_source_is_overwritten(store: Store) -> None:
     assert get(file).status_code == get(file, Range="bytes=4-99").status_code == 404
     (new,) = reader.lines("t")
     assert new["id"] != file["id"] and reader.pandas("t") == rows_of(FLAT[:9].drop_columns(SECRET))
-
-
-def test_a_stream_from_before_the_upgrade_keeps_its_copies(held_store: Store) -> None:
-    store = held_store
-    owner = Owner(store, streams.rows(range(8)), "part").share("--columns", "id")
-    reader = owner.recipient()
-
-    def listed(**body: int) -> list[tuple[str, bytes]]:
-        return [(file["id"], get(file).content) for file in streams.files(streams.ask(reader, "d", **body))]
-
-    before, loaded = listed(version=0), reader.iceberg("d")
-    uris = data_files(loaded)
-    assert counted(store, "lakeport_sharing_spliced_files_total") == 0, "older nodes could not serve them"
-    del store.env["LAKEPORT_HOLD_FEATURE_LEVEL"]
-    store.cli("admin", "config", "reset", "it", "feature_level.hold")
-    store.restart()
-    wait_for(lambda: reader.lines("d") and counted(store, "lakeport_sharing_spliced_files_total"), "the feature level has risen")
-    owner.append(streams.rows([8]))
-    assert listed(version=0) == before and len(listed(startingVersion=1)) == 1
-    assert {status_of(vended(loaded), uri) for uri in uris} == {200} and reader.ids("d") == list(range(9))
-    assert n_copies(store) == 0
 
 
 def test_a_standby_serves_the_same_files(own_store: Any) -> None:

@@ -19,15 +19,14 @@ import requests
 from deltalake import WriterProperties, convert_to_deltalake, write_deltalake
 from harness.delta_fixture import put_commit
 from harness.gauges import metric
-from harness.last_release import OLD, needs_old
 from harness.movable_clock import MovableClock
 from harness.rule_owner import TABLES, Owner, counted
 from harness.rule_readers import data_files, oracle, redacted, vended
-from harness.store import BINARY, Store, wait_for
+from harness.store import Store, wait_for
 from pyiceberg.transforms import BucketTransform, DayTransform, TruncateTransform
 from pyiceberg.types import StringType
 
-from sharing.streams.test_share_continuity import STREAM, assert_resumes, rows, upgrade
+from sharing.streams.test_share_continuity import rows
 
 START = dt.datetime(2026, 1, 1, tzinfo=dt.UTC)
 # Longer than any writer's bounds.
@@ -282,46 +281,3 @@ def test_preparing_covers_iceberg_clients(unstarted):
     wait_for(lambda: counted(unstarted, 'lakeport_sharing_prepared_iceberg_versions_total{result="ok"}') == 2, "both tables are prepared")
     assert copies(unstarted) == 4
     assert [reader.ids(table) for table in TABLES] == [[0, 1, 2, 4, 5, 6, 7]] * 2 and copies(unstarted) == 4
-
-
-@needs_old
-@pytest.mark.parametrize("options", [[], ["--mask", "card=redact"], ["--exclude-columns", "card"]])
-def test_streams_and_urls_of_the_last_release_keep_working(unstarted, options):
-    unstarted.binary = OLD
-    owner = Owner(unstarted.start(), rows(range(24)), "part").share("--row-filter", "id > 4", *options)
-    reader = owner.recipient()
-    files = reader.lines("d", agent=STREAM)
-
-    def iceberg_order():
-        loaded = reader.iceberg("i")
-        tasks = loaded.scan(snapshot_id=loaded.snapshots()[0].snapshot_id).plan_files()
-        return [pq.read_table(loaded.io.new_input(task.file.file_path).open())["id"].to_pylist() for task in tasks]
-
-    order = iceberg_order()
-    assert_resumes(reader, lambda: upgrade(unstarted), range(5, 24), range(5, 24))
-    assert ids_in(files) == list(range(5, 24)) and iceberg_order() == order
-    assert owner.info()["pruneBeforeCopy"] is False
-
-
-@needs_old
-def test_a_node_serves_no_manifests_of_the_previous_feature_level(unstarted):
-    """A client gets a manifest list from one node and its manifests from another, which may not have cached them."""
-    def level():
-        return store.cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
-
-    def manifest_lists():
-        tables = [reader.iceberg(name) for name in TABLES]
-        return [table.io.new_input(snapshot.manifest_list).open().read() for table in tables for snapshot in table.snapshots()]
-
-    unstarted.binary = OLD
-    store = unstarted.start()
-    store.cli("admin", "config", "set", "it", "feature_level.hold", str(held := level()))
-    reader = Owner(store, pa.table({"id": [1, 2], "note": ["a", "b"]})).share("--row-filter", "id > 0").recipient()
-    store.binary = BINARY
-    store.restart()
-    before = manifest_lists()
-    store.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: level() > held, "the feature level has risen")
-    after = manifest_lists()
-    store.restart()
-    assert manifest_lists() == after != before

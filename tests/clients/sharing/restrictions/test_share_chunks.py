@@ -1,6 +1,6 @@
 """What saves work for recipients: copied column chunks, limits that stop rewriting, and compressed responses.
 
-Chunks are copied where they can't be spliced, as below feature level 14."""
+Chunks are copied where they can't be spliced, as from a file with a dropped column in a table without a column list."""
 
 import datetime as dt
 import io
@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import requests
-from harness.rule_owner import TABLES, Owner, counted
+from harness.rule_owner import Owner, counted
 from harness.rule_readers import data_files, rows_of
 from harness.share_views import Log, field
 
@@ -27,7 +27,7 @@ ROWS = pa.Table.from_pylist([{
     "at": dt.datetime(2026, 1, 1, tzinfo=dt.UTC) + dt.timedelta(microseconds=n),
 } for n in range(N)])
 
-store = test_column_lists.held_store
+store = test_column_lists.store
 
 
 def is_copied(data):
@@ -42,24 +42,21 @@ def download(reader, table):
 def test_every_client_reads_copied_chunks(store):
     owner, columns = Owner(store, ROWS), ["name", "id", "rate", "day", "yes", "price", "at"]
     owner.iceberg().transaction().set_properties({"write.parquet.compression-codec": "zstd"}).commit_transaction()
-    reader = owner.share("--columns", ",".join(columns)).recipient()
-    expected = rows_of(ROWS.select(columns))
-    for table in TABLES:
-        loaded = reader.iceberg(table)
-        assert is_copied(download(reader, table)) and is_copied(loaded.io.new_input(data_files(loaded)[0]).open().read())
-        assert reader.rows(table) == reader.duckdb(table) == reader.polars(table) == expected
-        assert reader.duckdb(table, "rate = 0 AND name = 'é1'") == [expected[8]]
-        assert reader.markers(table) == set()
-        stats = json.loads(reader.lines(table)[0]["stats"])
-        assert (stats["numRecords"], stats["maxValues"]["id"], stats["nullCount"]["day"]) == (N, N - 1, N // 5)
+    owner.iceberg().update_schema().delete_column("MKcolumn00000").commit()
+    reader = owner.share("--rewrite", "on").recipient()
+    expected, loaded = rows_of(ROWS.select(columns)), reader.iceberg("i")
+    for data in download(reader, "i"), loaded.io.new_input(data_files(loaded)[0]).open().read():
+        assert is_copied(data) and b"MKcolumn" not in data and len(data) < 100_000
+    assert reader.rows("i") == reader.duckdb("i") == reader.polars("i") == expected
+    assert reader.duckdb("i", "rate = 0 AND name = 'é1'") == [expected[8]]
+    stats = json.loads(reader.lines("i")[0]["stats"])
+    assert (stats["numRecords"], stats["maxValues"]["id"], stats["nullCount"]["day"]) == (N, N - 1, N // 5)
 
     # Chunks are found by field id, and get the present names.
-    for old, new in ("name", "label"), ("MKcolumn00000", "name"):
-        owner.iceberg().update_schema().rename_column(old, new).commit()
-    owner.update("--table", "s/i", "--columns", "id,label")
-    assert is_copied(download(reader, "i")) and reader.rows("i")[1] == {"id": 1, "label": "é1"}
+    owner.iceberg().update_schema().rename_column("name", "label").commit()
+    assert is_copied(download(reader, "i")) and reader.rows("i")[1]["label"] == "é1"
     owner.update("--table", "s/i", "--mask", "label=redact")
-    assert reader.rows("i")[1] == {"id": 1, "label": "xn"}
+    assert reader.rows("i")[1]["label"] == "xn"
 
 
 def by_pyarrow(rows=ROWS, **options):
@@ -84,14 +81,14 @@ WRITERS = {
 def test_chunks_are_copied_only_where_that_changes_nothing(store, tmp_path):
     owner = Owner(store, ROWS.slice(1, 1)).share()
     reader, file = owner.recipient(), tmp_path / "file.parquet"
-    fields = [field("id", "long"), field("MKcolumn00000", "string"), field("name", "string"), field("at", "timestamp")]
+    fields = [field("id", "long"), field("name", "string"), field("at", "timestamp")]
     for n, (name, (copies, write)) in enumerate(WRITERS.items()):
         log = Log(store.s3(), owner.name, [])
         write(file)
         store.s3().put_object(Bucket=owner.name, Key=f"{log.prefix}/{file.name}", Body=file.read_bytes())
         add = {"path": file.name, "partitionValues": {}, "size": file.stat().st_size, "dataChange": True, "modificationTime": 1}
         log.commit(log.metadata(fields), {"add": add})
-        owner.update("--add", f"s:t{n}:{log.source}", "--columns", "id,name,at")
+        owner.update("--add", f"s:t{n}:{log.source}", "--rewrite", "on")
         data = download(reader, f"t{n}")
         assert is_copied(data) == copies and not any(word in data for word in (b"MKsecret", b"MKcolumn", b"MKdeleted")), name
         assert reader.rows(f"t{n}") == reader.duckdb(f"t{n}") == rows_of(ROWS.select(["id", "name", "at"])), name

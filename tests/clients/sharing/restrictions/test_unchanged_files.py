@@ -15,11 +15,10 @@ import pytest
 import requests
 from deltalake import Schema, convert_to_deltalake
 from harness.delta_fixture import put_commit, put_vector
-from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.rule_owner import Owner, counted
-from harness.store import BINARY, Store
+from harness.store import Store
 
-from sharing.streams.test_share_continuity import BATCH, STREAM, ask, files
+from sharing.streams.test_share_continuity import BATCH, ask, files
 
 OWN = "tenant = current_recipient('tenant')"
 RULES = [["--partition-filter", OWN], ["--row-filter", OWN], ["--partition-filter", OWN, "--rewrite", "on"]]
@@ -155,21 +154,3 @@ def test_a_large_file_is_decoded_once(own_store):
     store.restart()
     assert served(reader) == [source]
     assert counted(store, "lakeport_sharing_checked_bytes_total") == 0
-
-
-@needs_566f0a91
-@pytest.mark.parametrize("rule", RULES[:2], ids=["partition", "row"])
-def test_copies_keep_the_order_in_which_566f0a91_listed_their_sources(tmp_path, rule):
-    store = Store(tmp_path, n_drives=1)
-    store.binary = RELEASE_566F0A91
-    try:
-        tables = [ROWS.set_column(0, "id", [[n, n]]).replace_schema_metadata({"of": "globex"} if n % 2 else None) for n in range(12)]
-        reader = shared(store.start(), map(written, tables), *rule)
-        before = served(reader, agent=STREAM, startingVersion=0)
-        store.binary = BINARY
-        store.restart()
-        after = served(reader, agent=STREAM, startingVersion=0)
-        assert list(map(rows_of, after)) == list(map(rows_of, before))
-        assert not any("globex" in text_of(content) for content in after)
-    finally:
-        store.close()

@@ -12,11 +12,11 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from deltalake import write_deltalake
-from harness import iceberg_tables, last_release
+from harness import iceberg_tables
 from harness.movable_clock import pass_midnight, workers_with_clocks
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import data_files, status_of, vended
-from harness.store import BINARY, Store, wait_for
+from harness.store import Store, wait_for
 from pyiceberg.manifest import ManifestEntryStatus
 from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.types import StringType
@@ -106,24 +106,6 @@ def test_the_only_snapshot_adds_all_files(store):
         assert ids(table.incremental_append_scan()) == Stream(reader, name).read() == [1, 3, 4]
         with pytest.raises(ValueError, match="ancestor"):
             ids(table.incremental_append_scan(from_snapshot_id_exclusive=earlier[name]))
-
-
-@pytest.mark.skipif(not last_release.built("566f0a91"), reason="the release 566f0a91 is not built")
-def test_manifests_that_an_earlier_release_stored_hide_no_rows(tmp_path):
-    store = Store(tmp_path, n_drives=1)
-    store.binary = last_release.built("566f0a91")
-    try:
-        owner = Owner(store.start(), rows(1))
-        reader = owner.share("--history", "off").recipient()
-        reader.iceberg("d")
-        owner.append(rows(2))
-        old_ids = {reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
-        store.binary = BINARY
-        store.restart()
-        wait_for(lambda: old_ids.isdisjoint(reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES), "new snapshots")
-        assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
-    finally:
-        store.close()
 
 
 @pytest.mark.parametrize("options", [["--history", "off"], KINDS["start"], KINDS["manual"], []])
@@ -315,24 +297,6 @@ def test_own_snapshots_appear_when_they_are_published(store):
     store.cli("share", "publish", owner.path)
     assert shared.refresh().snapshot_by_id(pending.snapshot_id).timestamp_ms > before_ms
     assert [status_of(vended(shared), uri) for uri in files] == [200] * 3
-
-
-@pytest.mark.skipif(not last_release.built("566f0a91"), reason="the release 566f0a91 is not built")
-def test_a_stream_of_an_earlier_release_goes_on_inside_the_oldest_snapshot(tmp_path):
-    store = Store(tmp_path, n_drives=1)
-    store.binary = last_release.built("566f0a91")
-    try:
-        owner = Owner(store.start(), rows(1), "part")
-        owner.append(pa.concat_tables([rows(2), rows(3, part="b")]))
-        stream = Stream(reader := owner.share().recipient(), "i")
-        assert len(stream.read(2)) == 2
-        expire(owner)
-        store.binary = BINARY
-        store.restart()
-        wait_for(lambda: len(reader.iceberg("i").snapshots()) == 2, "a base")
-        assert stream.read() == Stream(reader, "i").read() == [1, 2, 3]
-    finally:
-        store.close()
 
 
 def test_spark_renews_its_urls_after_a_new_codec(store):

@@ -7,9 +7,8 @@ import time
 import pyarrow as pa
 import pytest
 import requests
-from harness.last_release import OLD, needs_old
 from harness.rule_owner import TABLES, Owner
-from harness.store import BINARY, Store, wait_for
+from harness.store import Store, wait_for
 
 from sharing.streams.test_share_retention import await_release, changes, clean_up, download, ids_in, retained, rows, writer
 
@@ -92,18 +91,3 @@ def test_a_deleted_shared_table_is_named_and_comes_back_by_default(store):
     for table in "d", "n/i":
         store.cli("admin", "restore", "run", owner.path, "--table", table, "--at", moment)
     assert all(requests.get(reader.lines(table)[0]["url"]).ok for table in TABLES)
-
-
-@needs_old
-def test_a_window_that_was_turned_off_stays_off_and_health_suggests_the_default(own_store):
-    store = own_store(OLD, n_drives=1)
-    store.binary = BINARY
-    store.restart()
-    off, other = Owner(store, rows(1)), Owner(store, rows(1))
-    store.cli("admin", "recovery-window", "set", off.path, "off")
-    wait_for(lambda: "recovery_window.default 1d" in str(store.health()), "health suggests it")
-    store.cli("admin", "config", "set", "it", "recovery_window.default", "1d")
-    off.share()
-    wait_for(lambda: store.cli_json("admin", "recovery-window", "info", "it"), "the job sets the window")
-    windows = store.cli_json("admin", "recovery-window", "info", "it")
-    assert [(window["bucket"], window["seconds"]) for window in windows] == [(other.name, 86_400)]

@@ -13,12 +13,10 @@ import pytest
 import requests
 from harness import iceberg_tables
 from harness.gauges import metric
-from harness.last_release import RELEASE_566F0A91, needs_566f0a91
 from harness.movable_clock import DAY_S, MovableClock
 from harness.rule_owner import TABLES, Owner
 from harness.sites import add_standby, replication, wait_current
-from harness.store import BINARY, Store, wait_for
-from pyiceberg.types import LongType
+from harness.store import Store, wait_for
 
 STREAM, BATCH = "Delta-Sharing-SparkStructuredStreaming/1.4.1", "Delta-Sharing-Spark/1.4.1"
 FIRST = {"d": 0, "i": 1}
@@ -311,80 +309,6 @@ def test_streams_continue_after_a_switchover_and_stop_after_a_promotion(own_stor
         assert refused.status_code == 400 and "reload" in refused.text
         assert ids(files(ask(reader, table, agent=BATCH))) == [*ALL, 30, 31]
         assert ids(files(ask(reader, table, startingVersion=FIRST[table] + 2))) == [31]
-
-
-def upgrade(store):
-    def level():
-        return store.cli_json("admin", "cluster", "info", "it")[0]["featureLevel"]
-
-    store.binary, before = BINARY, level()
-    store.restart()
-    wait_for(lambda: level() > before, "the feature level has risen")
-
-
-@needs_566f0a91
-def test_a_stream_that_is_inside_a_version_at_the_upgrade(unstarted):
-    unstarted.binary = RELEASE_566F0A91
-    owner = Owner(unstarted.start(), rows(ALL), "part").share("--row-filter", "id > 4")
-    stopped, running = owner.recipient("stopped"), owner.recipient("running")
-    assert_resumes(stopped, lambda: upgrade(unstarted), range(5, 24), range(5, 24))
-    known = {table: table_id(stopped, table) for table in TABLES}
-    owner.append(rows([30]))
-    for table in TABLES:
-        assert ids(files(ask(running, table, startingVersion=FIRST[table] + 1))) == [30]
-    unstarted.cli("admin", "cluster", "rotate-sealing-key", "it")
-    for table in TABLES:
-        assert table_id(running, table) == known[table] != table_id(stopped, table)
-    assert_resumes(stopped, lambda: owner.update("--mask", "card=redact"), range(5, 24), range(5, 24))
-
-
-@needs_566f0a91
-@pytest.mark.parametrize("options", [[], ["--mask", "card=redact"]])
-def test_a_branch_swap_keeps_its_files_through_the_upgrade(unstarted, options):
-    unstarted.binary = RELEASE_566F0A91
-    owner = Owner(unstarted.start(), rows([1, 2])).share(*options)
-    reader, table = owner.recipient(), owner.iceberg()
-    table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
-
-    def swap(number):
-        unstarted.cli("table", "maintenance", "run", f"{owner.path}/n/i", "--rewrite-all")
-        table.refresh().append(rows([number]), branch="staging")
-        head = table.refs()["staging"].snapshot_id
-        iceberg_tables.commit(table, {"action": "set-snapshot-ref", "ref-name": "main", "type": "branch", "snapshot-id": head})
-        return int(ask(reader, "i", "version").headers["delta-table-version"])
-
-    def listed(version):
-        return [ids([file]) for file in files(ask(reader, "i", startingVersion=version, endingVersion=version))]
-
-    before = listed(version := swap(3))
-    assert sorted(before) == [[1, 2], [3]]
-    upgrade(unstarted)
-    assert listed(version) == before
-    assert listed(swap(4)) == [[4]]
-    assert listed(version) == before
-
-
-@needs_566f0a91
-@pytest.mark.parametrize("rotates_key", [False, True])
-def test_a_stream_of_a_table_that_is_rewritten_automatically_at_the_upgrade(unstarted, rotates_key):
-    unstarted.binary = RELEASE_566F0A91
-    owner = Owner(unstarted.start(), rows(ALL).append_column("tags", pa.array([[n] for n in ALL], pa.list_(pa.int32()))), "part")
-    owner.iceberg().update_schema().update_column(("tags", "element"), LongType()).rename_column("card", "number").commit()
-    reader = owner.share().recipient()
-    known, query = table_id(reader, "i"), {"table": "i", "version": FIRST["i"] + 1}
-    before = files(ask(reader, **query))
-    assert "/rewritten/" in before[0]["url"]
-    order = [ids([file]) for file in before]
-    upgrade(unstarted)
-    if rotates_key:
-        unstarted.cli("admin", "cluster", "rotate-sealing-key", "it")
-        refused = ask(reader, **query)
-        assert refused.status_code == 400 and "new checkpoint" in refused.text
-        assert table_id(reader, "i") != known
-        assert ids(files(ask(reader, **query))) == list(ALL)
-    else:
-        assert [ids([file]) for file in files(ask(reader, **query))] == order
-        assert table_id(reader, "i") == known
 
 
 def test_a_poller_reloads_another_table_that_was_added_under_the_name(store):

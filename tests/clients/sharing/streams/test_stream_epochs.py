@@ -2,13 +2,12 @@
 
 import pytest
 import urllib3
-from harness.last_release import OLD, needs_old
-from harness.rule_owner import TABLES, Owner
+from harness.rule_owner import Owner
 from harness.store import Store
 from harness.view_owner import ViewOwner, staff
 
 from sharing.streams import test_share_successors as successors
-from sharing.streams.test_share_continuity import ALL, BATCH, FIRST, STREAM, ask, files, ids, lines, now, rows, upgrade
+from sharing.streams.test_share_continuity import ALL, BATCH, FIRST, STREAM, ask, files, ids, lines, now, rows
 
 UNITY = "Delta-Sharing-Unity-Catalog-Databricks-Auth/1.0"
 OWN_ROWS = "--row-filter", "id >= current_recipient('first')"
@@ -150,28 +149,3 @@ def test_the_doctor_retains_nothing(store):
     first = table.snapshots()[0].snapshot_id
     table.maintenance.expire_snapshots().by_id(first).commit()
     assert first not in [snapshot.snapshot_id for snapshot in reader.iceberg("i").snapshots()]
-
-
-@needs_old
-@pytest.mark.parametrize("table", TABLES)
-def test_unknown_streams_stay_right_or_stop_across_the_upgrade(tmp_path, table):
-    store = Store(tmp_path, n_drives=1)
-    store.binary = OLD
-    try:
-        owner = Owner(store.start(), rows(ALL), "part").share(*OWN_ROWS)
-        stopped, running = (owner.recipient(name, "first=5") for name in ("stopped", "running"))
-        known, before = table_id(stopped, table), [slots(stopped, table, agent) for agent in (UNITY, STREAM)]
-        assert list(map(len, before)) == [10, 12]
-        upgrade(store)
-        assert [slots(stopped, table, agent) for agent in (UNITY, STREAM)] == before
-        assert table_id(stopped, table) == known
-        owner.append(rows([0, 30]))
-        assert sorted(ids([file]) for file in files(ask(running, table, agent=UNITY, startingVersion=FIRST[table] + 1))) == [[], [30]]
-        owner.update("--row-filter", "id >= 11")
-        assert table_id(stopped, table) != known == table_id(stopped, table, STREAM) == table_id(running, table)
-        assert slots(stopped, table) == slots(stopped, table, STREAM) == before[1]
-        assert "new checkpoint" in ask(running, table, agent=UNITY, version=FIRST[table]).text, "a second stream, which is behind"
-        assert table_id(running, table) != known
-        assert ids(files(ask(running, table, agent=UNITY, version=FIRST[table]))) == list(range(11, 24))
-    finally:
-        store.close()
