@@ -42,6 +42,11 @@ table maintenance info it/lake/n/people · table maintenance status it/lake/n/pe
 """
 # Fields that only some machines have, or that are there only while a commit is on its way to the standby.
 UNSTABLE_FIELDS = ".fileSystem", ".can_lose_disks", ".replicas[].tables[]"
+# The contents of 1a1af416 were read beside a directory with other entry ids, which made the store refuse these keys.
+CORRECTED_LINES = {
+    "LDAP key of ana reads []": "LDAP key of ana reads ['größe/100', 'parts']",
+    "LDAP key of bob reads []": "LDAP key of bob reads ['größe/100']",
+}
 
 
 def pattern(size: int, seed: int) -> bytes:
@@ -190,7 +195,7 @@ def expected(folder: Path, source: str) -> list[str]:
         if line.startswith("standby "):
             lines["standby"].append(line.removeprefix("standby "))
         else:
-            lines["events" if line.startswith("event ") else "primary"].append(line)
+            lines["events" if line.startswith("event ") else "primary"].append(CORRECTED_LINES.get(line, line))
     return lines[source]
 
 
@@ -256,7 +261,8 @@ def surroundings(store: Store) -> Iterator[Store | None]:
     if not part(store, "distributed"):
         yield None
         return
-    directory = retained.directory(store.home) if part(store, "retained") else contextlib.nullcontext()
+    ids = retained.ENTRY_IDS if part(store, "resumed") else retained.ENTRY_IDS_OF_1A1AF416
+    directory = retained.directory(store.home, ids) if part(store, "retained") else contextlib.nullcontext()
     with distributed.standby_of(store) as standby, directory:
         yield standby
 
@@ -277,7 +283,7 @@ def opened(folder: Path, home: Path, env: dict[str, str]) -> Iterator[tuple[Stor
 
 def write(folder: Path, home: Path) -> None:
     store = Store(home)
-    with distributed.standby_of(store) as standby, retained.directory(home) as slapd:
+    with distributed.standby_of(store) as standby, retained.directory(home, retained.ENTRY_IDS) as slapd:
         write_objects(store.start())
         write_identities(store)
         (home / "token").write_text(write_tables(store))

@@ -33,6 +33,9 @@ FILES_READ = 1
 VIEW = "SELECT id, mail AS contact FROM i WHERE region = 'emea'"
 # The store keeps the directory's address. The lock of `distributed.standby_of` covers this port too.
 LDAP_PORT = 9468
+# The store follows directory entries by their ids, so the directory must have those that it had during the recording.
+ENTRY_IDS = {name: str(uuid.uuid5(uuid.NAMESPACE_X500, name)) for name in ("ana", "bob", "staff")}
+ENTRY_IDS_OF_1A1AF416 = ENTRY_IDS | {"ana": "26596700-9a51-1041-8caa-7d3a67ec2024", "bob": "265adc8e-9a51-1041-8cab-7d3a67ec2024"}
 UNDONE = {"deleted": b"d" * 20_000, "overwritten": b"first"}
 REPORTS = """
 share info it/streamed · share info it/layered · share info it/discovered · share info it/viewed · admin recovery-window info it
@@ -41,12 +44,10 @@ admin idp ldap info it · admin idp ldap lookup it ana
 
 
 @contextlib.contextmanager
-def directory(home: Path) -> Iterator[Slapd]:
+def directory(home: Path, ids: dict[str, str]) -> Iterator[Slapd]:
     slapd = Slapd(home / "slapd")
     slapd.port = LDAP_PORT
     with slapd:
-        # The store follows entries by their ids, so every run has the same ones.
-        ids = {name: str(uuid.uuid5(uuid.NAMESPACE_X500, name)) for name in ("ana", "bob", "staff")}
         slapd.add_group("staff", *(slapd.add_user(name, entryUUID=ids[name]) for name in ("ana", "bob")), entryUUID=ids["staff"])
         yield slapd
 

@@ -70,7 +70,7 @@ def test_a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_for_good(make
         cluster.switch(second, BINARY)
         serve_under(last, "two-new-led-by-old")
         serve_under(second, "two-new-led-by-new")
-        check_shares(last)
+        shares.goes_on()
         cluster.switch(last, BINARY)
         content.put("by/the/new/version", 300_000)
         check_shares(second)

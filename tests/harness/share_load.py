@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import requests
 
-from harness.cluster import Cluster
+from harness.cluster import Cluster, Node
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader, Rows, oracle
 from harness.store import wait_for
@@ -47,11 +47,24 @@ def expected(share: str, n_batches: int) -> Rows:
     return oracle(pa.concat_tables(map(batch, range(n_batches))), SHARES[share][1])
 
 
+def asks_for_a_new_query(response: requests.Response) -> bool:
+    return response.status_code == 404 and "Query the table again" in response.text
+
+
 def checked(response: requests.Response) -> requests.Response:
-    if response.status_code == 503 or (response.status_code == 404 and "Query the table again" in response.text):
+    if response.status_code == 503 or asks_for_a_new_query(response):
         raise RetryError(response.text)
     assert response.ok, f"{response.status_code} {response.text}"
     return response
+
+
+def check_download(node: Node, url: str, body: bytes, may_refuse: bool) -> None:
+    """No node gives other bytes for a URL. One of another version may redirect the request, or ask for a new query."""
+    host = urlsplit(url).netloc
+    response = requests.get(node.endpoint + url.partition(host)[2], headers={"Host": host}, allow_redirects=False, timeout=60)
+    if response.status_code == 307 or (may_refuse and asks_for_a_new_query(response)):
+        return
+    assert checked(response).content == body, "two nodes give different bytes for one URL"
 
 
 class ShareLoad:
@@ -120,7 +133,7 @@ class ShareLoad:
         return self.read(share, table)
 
     def read(self, share: str, table: str) -> Rows:
-        """Queries one node, and downloads each file from all that are ready. They must give the same bytes."""
+        """Queries one node, and downloads each file from all that are ready."""
         ready = [node for node in self.cluster.nodes if node.get("/_lakeport/health/ready")[0] == 200]
         if not ready:
             raise RetryError("no node is ready")
@@ -128,9 +141,10 @@ class ShareLoad:
         response = checked(Reader(node.endpoint, share, self.tokens[share], node.home).ask(table))
         rows: list[dict[str, Any]] = []
         for file in (line["file"] for line in map(json.loads, response.text.splitlines()) if "file" in line):
-            host = urlsplit(file["url"]).netloc
-            urls = [one.endpoint + file["url"].partition(host)[2] for one in ready]
-            bodies = {checked(requests.get(url, headers={"Host": host}, timeout=60)).content for url in urls}
-            assert [len(body) for body in bodies] == [file["size"]], "the nodes give other bytes for one URL"
-            rows += [row | file["partitionValues"] for row in pq.read_table(io.BytesIO(bodies.pop())).to_pylist()]
+            body = checked(requests.get(file["url"], timeout=60)).content
+            assert len(body) == file["size"]
+            for other in ready:
+                if other is not node:
+                    check_download(other, file["url"], body, may_refuse=other.binary != node.binary)
+            rows += [row | file["partitionValues"] for row in pq.read_table(io.BytesIO(body)).to_pylist()]
         return sorted(rows, key=lambda row: row["id"])
