@@ -120,6 +120,9 @@ def read_objects(store: Store) -> Iterator[str]:
         for marker in listing.get("DeleteMarkers", []):
             yield f"delete marker {bucket}/{marker['Key']} {marker['VersionId']} {marker['IsLatest']}"
         for version in listing.get("Versions", []):
+            # Scheduled maintenance writes this record whenever its turn comes.
+            if version["Key"].endswith("/.lakeport-maintenance"):
+                continue
             which = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
             found, tags = s3.get_object(**which), s3.get_object_tagging(**which)["TagSet"]
             digest = hashlib.sha256(found["Body"].read()).hexdigest()[:16]

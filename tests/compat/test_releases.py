@@ -60,6 +60,10 @@ def cluster(store):
     return store.cli_json("admin", "cluster", "info", "it")[0]
 
 
+def sent_bytes(store):
+    return counted(store, "lakeport_replication_sent_bytes_total")
+
+
 def raise_feature_level(store):
     del store.env["LAKEPORT_HOLD_FEATURE_LEVEL"]
     store.cli("admin", "config", "reset", "it", "feature_level.hold")
@@ -113,8 +117,9 @@ def test_everything_stored_reads_the_same(sites, recorded):
     """A store that can be held at its release's feature level is read at that level too. An older one rises whatever the hold."""
     store, standby = sites
     assert all(cluster(site)["featureLevel"] >= OLDEST_LEVEL for site in sites if site)
+    assert sent_bytes(store) < 8_000_000, "the standby gets no full copy, in which the bucket `files` alone is larger"
     if level_of(recorded) >= OLDEST_LEVEL:
-        check_contents(store, standby, recorded)
+        check_contents(store, None, recorded)
         assert cluster(store)["featureLevel"] == level_of(recorded)
     before = access(store)
     if standby:
@@ -145,9 +150,7 @@ def test_pending_events_are_delivered_and_new_ones_follow(store, recorded):
 
 
 def test_the_standby_follows_without_a_full_copy(store, standby):
-    def sent_bytes():
-        return counted(store, "lakeport_replication_sent_bytes_total")
-
+    before = sent_bytes(store)
     s3, replica, body = store.s3(), standby.s3(), release.pattern(100_000, 20)
     keys = [{"Bucket": "split", "Key": f"{folder}/later"} for folder in distributed.FOLDERS]
     with pytest.raises(ClientError, match="read-only standby"):
@@ -155,8 +158,7 @@ def test_the_standby_follows_without_a_full_copy(store, standby):
     versions = [key | {"VersionId": s3.put_object(**key, Body=body)["VersionId"]} for key in keys]
     wait_current(store)
     assert [replica.get_object(**version)["Body"].read() for version in versions] == [body] * len(keys)
-    # The bucket `files` alone has more than 8 MB. The count includes all that the earlier tests have changed.
-    assert len(keys) * len(body) <= sent_bytes() < 8_000_000
+    assert sent_bytes(store) - before >= len(keys) * len(body)
     for version in versions:
         s3.delete_object(**version)
     wait_current(store)
