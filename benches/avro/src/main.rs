@@ -11,7 +11,6 @@ use lakeport_iceberg_format::{
     ColumnFacts, FileError, ManifestFile, ManifestHead, ManifestReader, ManifestWriter, NewDataFile,
 };
 use rustix::time::{ClockId, clock_gettime};
-use serde::Deserialize;
 use std::collections::HashSet;
 use std::hint::black_box;
 use std::io::Read;
@@ -22,19 +21,6 @@ const N_COLUMNS: i32 = 30;
 const ROUNDS: usize = 5;
 const BLOCK_BYTES: usize = 64 * 1024;
 const SYNC: [u8; 16] = *b"0123456789abcdef";
-
-/// The least that a scan needs, for the library's fastest way to read. Lakeport's reader also decodes the metrics.
-#[derive(Deserialize)]
-#[serde(rename = "manifest_entry")]
-struct PathOnly {
-    data_file: FilePath,
-}
-
-#[derive(Deserialize)]
-#[serde(rename = "r2")]
-struct FilePath {
-    file_path: String,
-}
 
 fn data_file(n: i64) -> NewDataFile {
     let column = |id: i32| {
@@ -102,11 +88,6 @@ fn count_theirs(manifest: &[u8]) -> Result<usize, apache_avro::Error> {
     Reader::new(manifest)?.try_fold(0, |n, entry| black_box(entry).map(|_| n + 1))
 }
 
-fn count_paths(manifest: &[u8]) -> Result<usize, apache_avro::Error> {
-    let mut entries = Reader::new(manifest)?.into_deser_iter::<PathOnly>();
-    entries.try_fold(0, |n, entry| Ok(n + usize::from(!entry?.data_file.file_path.is_empty())))
-}
-
 /// Prints the lowest CPU time of several rounds.
 fn measure<T>(name: &str, work: impl Fn() -> T) {
     let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("not negative");
@@ -169,9 +150,6 @@ fn main() {
 
     measure("read: Lakeport", || assert_eq!(count_ours(&manifest).ok(), Some(N_FILES)));
     measure("read: apache-avro", || assert_eq!(count_theirs(&manifest).ok(), Some(N_FILES)));
-    measure("read: apache-avro, only paths, with serde", || {
-        assert_eq!(count_paths(&manifest).expect("the fields exist"), N_FILES);
-    });
     measure("write: Lakeport", || write_ours(&files));
     measure("write: apache-avro", || write_theirs(&schema, &entries, deflate));
     compare_inflation(&write_theirs(&schema, &entries, Codec::Null), deflate);
