@@ -331,7 +331,7 @@ impl IcebergCopies {
         }
         let names = self.names.clone();
         let load = self.load.clone();
-        let id = Some(self.snapshot_id(&view)?);
+        let id = self.snapshot_id(&view)?;
         let write = move |_: &_| {
             CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
                 names.uri(&load, name)

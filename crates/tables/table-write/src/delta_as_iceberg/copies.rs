@@ -130,18 +130,11 @@ fn table_at(view: &TableSnapshot, location: &str, id: [u8; 16]) -> Result<Conver
     Ok(table)
 }
 
-fn metadata_of(
-    table: &ConvertedTable,
-    location: &str,
-    list: &str,
-    totals: Option<Totals>,
-) -> Result<String, Error> {
-    let mut metadata = metadata(table, location, list, totals.unwrap_or_default())?;
+fn metadata_of(table: &ConvertedTable, location: &str, list: &str) -> Result<String, Error> {
+    let mut metadata = metadata(table, location, list, Totals::default())?;
     // The files have field ids, so they need no name mapping.
     metadata["properties"] = serde_json::json!({});
-    if totals.is_none()
-        && let Some(summary) = metadata["snapshots"][0]["summary"].as_object_mut()
-    {
+    if let Some(summary) = metadata["snapshots"][0]["summary"].as_object_mut() {
         let unknown = ["total-data-files", "total-records", "total-files-size"];
         summary.retain(|name, _| !unknown.contains(&name.as_str()));
     }
@@ -153,63 +146,48 @@ fn list_name(id: [u8; 16]) -> String {
 }
 
 impl CopiedTable {
-    /// The metadata that [`Self::new`] gives for this `id`. It needs no copy, and so has no totals.
+    /// The metadata that [`Self::new`] gives for this `id`. It needs no copy.
     pub fn metadata_only(
         view: &TableSnapshot,
         id: [u8; 16],
         location: &str,
         uri_of: impl Fn(&str) -> String,
     ) -> Result<String, Error> {
-        metadata_of(&table_at(view, location, id)?, location, &uri_of(&list_name(id)), None)
+        metadata_of(&table_at(view, location, id)?, location, &uri_of(&list_name(id)))
     }
 
     /// `files` has the URI, size and metrics of each copy, and `uri_of` gives a manifest's URI for its name.
-    /// `id` identifies the snapshot and names its manifest list. Without one, the files do.
+    /// `id` identifies the snapshot and names its manifest list.
     pub fn new(
         view: &TableSnapshot,
         mut files: Vec<(String, u64, String)>,
-        id: Option<[u8; 16]>,
+        id: [u8; 16],
         location: &str,
         uri_of: impl Fn(&str) -> String,
     ) -> Result<Self, Error> {
-        let mut sync = id.unwrap_or_default();
-        if id.is_some() {
-            // A name begins with the copy's id, so the order does not depend on the bytes of copies.
-            files.sort_unstable_by(|a, b| a.0.rsplit('/').cmp(b.0.rsplit('/')));
-        } else {
-            files.sort_unstable();
-            let mut identity = blake3::Hasher::new();
-            for (uri, ..) in &files {
-                identity.update(uri.as_bytes());
-            }
-            identity.finalize_xof().fill(&mut sync);
-        }
-        let table = table_at(view, location, sync)?;
+        // A name begins with the copy's id, so the order does not depend on the bytes of copies.
+        files.sort_unstable_by(|a, b| a.0.rsplit('/').cmp(b.0.rsplit('/')));
+        let table = table_at(view, location, id)?;
         let mut manifests = HashMap::new();
         let mut listed = Vec::new();
-        let mut totals = Totals::default();
         let mut keep = |bytes: Vec<u8>, name: Option<String>| {
             let name =
                 name.unwrap_or_else(|| format!("{}.avro", &blake3::hash(&bytes).to_hex()[..32]));
             manifests.insert(name.clone(), Bytes::from(bytes));
             uri_of(&name)
         };
-        let mut added = AddedManifests::of(table.clone(), sync);
+        let mut added = AddedManifests::of(table.clone(), id);
         for (path, size, metrics) in files {
-            let file = data_file(path, size, metrics)?;
-            totals.files += 1;
-            totals.rows += file.n_records.unsigned_abs();
-            totals.bytes += file.size.unsigned_abs();
-            added.add(&file, &[])?;
+            added.add(&data_file(path, size, metrics)?, &[])?;
         }
         for (bytes, mut manifest) in added.finish() {
             manifest.manifest.path = keep(bytes, None);
             listed.push(manifest);
         }
-        let list = table.manifest_list().write(&listed, sync);
+        let list = table.manifest_list().write(&listed, id);
         let list =
-            keep(list.map_err(|error| explain("a manifest list", error))?, id.map(list_name));
-        let metadata = metadata_of(&table, location, &list, id.is_none().then_some(totals))?;
+            keep(list.map_err(|error| explain("a manifest list", error))?, Some(list_name(id)));
+        let metadata = metadata_of(&table, location, &list)?;
         Ok(Self { metadata, manifests })
     }
 }

@@ -90,11 +90,7 @@ impl<'a> Manifests<'a> {
     /// Takes over a file of an earlier version.
     pub(super) fn keep(&mut self, entry: &Entry<'_>, is_vague: bool) -> Result<(), Error> {
         self.count(entry.file.n_records, entry.file.size, is_vague);
-        if self.table.adds_all {
-            self.write_with(is_vague, |writer| writer.add_again(entry))
-        } else {
-            self.write_with(is_vague, |writer| writer.keep(entry))
-        }
+        self.write_with(is_vague, |writer| writer.add_again(entry))
     }
 
     fn count(&mut self, rows: u64, bytes: u64, is_vague: bool) {

@@ -36,8 +36,8 @@ use uuid::Uuid;
 
 /// Changes when tables are shown, or refused, in another way: then nothing is taken over.
 const RULES: &str = "1";
-/// The same for [`ConvertedTable::adding_all`]. Until the cluster uses that, old and new nodes must find each other's conversions.
-const LATER_RULES: &str = "2";
+/// The same for the conversions of [`ConvertedTable::of`] alone.
+const CONVERSION_RULES: &str = "2";
 
 /// A version of a Delta table, as readers of Iceberg are to see it. Its files are not in it.
 #[derive(Clone, Debug)]
@@ -53,8 +53,6 @@ pub struct ConvertedTable {
     last_column_id: i32,
     partitions: Partitions,
     snapshot_id: i64,
-    /// See [`Self::adding_all`].
-    adds_all: bool,
     is_reproducible: bool,
     /// These are JSON.
     schema: String,
@@ -91,10 +89,14 @@ pub struct ConvertedFiles {
 }
 
 impl ConvertedTable {
-    /// The table as readers of Iceberg are to see it.
+    /// The table as readers of Iceberg are to see it. Its snapshot adds all files, also those of an earlier conversion,
+    /// because streams read only added files and remember a position in them.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         // A table that was made again may have the same version again.
-        Self::with_identity(snapshot, &snapshot.log()?.head().unwrap_or_default().to_string())
+        let identity = snapshot.log()?.head().unwrap_or_default().to_string();
+        let table = Self::with_identity(snapshot, &identity)?;
+        let layout = digest(&[CONVERSION_RULES, &table.layout]);
+        Ok(Self { layout, head: digest(&[&table.head]), ..table })
     }
 
     fn with_identity(snapshot: &TableSnapshot, identity: &str) -> Result<Self, Error> {
@@ -119,7 +121,6 @@ impl ConvertedTable {
             last_column_id,
             // Ids are not negative.
             snapshot_id: (number(&head) >> 1).cast_signed(),
-            adds_all: false,
             is_reproducible: false,
             partition_type: partitions.avro_type(),
             columns,
@@ -161,21 +162,13 @@ impl ConvertedTable {
     #[must_use]
     pub fn reproducible(self) -> Self {
         let head = digest(&[&self.layout, &format!("{} {}", self.version, self.timestamp)]);
-        let head = if self.adds_all { digest(&[&head]) } else { head };
+        let head = digest(&[&head]);
         Self {
             snapshot_id: (number(&head) >> 1).cast_signed(),
             head,
             is_reproducible: true,
             ..self
         }
-    }
-
-    /// Makes the snapshot add all of its files, also those that an earlier conversion had, and makes
-    /// its id stand for their order. Streams read only added files, and remember a position in them.
-    #[must_use]
-    pub fn adding_all(self) -> Self {
-        let layout = digest(&[LATER_RULES, &self.layout]);
-        Self { layout, head: digest(&[&self.head]), adds_all: true, ..self }
     }
 
     /// Whether manifests that were generated for `earlier` are valid for `later`: all columns keep
@@ -236,7 +229,7 @@ pub fn write_iceberg_metadata<'a>(
     mut table: ConvertedTable,
     options: ShowOptions,
 ) -> BoxFuture<'a, Result<ConvertedFiles, Error>> {
-    if table.adds_all && !table.is_reproducible {
+    if !table.is_reproducible {
         // The order of its files depends on which earlier conversion is reused.
         let id = digest(&[&table.head, &options.id.to_string()]);
         table.snapshot_id = (number(&id) >> 1).cast_signed();

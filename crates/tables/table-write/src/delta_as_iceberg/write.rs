@@ -162,7 +162,11 @@ pub(super) fn describe(
         let fit = check(&table.columns, table.mapping, root)?;
         check_note(footer.file_metadata())?;
         hidden.add_file(&table.columns, footer.file_metadata().schema_descr())?;
-        let columns: Vec<_> = fit.measured.into_iter().map(ColumnSpec::converted).collect();
+        let columns: Vec<_> = fit
+            .measured
+            .into_iter()
+            .map(|(path, (id, kind))| ColumnSpec::converted(path, id, kind))
+            .collect();
         let facts = FileStats::of(footer).to_iceberg(file.uri.clone(), file.size, &columns);
         Ok((facts, fit.has_vague_times))
     });
@@ -181,7 +185,7 @@ impl Walk<'_> {
             }
         }
         // A checkpoint changes the order of the log's files, but not a reproducible snapshot id.
-        let is_sorted = self.table.adds_all && self.table.is_reproducible;
+        let is_sorted = self.table.is_reproducible;
         if is_sorted && self.new.len() > SORTED_MAX {
             let what = format!("it has more than {SORTED_MAX} files, and is converted in memory");
             return Err(Error::Unsupported { what });

@@ -164,7 +164,7 @@ async fn each_version_takes_over_the_files_of_the_last() {
     let second = show(&lake, Some(&first)).await.unwrap();
     assert_eq!(
         files_of(&lake, &second),
-        [numbers("2", true, 1, -5, -5), numbers("3", false, 3, 7, 9)]
+        [numbers("2", false, 1, -5, -5), numbers("3", false, 3, 7, 9)]
     );
     let ids = [&first, &second].map(|converted| converted.metadata["current-snapshot-id"].clone());
     assert_ne!(ids[0], ids[1]);

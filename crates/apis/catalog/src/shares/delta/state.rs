@@ -45,7 +45,7 @@ pub(in crate::shares) struct State {
 
 async fn converted(api: &CatalogApi, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
     let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-    let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?.adding_all();
+    let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
     // Manifests that came from another site depend on its sealing key, which may have the same ID
     // as this one's.
     if view.is_read_only() || view.site()?.epoch > 0 {
