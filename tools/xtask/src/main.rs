@@ -1,6 +1,7 @@
 //! House rules and generated code: `cargo xtask tidy`, `cargo xtask proto`.
 
 mod proto;
+mod style;
 mod tidy;
 
 fn main() -> anyhow::Result<()> {

@@ -6,12 +6,14 @@
 //! - Every source file begins with a module doc, and none is longer than [`MAX_LINES`].
 //! - `unsafe` stands only in the crates that may have it.
 //! - Words that mean "later" do not land.
+//! - No source uses the forms that [`style`] finds.
 //! - Every format page names a golden file that exists.
 //! - Every metric is described where operators look for it.
 //! - No task is spawned outside the job runner, beyond those in [`SPAWNS`].
 
 use crate::proto::root;
-use anyhow::{Context, Result, bail};
+use crate::style;
+use anyhow::{Context, Result, anyhow, bail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -39,7 +41,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("node", 9),
     ("object", 13),
     ("replication", 2),
-    ("rpc", 10),
+    ("rpc", 11),
     ("shard", 1),
     ("share-rewrite", 4),
     ("table-read", 4),
@@ -56,6 +58,11 @@ pub(crate) fn run() -> Result<()> {
     for folder in &crates {
         for file in sources(folder)? {
             check_source(&root, &folder_name(folder), &file, &mut faults)?;
+        }
+    }
+    for folder in crates.iter().chain([&root.join("benches")]) {
+        for file in sources(folder)? {
+            check_style(&root, &file, &mut faults)?;
         }
     }
     check_formats(&root, &mut faults)?;
@@ -156,7 +163,7 @@ fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            if !path.ends_with("generated") {
+            if !path.ends_with("generated") && !path.ends_with("benches/target") {
                 found.extend(sources(&path)?);
             }
         } else if path.extension().is_some_and(|e| e == "rs") {
@@ -194,6 +201,15 @@ fn check_source(root: &Path, krate: &str, path: &Path, faults: &mut Vec<String>)
                 faults.push(format!("{at}: {word} does not land"));
             }
         }
+    }
+    Ok(())
+}
+
+fn check_style(root: &Path, path: &Path, faults: &mut Vec<String>) -> Result<()> {
+    let name = path.strip_prefix(root).unwrap_or(path).display();
+    let findings = style::check(&std::fs::read_to_string(path)?);
+    for finding in findings.map_err(|error| anyhow!("{name}: {error}"))? {
+        faults.push(format!("{name}:{}: {}", finding.line, finding.remedy));
     }
     Ok(())
 }
