@@ -127,7 +127,7 @@ pub(super) async fn poll(
         ..submitted.request
     };
     let read = Read::of_query(api, caller, found, capabilities, request)?;
-    let found = &*read.as_before().await?;
+    let found = &*read.table_for_renewal().await?;
     let read = Read { found, ..read };
     if read.request.page_token.is_none() {
         let (subject, pin) = read.open(Some(&submitted.pin)).await?;

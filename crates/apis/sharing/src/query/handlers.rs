@@ -58,7 +58,7 @@ pub(crate) async fn files(
             read
         }
     };
-    let found = &*read.as_before().await?;
+    let found = &*read.table_for_renewal().await?;
     let read = Read { found, ..read };
     if is_async {
         return Box::pin(read.submit()).await;

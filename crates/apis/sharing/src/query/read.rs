@@ -275,7 +275,7 @@ impl<'a> Read<'a> {
     }
 
     /// Checks that the versions are shared, and returns the table as the client's earlier queries of the same versions saw it.
-    pub(super) async fn as_before(&self) -> Result<Cow<'a, FoundTable>, Error> {
+    pub(super) async fn table_for_renewal(&self) -> Result<Cow<'a, FoundTable>, Error> {
         self.check_history()?;
         if self.capabilities.client.has(Quirk::RenewsNoUrls) {
             return Ok(Cow::Borrowed(self.found));

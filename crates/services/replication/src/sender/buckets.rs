@@ -14,7 +14,7 @@ use lakeport_metadata::control::replicated::{Owner, owner_of};
 use lakeport_proto::index::VersionClass;
 use std::collections::BTreeMap;
 
-/// In the order in which a bucket is emptied.
+/// The classes of versions, in deletion order.
 pub(crate) const CLASSES: [VersionClass; 4] =
     [VersionClass::Pointer, VersionClass::Data, VersionClass::Marker, VersionClass::Retained];
 /// The log fills while they are sent.

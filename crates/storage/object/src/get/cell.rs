@@ -111,7 +111,7 @@ impl Engine {
         }
     }
 
-    /// From its drive, and when that is slower than usual from whoever has the bytes first.
+    /// Reads the cell. If its drive is slow, also reconstructs it from parity, and returns the first result.
     async fn read_hedged(&self, target: &Target, range: CellRange) -> Result<AlignedBuf, Error> {
         let began = Instant::now();
         let watch = Stopwatch::start();

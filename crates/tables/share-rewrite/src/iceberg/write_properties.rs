@@ -11,7 +11,7 @@ use lakeport_proto::control::{ReaderRow, WriteProperties};
 use lakeport_table_read::{At, CatalogTable, Error, TableSnapshot, rewrites_files};
 use lakeport_table_write::WriteSpec;
 
-/// A read outlasts one change fewer than this.
+/// Number of property sets to keep. A running read survives one change fewer.
 const KEPT_MAX: usize = 8;
 /// Longer properties are not kept, because each entry of the cache repeats them.
 const JSON_BYTES_MAX: usize = 8 << 10;
