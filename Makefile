@@ -130,7 +130,7 @@ check: setup site ## Formatting, house rules, lints, broken links, stale generat
 	@deploy/lint-python.sh
 	@deploy/console-lint/run.sh
 	@$(call FAST,clippy) --workspace --all-targets -- -D warnings
-	@cargo clippy --release --locked --manifest-path benches/Cargo.toml --all-targets -- -D warnings
+	@cargo clippy --release --locked --manifest-path benches/Cargo.toml --workspace --all-targets -- -D warnings
 
 unit: setup ## Rust tests of all crates, or of one: make unit CRATE=sharing FILTER=refresh
 	$(call say,Rust tests)

@@ -11,8 +11,8 @@ from harness.store import BINARY, Store
 each_release = pytest.mark.parametrize("recorded", sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
 # After a restore or a rebuild, streams get another table id.
 CHANGED = ("stream of ",)
-# A rebuilt store is another site, with a node, key ranges and unfinished uploads of its own.
-OF_THE_SITE = ("role ", "zone ", "ranges of ", "upload ")
+# A rebuilt store is another site, with a node, master keys, key ranges and unfinished uploads of its own.
+OF_THE_SITE = ("role ", "zone ", "master keys ", "ranges of ", "upload ")
 
 
 def check_contents(store, recorded, ignored):
