@@ -11,8 +11,8 @@ from harness.store import BINARY, Store
 each_release = pytest.mark.parametrize("recorded", sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
 # After a restore or a rebuild, streams get another table id.
 CHANGED = ("stream of ",)
-# A rebuilt store is another site, with a node, master keys, key ranges and unfinished uploads of its own.
-OF_THE_SITE = ("role ", "zone ", "master keys ", "ranges of ", "upload ")
+# A rebuilt store is another site, with its own node, master keys, key ranges, unfinished uploads and list of erasures.
+OF_THE_SITE = ("role ", "zone ", "master keys ", "erasures ", "ranges of ", "upload ")
 
 
 def check_contents(store, recorded, ignored):
@@ -40,8 +40,9 @@ def test_the_off_site_backup_is_rebuilt_and_continued(recorded, tmp_path):
     with closing(Store(tmp_path, n_drives=1)) as store, release.surroundings(store):
         with backed_up.off_site_service(store.start()) as (service, address):
             replication(store, "rebuild", *address)
+            # The rebuild has raised the epoch of event sequencers, which `add` takes for a change that the backup would lose.
+            replication(store, "add", *address, "--discard-changes")
             check_contents(store, recorded, CHANGED + OF_THE_SITE)
-            replication(store, "add", *address)
             store.s3().put_object(Bucket="files", Key="later", Body=release.pattern(100_000, 30))
             backed_up.wait_off_site(store)
             replication(store, "verify", "s3", "--data")
