@@ -14,7 +14,7 @@ from harness.last_release import OLD, needs_old
 from harness.sites import replication, status, wait_current
 from harness.store import BINARY, Store, wait_for
 
-pytestmark = needs_old
+pytestmark = [needs_old, pytest.mark.release_only("needs the binary of the last release")]
 
 HOLD = "LAKEPORT_HOLD_FEATURE_LEVEL"
 

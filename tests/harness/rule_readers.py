@@ -105,9 +105,7 @@ class Reader:
         return rows_of(pa.Table.from_pandas(delta_sharing.load_as_pandas(self.url(table), **options), preserve_index=False))
 
     def catalog(self) -> Any:
-        # By default PyArrow gives up after three seconds, which a loaded machine can take to generate a file.
-        return load_catalog("shared", type="rest", uri=f"{self.endpoint}/_iceberg-sharing", warehouse=self.share, token=self.token,
-                            **{"s3.request-timeout": "60"})
+        return load_catalog("shared", type="rest", uri=f"{self.endpoint}/_iceberg-sharing", warehouse=self.share, token=self.token)
 
     def iceberg(self, table: str) -> Any:
         return self.catalog().load_table(f"s.{table}")
