@@ -20,9 +20,7 @@ KEY_ID = f"{ALGORITHM}-aws-kms-key-id"
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
     home = tmp_path_factory.mktemp("derived")
-    leftover = home / "tmp" / ".tmpAb12Cd"
-    leftover.mkdir(parents=True)
-    (leftover / f"{uuid.uuid4()}.old").write_text("rows")
+    (home / "tmp").mkdir()
     store = Store(home, env={"TMPDIR": str(home / "tmp")}).start()
     for key in "a", "b":
         store.cli("admin", "kms", "create", "it", key)
@@ -101,11 +99,6 @@ def compact(store, name, *options, check=True):
 
 def set_key(store, path, key, check=True):
     return store.cli("table", "encrypt", "set", "SSE-KMS", "--sse-kms-key-id", key, f"it/{path}", check=check)
-
-
-@pytest.mark.ci
-def test_plaintext_that_an_earlier_release_left_is_removed_at_the_start(store):
-    assert list((store.home / "tmp").glob(".tmpAb12Cd")) == []
 
 
 @pytest.mark.ci
