@@ -35,6 +35,8 @@ def download(url):
 
 def evict_all(store):
     store.cli("admin", "config", "set", "it", "delta_sharing.rewrite_cache_size", "64KiB")
+    # After a restart, the size of the cache reads as 0 until it is measured.
+    wait_for(lambda: metric(store, "lakeport_sharing_rewrite_evictions_total") > 0, "a file is evicted")
     wait_for(lambda: metric(store, "lakeport_sharing_rewrite_cache_bytes") == 0, "the cache is empty")
     store.cli("admin", "config", "reset", "it", "delta_sharing.rewrite_cache_size")
 
