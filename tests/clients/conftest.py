@@ -155,12 +155,13 @@ def shared(cli, tmp_path):
     """Shares tables and returns the path of a profile: `shared("name:delta:bucket:path")`."""
     made = []
 
-    def share(*specs):
+    def share(*specs, history=False):
         name = f"share-{uuid.uuid4().hex[:12]}"
-        cli("table", "share", "create", f"it/{name}", "s", specs[0])
+        options = {spec: ["--history", "on"] if history and ":volume:" not in spec else [] for spec in specs}
+        cli("table", "share", "create", f"it/{name}", "s", specs[0], *options[specs[0]])
         made.append(name)
         for spec in specs[1:]:
-            cli("table", "share", "update", f"it/{name}", "--add", f"s:{spec}")
+            cli("table", "share", "update", f"it/{name}", "--add", f"s:{spec}", *options[spec])
         token = cli.json("table", "share", "token", "create", f"it/{name}")[0]
         profile = tmp_path / f"{name}.share"
         profile.write_text(json.dumps(token["profile"]))

@@ -100,9 +100,9 @@ def append(store: Store, rows: pa.Table) -> None:
 
 def create_share(store: Store, name: str, tables: dict[str, str], *options: str) -> None:
     first, *others = map(":".join, tables.items())
-    store.cli("share", "create", f"it/{name}", "s", first)
+    store.cli("share", "create", f"it/{name}", "s", first, "--history", "on")
     for spec in others:
-        store.cli("share", "update", f"it/{name}", "--add", f"s:{spec}")
+        store.cli("share", "update", f"it/{name}", "--add", f"s:{spec}", "--history", "on")
     store.cli("share", "update", f"it/{name}", *options)
 
 

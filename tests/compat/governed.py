@@ -36,10 +36,10 @@ LOCKS: dict[str, dict[str, Any]] = {
 MEMBER_KEY, MEMBER_SECRET = "member-key", "member-secret-for-tests"
 # Tables of the share `views`, with their options.
 VIEWS = {
-    "filtered:delta:secret:staff": ["--columns", "id,name", "--row-filter", "salary < 300 AND name IS NOT NULL"],
+    "filtered:delta:secret:staff": ["--columns", "id,name", "--row-filter", "salary < 300 AND name IS NOT NULL", "--history", "on"],
     "partition:delta:delta:orders": ["--partition-filter", "region = 'us'", "--history", "off"],
-    "rewritten:uniform:lake:n:people": ["--rewrite", "on"],
-    "imported_iceberg:uniform:lake:n:imported": ["--row-filter", "id IN (1, 3)"],
+    "rewritten:uniform:lake:n:people": ["--rewrite", "on", "--history", "on"],
+    "imported_iceberg:uniform:lake:n:imported": ["--row-filter", "id IN (1, 3)", "--history", "on"],
     "imported_delta:delta:delta:imported": ["--start-version", "current", "--delete-protection", "on"],
 }
 REPORTS = """

@@ -96,8 +96,8 @@ def write_tables(store: Store) -> str:
     columns = {"type": "struct", "fields": [{"id": 1, "name": "title", "type": "string", "required": False}]}
     store.cli("table", "view", "create", "it/lake/n/names", "--sql", "spark:SELECT title FROM people", "--schema", json.dumps(columns))
     store.cli("table", "maintenance", "set", "it/lake/n/people", "--type", "icebergSnapshotManagement", "--min-snapshots", "5")
-    store.cli("table", "share", "create", "it/sales", "s", "orders:delta:delta:orders")
-    store.cli("table", "share", "update", "it/sales", "--add", "s:people:uniform:lake:n:people")
+    store.cli("table", "share", "create", "it/sales", "s", "orders:delta:delta:orders", "--history", "on")
+    store.cli("table", "share", "update", "it/sales", "--add", "s:people:uniform:lake:n:people", "--history", "on")
     return str(store.cli_json("table", "share", "token", "create", "it/sales")[0]["profile"]["bearerToken"])
 
 

@@ -99,8 +99,8 @@ def write_streams(store: Store) -> dict[str, Any]:
     tokens = {}
     for kind, options in STREAM_SHARES.items():
         share = f"paused-{kind}"
-        store.cli("share", "create", f"it/{share}", "s", "i:iceberg:paused:n:i", *options)
-        store.cli("share", "update", f"it/{share}", "--add", "s:d:delta:paused:d", *options)
+        store.cli("share", "create", f"it/{share}", "s", "i:iceberg:paused:n:i", *options, "--history", "on")
+        store.cli("share", "update", f"it/{share}", "--add", "s:d:delta:paused:d", *options, "--history", "on")
         tokens[share] = new_reader(store, share).token
     stream_lists(store, tokens)
     owner.append(scored(10))
@@ -156,7 +156,7 @@ def write_withheld(store: Store) -> str:
 
 def write_erased_row(store: Store) -> str:
     """Returns a token."""
-    owner = Owner(store, pa.table({"id": [1], "name": ["kept"]}), name="erased").share()
+    owner = Owner(store, pa.table({"id": [1], "name": ["kept"]}), name="erased").share_history()
     store.cli("admin", "recovery-window", "set", "it/erased", "365d")
     owner.append(pa.table({"id": [2], "name": [ERASED]}))
     reader = new_reader(store, "erased")
@@ -182,7 +182,7 @@ def write_erased_object(store: Store) -> str:
 def write_doubles(store: Store) -> str:
     """Returns a token."""
     rows = pa.table({"id": range(len(DOUBLES)), "x": DOUBLES})
-    owner = Owner(store, rows[:2], name="doubles").share()
+    owner = Owner(store, rows[:2], name="doubles").share_history()
     owner.append(rows[2:])
     for path in "d", "n/i":
         store.cli("table", "optimize", f"it/doubles/{path}")

@@ -70,7 +70,7 @@ def stream(reader: Reader, table: str, query: dict[str, int]) -> dict[str, Any]:
 
 def write_streams(store: Store) -> dict[str, Any]:
     """Streams stop inside a version, and then the writers delete that version's files."""
-    owner = Owner(store, staff(), partition="region", name="streamed").share()
+    owner = Owner(store, staff(), partition="region", name="streamed").share_history()
     owner.append(staff(10))
     reader = owner.recipient()
     stopped = {f"{table} {kind}": stream(reader, table, query) for table in TABLES for kind, query in stream_queries(table).items()}
@@ -87,7 +87,7 @@ def write_streams(store: Store) -> dict[str, Any]:
 
 def write_shares(store: Store) -> dict[str, str]:
     """Returns a token for each share."""
-    owner = ViewOwner(store, VIEW, name="layered").share()
+    owner = ViewOwner(store, VIEW, name="layered").share_history()
     owner.update("--table", "s.i", "--row-filter", "id < 7", "--mask", "mail=last:2")
     owner.update("--table", "s.d", "--columns", "id,region,salary")
     owner.update("--rule", "--row-filter", "region = current_recipient('region')", "--mask", "salary=redact")

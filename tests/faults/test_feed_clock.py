@@ -15,7 +15,7 @@ from harness.rule_owner import Owner
 def test_the_feed_tells_a_clock_jump_from_an_overwrite(make_store):
     store = make_store()
     clock = MovableClock(store)
-    owner = Owner(store.start(), pa.table({"id": [0]})).share("--rewrite", "on")
+    owner = Owner(store.start(), pa.table({"id": [0]})).share_history("--rewrite", "on")
     reader, table = owner.recipient(), owner.iceberg()
     bucket, folder = table.location().removeprefix("s3://").split("/", 1)
     store.cli("admin", "range", "split", f"it/{bucket}", "--at", f"{folder}/metadata", "--wait")

@@ -148,7 +148,7 @@ def share_iceberg_table(store, s3):
     catalog.create_namespace("n")
     schema = pa.schema([pa.field("id", pa.int64(), metadata={"PARQUET:field_id": "1"})])
     table, parquet = catalog.create_table("n.t", schema), io.BytesIO()
-    store.cli("table", "share", "update", "it/share", "--add", "s:iceberg:uniform:lake:n:t")
+    store.cli("table", "share", "update", "it/share", "--add", "s:iceberg:uniform:lake:n:t", "--history", "on")
     pq.write_table(pa.table({"id": [1]}, schema), parquet)
     bucket, folder = table.location().removeprefix("s3://").split("/", 1)
     keys = [f"{folder}/data/{n}.parquet" for n in range(N_FILES)]
@@ -170,7 +170,7 @@ def recipients(tmp_path_factory):
         s3 = with_bucket(store)
         delta_log(s3, "large", 0, 0)
         delta_log(s3, "small", 0, 1)
-        store.cli("table", "share", "create", "it/share", "s", f"large:delta:{BUCKET}:large")
+        store.cli("table", "share", "create", "it/share", "s", f"large:delta:{BUCKET}:large", "--history", "on")
         store.cli("table", "share", "update", "it/share", "--add", f"s:small:delta:{BUCKET}:small")
         delta_log(s3, "large", 1, N_FILES)
         # Sharing a table has indexed it, and an indexed table needs no scan.

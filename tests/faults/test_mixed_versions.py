@@ -104,7 +104,7 @@ def test_the_catalog_is_listed(versions):
 
 @pytest.mark.parametrize("publish", ["delay:3s", "manual"])
 def test_a_job_that_polls_by_time_gets_each_version_once(versions, publish):
-    owner = Owner(versions[0], ROWS).share()
+    owner = Owner(versions[0], ROWS).share_history()
     owner.update("--history", "on", "--publish", publish)
     token = owner.store.cli_json("share", "token", "create", owner.path)[0]["profile"]["bearerToken"]
     for _ in range(2):

@@ -96,7 +96,7 @@ def prepare_every_route(store):
     write_deltalake("s3://lake/other", pa.table({"id": [1, 2, 3]}), storage_options=store.storage_options())
     store.s3().put_object(Bucket="lake", Key="docs/a", Body=b"a")
     update = "table", "share", "update", "it/sales"
-    store.cli(*update, "--table", "s/t", "--directory-access", "on")
+    store.cli(*update, "--table", "s/t", "--history", "on", "--directory-access", "on")
     store.cli(*update, "--add", "s:filtered:delta:lake:other", "--row-filter", "id = 2", "--history", "off")
     store.cli(*update, "--add", "s:v:volume:lake:docs")
 

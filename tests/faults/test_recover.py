@@ -71,7 +71,7 @@ def test_half_of_the_nodes_are_lost_at_once(make_cluster, tmp_path, until):
 def test_recipients_reload_after_a_recovery(make_cluster, tmp_path):
     cluster = make_cluster(n_nodes=3, n_drives=1).start()
     first, second, last = cluster.nodes
-    owner = Owner(last, pa.table({"id": [0]})).share()
+    owner = Owner(last, pa.table({"id": [0]})).share_history()
     reader = owner.recipient()
 
     def query(**body):

@@ -76,7 +76,7 @@ class Year:
         (home / "key").write_text(secrets.token_hex(32))
         self.store.cli("alias", "set", "s3", self.store.endpoint, self.store.user, self.store.password)
         replication(self.store, "add", "s3/copies", "--endpoint", self.copy.endpoint, "--key-file", str(home / "key"))
-        self.large, self.people, self.pinned = [Owner(self.store, rows(0)).share() for _ in range(3)]
+        self.large, self.people, self.pinned = [Owner(self.store, rows(0)).share_history() for _ in range(3)]
         self.pinned.update("--publish", "manual")
         self.store.cli("share", "publish", self.pinned.path)
         self.pinned.delete("id = 0")

@@ -45,12 +45,16 @@ class Owner:
         self.delta().delete(where)
         self.iceberg().delete(where)
 
-    def share(self, *options: str) -> "Owner":
-        self.store.cli("share", "create", self.path, "s", f"i:iceberg:{self.name}:n:i")
-        self.update("--add", f"s:d:delta:{self.name}:d")
+    def share(self, *options: str, created_with: tuple[str, ...] = ()) -> "Owner":
+        self.store.cli("share", "create", self.path, "s", f"i:iceberg:{self.name}:n:i", *created_with)
+        self.update("--add", f"s:d:delta:{self.name}:d", *created_with)
         if options:
             self.update(*options)
         return self
+
+    def share_history(self, *options: str) -> "Owner":
+        """Shares every version of both tables, and then applies the options."""
+        return self.share(*options, created_with=("--history", "on"))
 
     def update(self, *options: str) -> str:
         return str(self.store.cli("share", "update", self.path, *options).stderr)

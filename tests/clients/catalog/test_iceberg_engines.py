@@ -76,7 +76,7 @@ def test_both_read_the_catalog(clickhouse, table):
 
 @pytest.mark.parametrize("history", ["on", "off"])
 def test_both_follow_a_shared_iceberg_table(clickhouse, cli, shared, table, history):
-    profile = shared(table.spec)
+    profile = shared(table.spec, history=True)
     cli("table", "share", "update", f"it/{profile.share}", "--table", "s/t", "--history", history)
     query = f"SELECT id FROM {attach_share(clickhouse, profile)}.`s.t` ORDER BY id"
     assert clickhouse(query) == [[1]]
@@ -88,7 +88,7 @@ def test_both_follow_a_shared_iceberg_table(clickhouse, cli, shared, table, hist
 def test_shared_delta_tables(clickhouse, shared, bucket, storage_options):
     write_deltalake(f"s3://{bucket}/t", REGIONS, storage_options=storage_options)
     write_deltalake(f"s3://{bucket}/parts", REGIONS, partition_by=["region"], storage_options=storage_options)
-    profile = shared(f"t:delta:{bucket}:t", f"parts:delta:{bucket}:parts")
+    profile = shared(f"t:delta:{bucket}:t", f"parts:delta:{bucket}:parts", history=True)
     share, before = attach_share(clickhouse, profile), load(profile)
     for name in "t", "parts":
         assert clickhouse(f"SELECT * FROM {share}.`s.{name}` ORDER BY id") == [[1, "emea"], [2, "apac"]]
@@ -102,7 +102,7 @@ def test_shared_delta_tables(clickhouse, shared, bucket, storage_options):
 def test_the_metadata_file_has_only_what_the_recipient_was_given(cli, shared, table):
     table.load().transaction().set_properties(owner="ada").commit_transaction()
     table.load().append(rows(2))
-    profile = shared(table.spec)
+    profile = shared(table.spec, history=True)
     url = f"{ENDPOINT}/_iceberg-sharing/v1/shares/{profile.share}/namespaces/s/tables/t"
     response = requests.get(url, headers=profile.headers(), timeout=30).json()
     first, with_history = response["metadata-location"], load(profile)
@@ -114,7 +114,7 @@ def test_the_metadata_file_has_only_what_the_recipient_was_given(cli, shared, ta
     current = load(profile)
     assert len(read(current, current.metadata_location)["snapshots"]) == 1
     assert read(current, first) == "NoSuchKey"
-    assert read(current, load(shared(table.spec)).metadata_location) == "NoSuchKey", "that of another share"
+    assert read(current, load(shared(table.spec, history=True)).metadata_location) == "NoSuchKey", "that of another share"
     assert read(current, table.load().metadata_location) == "AccessDenied"
 
 
@@ -124,7 +124,7 @@ def test_a_table_that_delta_cannot_express(cli, shared, table):
     spec = f"{table.spec}_alike"
     refused = cli.run("table", "share", "create", f"it/{table.name}", "s", spec)
     assert refused.returncode and f"use {spec}:readable" in refused.stderr, refused.stderr
-    profile = shared(f"{spec}:readable")
+    profile = shared(f"{spec}:readable", history=True)
     assert load(profile).scan().to_arrow().to_pydict() == alike.to_pydict()
     url = json.loads(profile.path.read_text())["endpoint"] + f"/shares/{profile.share}/schemas/s/tables/t/query"
     query = requests.post(url, json={}, headers=profile.headers(), timeout=30)

@@ -95,7 +95,7 @@ def test_a_type_changes_under_the_rules_of_a_share(store, name):
 @both
 @pytest.mark.parametrize("partition", [None, "region"])
 def test_all_clients_read_each_step(store, name, partition):
-    table = Table(store, name, partition=partition).share()
+    table = Table(store, name, partition=partition).share_history()
     reader, first, before = table.recipient(), ROWS.to_pylist(), table.version()
     table.check(reader, first)
     table.correct("--type", "amount=string", "--dry-run")

@@ -109,7 +109,7 @@ def test_rows_stay(lake, shared, engine, cli, story):
     warehouse, catalog = lake
     name = story.__name__
     is_readable = story(catalog, engine)
-    profile = shared(f"{name}:uniform:{warehouse}:n:{name}")
+    profile = shared(f"{name}:uniform:{warehouse}:n:{name}", history=True)
 
     def duckdb(at=""):
         return sorted(map(repr, engine.execute(f"SELECT * FROM lake.n.{name} {at}").fetchall()))

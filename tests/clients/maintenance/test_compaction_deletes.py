@@ -199,7 +199,7 @@ def test_maintenance_keeps_up_with_an_upsert_job(new, engine, version, propertie
 def test_a_conversion_is_no_change_for_recipients(new, lake, shared, cli, version, options):
     table = new(version, properties=KEEPS_FILES | {MIN_COUNT: "2"})
     row_delta(table, [data(table, range(100))])
-    profile, expected = shared(f"t:uniform:{lake[0]}:n:{table.name()[-1]}"), Counter()
+    profile, expected = shared(f"t:uniform:{lake[0]}:n:{table.name()[-1]}", history=True), Counter()
     if options:
         update(cli, profile, *options)
 

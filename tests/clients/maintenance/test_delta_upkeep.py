@@ -89,7 +89,7 @@ def test_deleted_rows_and_renamed_columns(cli, s3, bucket, storage_options, shar
     expected = delta_fixture.upload(s3, bucket, "dv")
     (done,) = cli.json("table", "optimize", f"it/{bucket}/dv")
     assert (done["removedFiles"], done["addedFiles"]) == (1, 1)
-    frame = delta_sharing.load_as_pandas(shared(f"t:delta:{bucket}:dv").table("t"))
+    frame = delta_sharing.load_as_pandas(shared(f"t:delta:{bucket}:dv", history=True).table("t"))
     assert sorted(frame["value"]) == expected
     entry = s3.get_object(Bucket=bucket, Key=f"dv/_delta_log/{1:020}.json")["Body"].read()
     (added,) = [line["add"] for line in map(json.loads, entry.splitlines()) if "add" in line]

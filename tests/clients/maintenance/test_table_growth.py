@@ -237,7 +237,7 @@ def test_a_version_that_is_promised_after_its_metadata_file_was_deleted_outlives
     commits = EmptyCommits(owner.iceberg())
     assert all(commits.add() for _ in range(240))
     assert own_file not in metadata_files(owner, owner.iceberg())
-    reader = owner.share("--publish", "immediate" if promise == "stream" else "delay:9m").recipient()
+    reader = owner.share_history("--publish", "immediate" if promise == "stream" else "delay:9m").recipient()
     if promise == "pin":
         owner.update("--publish", "manual")
 

@@ -112,7 +112,7 @@ class Mirrored:
 
     def share(self):
         spec = f"t:delta:{self.bucket}:n/t" if self.is_delta else f"t:iceberg:{self.bucket}:n:t"
-        self.store.cli("share", "create", f"it/{self.bucket}", "s", spec)
+        self.store.cli("share", "create", f"it/{self.bucket}", "s", spec, "--history", "on")
         token = self.store.cli_json("share", "token", "create", f"it/{self.bucket}")[0]["token"]
         return Reader(self.store.endpoint, self.bucket, token, self.store.home)
 

@@ -89,7 +89,7 @@ def test_a_share_says_what_it_widens(cli, share, orders):  # noqa: F811
         (["--row-filter", ""], "row filter is removed"),
         (["--history", "on", "--start-version", "1"], "history, from version 1"),
         (["--start-version", "0"], "starts at version 0, not 1"),
-        (["--remove", "s/t", "--add", f"s:t:{orders}"], "all columns, not only name, tenant"),
+        (["--remove", "s/t", "--add", f"s:t:{orders}", "--history", "on"], "all columns, not only name, tenant"),
         (["--directory-access", "on"], "directory access"),
         (["--remove", "s/t"], ""),
     ]:

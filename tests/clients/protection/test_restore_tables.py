@@ -62,7 +62,7 @@ def test_shared_tables_return_with_their_bucket(own_store, tmp_path, source):
         primary.cli("alias", "set", "other", other.endpoint, other.user, other.password)
         replication(primary, "add", "other/copies/a", "--key-file", str(tmp_path / "key"))
     options, settle = ([], lambda _: None) if source == "store" else (["--from", "other"], wait_current)
-    owner = CarelessOwner(primary, has_window=source == "store").share()
+    owner = CarelessOwner(primary, has_window=source == "store").share_history()
     reader, removed = owner.recipient(), owner.recipient("removed")
     settle(primary)
     owner.append(rows(2, 3))
@@ -88,7 +88,7 @@ def test_shared_tables_return_with_their_bucket(own_store, tmp_path, source):
 def test_a_standby_that_never_got_the_last_commits_restores_the_table(own_store):
     primary, standby = (own_store(n_drives=1, args=["--index-groups", "2"]) for _ in range(2))
     add_standby(primary, standby)
-    owner = CarelessOwner(primary, has_window=False).share()
+    owner = CarelessOwner(primary, has_window=False).share_history()
     reader = owner.recipient()
     wait_current(primary)
     at = now()
@@ -109,7 +109,7 @@ def test_a_standby_that_never_got_the_last_commits_restores_the_table(own_store)
 
 
 def test_a_live_table_is_rolled_back_by_a_commit(owner):
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     owner.append(rows(2))
     at, before = now(), owner.iceberg()
     known, old_files = [table_id(reader, table) for table in TABLES], data_files(before)
@@ -145,7 +145,7 @@ def test_a_table_below_the_named_one_is_not_rolled_back(owner):
 
 def test_a_rollback_keeps_deletion_vectors(owner):
     upload_feed(owner.s3, owner.name, "v")
-    reader = owner.share("--add", f"s:v:delta:{owner.name}:v").recipient()
+    reader = owner.share_history("--add", f"s:v:delta:{owner.name}:v").recipient()
     at = now()
     (owner.store.home / "rows.csv").write_text("value\n99\n")
     owner.store.cli("table", "import", str(owner.store.home / "rows.csv"), f"{owner.path}/v", "--format", "delta", "--overwrite")
@@ -155,7 +155,7 @@ def test_a_rollback_keeps_deletion_vectors(owner):
 
 
 def test_an_iceberg_stream_continues_unless_commits_were_lost(owner):
-    reader, first = owner.share().recipient(), now()
+    reader, first = owner.share_history().recipient(), now()
     owner.append(rows(2))
     assert ids(files(ask(reader, "i", startingVersion=2))) == [2]
     at, committed_ms = now(), owner.iceberg().current_snapshot().timestamp_ms
@@ -210,7 +210,7 @@ def test_the_metadata_file_of_a_backup_outlives_a_restore_and_the_cleanup_after_
 
 
 def test_damaged_tables_are_repaired(owner):
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     owner.append(rows(2))
     at = now()
     owner.append(rows(3))
@@ -235,7 +235,7 @@ def test_a_table_that_lacks_a_file_does_not_appear(owner):
 
 @pytest.mark.parametrize("by_name", ["off", "on"])
 def test_a_replacement_is_set_aside(owner, by_name):
-    reader = owner.share("--by-name", by_name, "--row-filter", "tenant = 'a'").recipient()
+    reader = owner.share_history("--by-name", by_name, "--row-filter", "tenant = 'a'").recipient()
     at, log = now(), owner.keys("d/_delta_log/")
     owner.remove("d/")
     owner.catalog.rename_table("n.i", "n.old")
@@ -258,7 +258,7 @@ def test_a_replacement_is_set_aside(owner, by_name):
 @pytest.mark.parametrize("words", ["only since", "withholds the versions"])
 def test_rows_that_a_share_withheld_do_not_reach_it(owner, words, is_deleted):
     if words != "only since":
-        owner.share()
+        owner.share_history()
     at = now()
     owner.delete("id = 1")
     later = now()
@@ -280,7 +280,7 @@ def test_rows_that_a_share_withheld_do_not_reach_it(owner, words, is_deleted):
 @pytest.mark.parametrize("is_deleted", [False, True])
 @pytest.mark.parametrize("what", ["recipient", "its present rules", "the present properties"])
 def test_rows_that_were_deleted_before_access_widened_do_not_return(owner, what, is_deleted):
-    reader = owner.share("--row-filter", "tenant = current_recipient('tenant')").recipient("r", "tenant=a")
+    reader = owner.share_history("--row-filter", "tenant = current_recipient('tenant')").recipient("r", "tenant=a")
     at = now()
     owner.delete("id = 1")
     later = now()
@@ -303,7 +303,7 @@ def test_rows_that_were_deleted_before_access_widened_do_not_return(owner, what,
 
 
 def test_only_who_may_change_shares_can_widen_them(owner):
-    owner.share()
+    owner.share_history()
     at = now()
     owner.delete("id = 1")
     reader = owner.recipient()
@@ -338,7 +338,7 @@ def test_deleted_files_do_not_return_to_a_folder_that_was_opened_later(owner, wa
 
 
 def test_parts_of_a_log_or_of_metadata_leave_a_valid_table(owner):
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     owner.delete("id = 1")
     at, commit = now(), f"d/_delta_log/{0:020}.json"
     metadata = owner.iceberg().location() + "/metadata/"
@@ -356,7 +356,7 @@ def test_parts_of_a_log_or_of_metadata_leave_a_valid_table(owner):
 
 @pytest.mark.parametrize("is_bound_later", [False, True])
 def test_a_column_that_is_replaced_under_reused_version_numbers_closes_the_table(owner, is_bound_later):
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     if not is_bound_later:
         owner.update("--columns", "id,tenant")
     at = now()
@@ -375,7 +375,7 @@ def test_a_column_that_is_replaced_under_reused_version_numbers_closes_the_table
 
 
 def test_a_delayed_share_does_not_publish_undone_commits(owner):
-    reader = owner.share("--publish", "delay:1h").recipient()
+    reader = owner.share_history("--publish", "delay:1h").recipient()
     at = now()
     owner.append(rows(2))
     owner.remove("d/")
@@ -388,7 +388,7 @@ def test_a_delayed_share_does_not_publish_undone_commits(owner):
 
 
 def test_a_pin_publishes_nothing_new(owner):
-    reader = owner.share("--publish", "manual").recipient()
+    reader = owner.share_history("--publish", "manual").recipient()
     first = now()
     owner.append(rows(2))
     owner.store.cli("share", "publish", owner.path)
@@ -408,7 +408,7 @@ def test_a_pin_publishes_nothing_new(owner):
 
 
 def test_a_delay_still_holds_commits_back(owner):
-    reader = owner.share("--publish", "delay:1h").recipient()
+    reader = owner.share_history("--publish", "delay:1h").recipient()
     owner.append(rows(2))
     at = now()
     owner.delete_bucket()
@@ -472,7 +472,7 @@ def test_a_copy_goes_only_where_no_share_finds_it(owner):
 
 def test_the_console_restores_a_live_and_a_deleted_table(console_store, tab):
     store = console_store(n_drives=1)
-    owner, console = CarelessOwner(store).share(), tab(store.console)
+    owner, console = CarelessOwner(store).share_history(), tab(store.console)
     # The field has whole seconds.
     second = int(time.time()) + 1
     at = dt.datetime.fromtimestamp(second).isoformat().removesuffix(":00")

@@ -71,7 +71,7 @@ def await_complete(store, path="it"):
 @pytest.mark.parametrize("rule", [pytest.param((), marks=pytest.mark.ci), ("--row-filter", "id > 1")], ids=["plain", "filtered"])
 def test_no_object_response_or_drive_has_an_erased_row_and_current_streams_go_on(store, rule):
     owner, marker = with_person(store)
-    reader = owner.share(*rule).recipient()
+    reader = owner.share_history(*rule).recipient()
     assert all(3 in reader.ids(table) for table in TABLES)
     owner.delete(f"note = '{marker}'")
     last = {table: version_of(reader, table) for table in TABLES}
@@ -104,7 +104,7 @@ def test_no_object_response_or_drive_has_an_erased_row_and_current_streams_go_on
 @pytest.mark.parametrize("rule", [(), pytest.param(("--row-filter", "id > 0"), marks=pytest.mark.ci)], ids=["plain", "filtered"])
 def test_an_iceberg_stream_goes_on_if_it_has_caught_up_and_can_reload_otherwise(store, rule):
     owner = Owner(store, rows(1, "a"))
-    reader = owner.share(*rule).recipient()
+    reader = owner.share_history(*rule).recipient()
     current, behind = [[Stream(reader, table) for table in TABLES] for _ in range(2)]
     assert all(one.read() == [1] for one in current + behind)
     owner.append(rows(2, "b"))
@@ -126,7 +126,7 @@ def test_an_erased_file_is_listed_only_with_a_partition_that_the_recipient_sees(
         return rows(1, *notes).append_column("region", pa.array([region] * len(notes)))
 
     owner = Owner(store, in_region("eu", "mine"), "region")
-    reader = owner.share("--row-filter", "note = 'mine'").recipient()
+    reader = owner.share_history("--row-filter", "note = 'mine'").recipient()
     owner.append(in_region("us", "gone", "mine", "other"))
     owner.append(in_region("secret", "gone", "other"))
     assert stream(reader, "d", startingVersion=1).ok
@@ -171,7 +171,7 @@ def test_rows_behind_vectors_and_delete_files_are_erased(store):
 
 def test_a_pinned_share_and_a_tag_keep_their_rows_and_are_named(store):
     owner, marker = with_person(store)
-    reader = owner.share("--publish", "manual").recipient()
+    reader = owner.share_history("--publish", "manual").recipient()
     store.cli("share", "publish", owner.path)
     owner.delete(f"note = '{marker}'")
     for table in TABLES:
@@ -235,7 +235,7 @@ def test_four_nodes_purge_their_drives_and_lose_nothing_in_a_crash(tmp_path, mon
         first, *_, last = cluster.start().nodes
         first.cli("admin", "config", "set", "it", "garbage.grace", "1m")
         owner, marker = with_person(first)
-        reader = owner.share().recipient()
+        reader = owner.share_history().recipient()
         assert all(3 in reader.ids(table) for table in TABLES)
         owner.delete(f"note = '{marker}'")
         for table in TABLES:
@@ -255,7 +255,7 @@ def test_four_nodes_purge_their_drives_and_lose_nothing_in_a_crash(tmp_path, mon
 
 
 def test_erase_copies_reaches_a_location_that_is_a_single_object(store):
-    owner, s3, body = Owner(store, rows(1, "a")).share(), store.s3(), io.BytesIO()
+    owner, s3, body = Owner(store, rows(1, "a")).share_history(), store.s3(), io.BytesIO()
     pq.write_table(rows(2, "b"), body)
     s3.put_object(Bucket=owner.name, Key="added.parquet", Body=body.getvalue())
     store.cli("table", "location", "add", f"{owner.path}/n/i", f"s3://{owner.name}/added.parquet")

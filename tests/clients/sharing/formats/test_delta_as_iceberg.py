@@ -52,7 +52,7 @@ class Table:
 
     def __init__(self, bucket, path, options, shared):
         self.uri, self.options = f"s3://{bucket}/{path}", options
-        self.profile = shared(f"t:delta:{bucket}:{path}")
+        self.profile = shared(f"t:delta:{bucket}:{path}", history=True)
         self.endpoint = json.loads(self.profile.path.read_text())["icebergEndpoint"]
 
     def source(self):

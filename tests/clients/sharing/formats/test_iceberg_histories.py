@@ -323,7 +323,7 @@ def check_filter(chance, url, schema, expected):
 def test_random_history(catalog, warehouse, cli, shared, seed):
     history = History(catalog, cli, warehouse, seed)
     spec = f"t:uniform:{warehouse}:n:history_{seed}"
-    profile = shared(spec)
+    profile = shared(spec, history=True)
     url, version_url = profile.table("t"), profile.url(f"shares/{profile.share}/schemas/s/tables/t/version")
     versions, steps = {}, []
     history.add_files() if seed % 4 < 2 else history.append()

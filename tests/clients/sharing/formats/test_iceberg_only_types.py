@@ -75,7 +75,7 @@ def test_iceberg_clients_follow_such_a_table_under_any_terms(store: Store, kind:
     if options == "namespace":
         store.cli("share", "create", owner.path, "s", f"*:iceberg:{owner.name}:n")
     else:
-        owner.share(*options.split())
+        owner.share_history(*options.split())
     reader = owner.recipient()
     for number in 3, 4:
         append(owner, kind, number)

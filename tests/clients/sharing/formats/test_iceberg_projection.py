@@ -52,7 +52,7 @@ class Lake:
         return f"t:uniform:{self.warehouse}:n:{table.name()[1]}"
 
     def share(self, table):
-        self.profile = self.shared(self.spec(table))
+        self.profile = self.shared(self.spec(table), history=True)
         return self.profile.table("t")
 
     def check(self, table):

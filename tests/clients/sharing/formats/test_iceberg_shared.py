@@ -170,7 +170,7 @@ def adopted(catalog):
 def check(lake, shared, name, tables):
     """Compares what PyIceberg reads while a table changes with what recipients read of its versions later."""
     versions = [content(table.refresh().scan().to_pandas()) for table in tables]
-    profile = shared(f"{name}:uniform:{lake[0]}:n:{name}")
+    profile = shared(f"{name}:uniform:{lake[0]}:n:{name}", history=True)
     answer = requests.get(profile.url(f"shares/{profile.share}/schemas/s/tables/{name}/version"), headers=profile.headers())
     assert answer.headers["delta-table-version"] == str(len(versions) - 1)
     for version, expected in enumerate(versions):
@@ -286,7 +286,7 @@ def test_histories_by_chance(lake, shared, seed):
 def test_what_is_committed_is_seen(lake, shared):
     warehouse, catalog = lake
     table = catalog.create_table("n.growing", Schema(ID))
-    profile = shared(f"growing:uniform:{warehouse}:n:growing")
+    profile = shared(f"growing:uniform:{warehouse}:n:growing", history=True)
     for n in range(5):
         table.append(rows_for(table, {"id": n}))
         assert sorted(delta_sharing.load_as_pandas(profile.table("growing"))["id"]) == list(range(n + 1))
@@ -298,7 +298,7 @@ def test_clients_that_know_parquet_only(lake, shared):
     warehouse, catalog = lake
     table = catalog.create_table("n.named", Schema(ID, NestedField(2, "name", StringType())))
     table.append(rows_for(table, {"id": 1, "name": "a"}))
-    profile = shared(f"named:uniform:{warehouse}:n:named")
+    profile = shared(f"named:uniform:{warehouse}:n:named", history=True)
     read = lambda: delta_sharing.load_as_pandas(profile.table("named"), use_delta_format=False)
     assert content(read()) == (["id", "name"], {1: {"id": 1, "name": "a"}})
     with table.update_schema() as schema:
@@ -320,7 +320,7 @@ def test_columns_that_recipients_cannot_read(lake, shared, cli):
     cli("table", "share", "remove", "it/strange")
     said = created.stdout + created.stderr
     assert "'at' (time)" in said and "'key' (uuid)" in said and "only Iceberg clients" in said, said
-    profile = shared(f"{spec}:readable")
+    profile = shared(f"{spec}:readable", history=True)
     assert content(delta_sharing.load_as_pandas(profile.table("strange"))) == (["id"], {1: {"id": 1}})
 
 
@@ -340,7 +340,7 @@ def test_deleted_rows(lake, shared, engine):
     engine.execute("DELETE FROM lake.n.marked WHERE id = 5 OR id = 50050")
     expected = dict(engine.execute("SELECT id, name FROM lake.n.marked").fetchall())
     assert catalog.load_table("n.marked").inspect.delete_files().num_rows > 0
-    profile = shared(f"marked:uniform:{warehouse}:n:marked")
+    profile = shared(f"marked:uniform:{warehouse}:n:marked", history=True)
     found = delta_sharing.load_as_pandas(profile.table("marked"))
     assert len(found) == len(expected) and dict(zip(found["id"], found["name"])) == expected
 
@@ -390,7 +390,7 @@ def test_join_of_both_formats(lake, shared, bucket, storage_options):
     catalog.create_namespace("tpch")
     catalog.create_table("tpch.customer", source["customer"].schema).append(source["customer"])
     write_deltalake(f"s3://{bucket}/tpch/orders", source["orders"], storage_options=storage_options)
-    profile = shared(f"customer:uniform:{warehouse}:tpch:customer", f"orders:delta:{bucket}:tpch/orders")
+    profile = shared(f"customer:uniform:{warehouse}:tpch:customer", f"orders:delta:{bucket}:tpch/orders", history=True)
     read = lambda name: pa.Table.from_pandas(delta_sharing.load_as_pandas(profile.table(name)), preserve_index=False)
     expected = joined(source)
     assert len(expected) > 100

@@ -40,7 +40,7 @@ def lake(warehouse):
 def profile(shared, lake, bucket, storage_options):
     """Of a share with an Iceberg table and a Delta table."""
     write_deltalake(f"s3://{bucket}/orders", ROWS, storage_options=storage_options)
-    return shared(f"customers:uniform:{lake[0]}:n:customers", f"orders:delta:{bucket}:orders")
+    return shared(f"customers:uniform:{lake[0]}:n:customers", f"orders:delta:{bucket}:orders", history=True)
 
 
 @pytest.fixture
@@ -136,7 +136,7 @@ def test_a_table_is_shared_and_not_its_name(lake, shared, cli):
     warehouse, owner = lake
     path = f"it/{warehouse}/n"
     owner.create_table("n.staff", ROWS.schema).append(ROWS)
-    profile = shared(f"staff:uniform:{warehouse}:n:staff")
+    profile = shared(f"staff:uniform:{warehouse}:n:staff", history=True)
     catalog = load_catalog("shared", type="rest", uri=endpoint(profile), warehouse=profile.share, token=profile.token)
     read = lambda: delta_sharing.load_as_pandas(profile.table("staff")).to_dict("list")
     before = read()
@@ -167,7 +167,7 @@ def test_a_table_is_shared_and_not_its_name(lake, shared, cli):
 def test_shares_are_not_told_to_everybody(lake, shared, cli):
     warehouse, owner = lake
     owner.create_table("n.quiet", ROWS.schema)
-    profile = shared(f"quiet:uniform:{warehouse}:n:quiet")
+    profile = shared(f"quiet:uniform:{warehouse}:n:quiet", history=True)
     name = f"u{uuid.uuid4().hex[:12]}"
     cli("admin", "user", "create", "it", name, "--policy", "tablesAdmin")
     (key,) = cli.json("admin", "key", "create", "it", name)

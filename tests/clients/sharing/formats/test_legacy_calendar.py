@@ -96,7 +96,7 @@ def verdicts(owner: Owner) -> list[str]:
     ({"version": "2.4.8"}, "date timestamp", False),
 ])
 def test_copies_filters_previews_and_downloads(store: Store, marks: dict[str, str], julian: str, int96: bool) -> None:
-    owner, expected = owner_of(store, rows(EARLY, julian), marks, int96).share("--rewrite", "on"), rows(EARLY).to_pylist()
+    owner, expected = owner_of(store, rows(EARLY, julian), marks, int96).share_history("--rewrite", "on"), rows(EARLY).to_pylist()
     reader = owner.recipient()
     for table in TABLES:
         assert_every_route(reader, table, expected)

@@ -63,7 +63,7 @@ def test_a_replaced_delta_commit_is_seen_by_plain_and_paged_queries(s3, bucket, 
     commit(0, "a", {"protocol": {"minReaderVersion": 1, "minWriterVersion": 2}}, {"metaData": metadata})
     commit(1, "b")
     commit(2, "c")
-    profile = shared(f"t:delta:{bucket}:t/")
+    profile = shared(f"t:delta:{bucket}:t/", history=True)
     check("a", "b", "c")
     commit(1, "x", IfMatch=s3.head_object(Bucket=bucket, Key=f"t/_delta_log/{1:020}.json")["ETag"])
     check("a", "c", "x")
@@ -80,7 +80,7 @@ def test_the_feed_refuses_a_file_that_was_overwritten(s3, warehouse, catalog, sh
     cli("table", "location", "add", f"it/{warehouse}/repairs/{name}", f"s3://{warehouse}/{name}")
     path = put(s3, warehouse, f"{name}/landing.parquet", rows(1, 2))
     table.add_files([path])
-    profile = shared(f"t:uniform:{warehouse}:repairs:{name}")
+    profile = shared(f"t:uniform:{warehouse}:repairs:{name}", history=True)
     update(cli, profile, "--rewrite", "on")
 
     def add_again():
@@ -103,7 +103,7 @@ def test_a_column_with_a_name_of_the_feed(warehouse, catalog, shared, cli):
     content = pa.table({"k": [1], "_change_type": ["update_postimage"]})
     table = catalog.create_table("repairs.reserved", content.schema)
     table.append(content)
-    profile = shared(f"t:uniform:{warehouse}:repairs:reserved")
+    profile = shared(f"t:uniform:{warehouse}:repairs:reserved", history=True)
     assert "'_change_type'" in refusal(profile, 0)
     assert delta_sharing.load_as_pandas(profile.table("t"))["_change_type"].tolist() == ["update_postimage"]
     update(cli, profile, "--columns", "k")
@@ -115,7 +115,7 @@ def test_changes_around_a_replace_have_their_own_schema(warehouse, catalog, shar
     name = f"replaced_{rewrite}"
     table = catalog.create_table(f"repairs.{name}", rows(1).schema)
     table.append(rows(7))
-    profile = shared(f"t:uniform:{warehouse}:repairs:{name}")
+    profile = shared(f"t:uniform:{warehouse}:repairs:{name}", history=True)
     update(cli, profile, "--rewrite", rewrite)
     schema = {"type": "struct", "schema-id": 1, "fields": [{"id": 1, "name": "k", "type": "string", "required": False}]}
     updates = [{"action": "remove-snapshot-ref", "ref-name": "main"}, {"action": "add-schema", "schema": schema},
@@ -132,7 +132,7 @@ def test_an_expired_version_says_where_to_resume(warehouse, catalog, shared):
     table = catalog.create_table("repairs.expired", rows(1).schema)
     for key in range(1, 5):
         table.append(rows(key))
-    profile = shared(f"t:uniform:{warehouse}:repairs:expired")
+    profile = shared(f"t:uniform:{warehouse}:repairs:expired", history=True)
     table.maintenance.expire_snapshots().by_ids([snapshot.snapshot_id for snapshot in table.snapshots()[:2]]).commit()
     assert "the earliest available version of the changes is 3" in refusal(profile, 1, 1)
     assert feed(profile, 3) == [(3, "insert", 3), (4, "insert", 4)]

@@ -72,7 +72,7 @@ def test_feed_and_stream_of_rows_deleted_by_vectors(s3, bucket, share):
               first | {"deletionVector": delta_fixture.put_vector(s3, bucket, log.prefix, [2, 4])}]
     for before, after in zip(states, states[1:], strict=False):
         log.commit({"remove": before | {"extendedFileMetadata": True}}, {"add": after})
-    shared = share(log.source, *REWRITE)
+    shared = share(log.source, *REWRITE, "--history", "on")
     assert [row["n"] for row in shared.rows()] == [0, 1, 3, 5, 6]
     assert [row["n"] for row in shared.rows(version=1)] == [0, 3, 4, 5, 6]
     assert shared.rewritten() == [True, False]
@@ -99,7 +99,7 @@ def test_mapped_columns_lose_what_was_dropped(s3, bucket, share, mode):
     fields = [field("k", "long", 1), field("s", {"type": "struct", "fields": [field("y", "long", 4), field("z", "string", 6)]}, 3),
               field("b", "string", 7), field("p", "string", 5)]
     log.commit(log.metadata(fields, ["p"]), {"add": log.file(rows, **{"col-5": "a b"})})
-    shared = share(log.source, *REWRITE)
+    shared = share(log.source, *REWRITE, "--history", "on")
     assert shared.rows() == [{"k": 1, "s": {"y": 5, "z": None}, "b": None, "p": "a b"}, {"k": 2, "s": None, "b": None, "p": "a b"}]
     assert "MARKER" not in shared.everything()
 
@@ -147,7 +147,7 @@ def test_iceberg_feed_has_only_the_deleted_rows(create, share):
     # Too many for a vector in the line of its file.
     delete_by_value(table, pa.table({"k": range(0, 40_000, 7)}), 1)
     delete_by_value(table, pa.table({"k": [1]}), 1)
-    shared = share(source, "--row-filter", "k < 9")
+    shared = share(source, "--row-filter", "k < 9", "--history", "on")
     assert [row["k"] for row in shared.rows()] == [2, 3, 4, 5, 6, 8]
     for use_delta_format in False, True:
         found = [change[1:] for change in changes(shared, "k", use_delta_format=use_delta_format)]

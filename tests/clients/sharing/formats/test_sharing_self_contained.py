@@ -69,7 +69,7 @@ def test_delta_files_have_partition_columns_and_added_columns(bucket, storage_op
     write_deltalake(uri, pa.Table.from_pylist([new]), mode="append", schema_mode="merge", **options)
     expected = [*(row | {"note": None} for row in old), new]
 
-    shared = share(f"delta:{bucket}:t", *REWRITE)
+    shared = share(f"delta:{bucket}:t", *REWRITE, "--history", "on")
     assert bare_rows(shared) == [{"k": 1}, {"k": 2}, {"k": 3, "note": "n"}]
     shared.headers["User-Agent"] = "Delta-Sharing-Tableau/1.0.1"
     assert bare_rows(shared) == expected

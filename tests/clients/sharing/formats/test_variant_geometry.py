@@ -209,7 +209,7 @@ def test_nested_variants_and_a_column_that_is_added_later(db: Any, s3: Any, buck
     maps = pa.array([[("k", seven)], None], pa.map_(pa.string(), pa.scalar(seven).type))
     rows = pa.table({"id": [1, 2], "s": [{"secret": 1, "v": seven}, None], "l": [[seven, None], None], "m": maps})
     log.commit(log.metadata(columns), {"add": log.file(rows)})
-    shared = share(log.source, "--exclude-columns", "s.secret")
+    shared = share(log.source, "--exclude-columns", "s.secret", "--history", "on")
     expected = [{"id": 1, "s": {"v": "7"}, "l": ["7", None], "m": [("k", "7")]}, {"id": 2, "s": None, "l": None, "m": None}]
     assert pq.read_table(Listing(shared.request("/query", {}, FORMATS[1]), tmp_path).paths[0]).to_pylist() == expected
     filtered = share(log.source, *FILTER, "--history", "on")

@@ -43,7 +43,7 @@ def test_the_audit_log_names_what_was_shared_and_with_whom(store):
     details = [record.get("detail") for record in records]
     for detail in [
         "volumes=s.docs(s3://data/docs)",
-        "altered=s.orders(history on, rewrite, delete protection)",
+        "altered=s.orders(history off, rewrite, delete protection)",
         "sources=all.*(s3://data/events, history off)",
         "removed=s.docs sources=all.*(removed)",
         f'token={token}; description="Acme"',

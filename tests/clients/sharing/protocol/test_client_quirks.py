@@ -28,7 +28,7 @@ def store(tmp_path_factory):
 
 @pytest.mark.parametrize("cause", ["deleted rows", "mapped by ID"])
 def test_the_duckdb_extension_is_refused_what_it_misreads(store, cause):
-    owner = Owner(store, ROWS if cause == "deleted rows" else ROWS.append_column("a b", ROWS["id"])).share()
+    owner = Owner(store, ROWS if cause == "deleted rows" else ROWS.append_column("a b", ROWS["id"])).share_history()
     reader, table = owner.recipient(), owner.iceberg()
     if cause == "deleted rows":
         row_delta(table, [position_deletes(table, [(data_files(table)[0], 0)])])
@@ -45,7 +45,7 @@ def test_the_duckdb_extension_is_refused_what_it_misreads(store, cause):
 def test_a_listing_that_fails_late_is_aborted_for_the_r_client(store):
     owner, many = Owner(store, ROWS), pa.table({"id": range(200), "part": [n // 2 for n in range(200)]})
     write_deltalake(owner.delta(), many, mode="overwrite", schema_mode="overwrite", partition_by="part")
-    reader, s3 = owner.share().recipient(), store.s3()
+    reader, s3 = owner.share_history().recipient(), store.s3()
     folder = f"d/part={reader.lines('d')[-1]['partitionValues']['part']}/"
     s3.delete_object(Bucket=owner.name, Key=s3.list_objects_v2(Bucket=owner.name, Prefix=folder)["Contents"][0]["Key"])
     owner.update("--row-filter", "id >= 0")
@@ -56,7 +56,7 @@ def test_a_listing_that_fails_late_is_aborted_for_the_r_client(store):
 
 
 def test_a_change_feed_stream_gets_the_metadata_of_each_version(store):
-    owner = Owner(store, ROWS).share()
+    owner = Owner(store, ROWS).share_history()
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
     owner.append(ROWS)
     owner.delta().optimize.compact()
@@ -77,7 +77,7 @@ def test_generated_paths_keep_the_scheme_of_their_table(store):
     owner.catalog.register_table("n.i", f"{folder}/metadata/0.metadata.json")
     (store.home / "rows.csv").write_text("id\n3\n")
     owner.append(ROWS)
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     for command in ["import", str(store.home / "rows.csv"), "--append"], ["optimize"]:
         store.cli("table", *command, f"{owner.path}/n/i")
         assert all(path.startswith(folder) for path in [*data_files(owner.iceberg()), owner.iceberg().current_snapshot().manifest_list])
@@ -106,7 +106,7 @@ def test_statements_about_kms_grant_nothing_and_a_range_error_has_the_size(store
 
 def test_a_client_that_abandons_its_downloads_is_named_and_still_gets_whole_ranges(store):
     noise = random.Random(1)
-    owner = Owner(store, pa.table({"noise": [noise.randbytes(1_000) for _ in range(3_000)]})).share()
+    owner = Owner(store, pa.table({"noise": [noise.randbytes(1_000) for _ in range(3_000)]})).share_history()
     sent, before = "lakeport_sharing_bytes_sent_total", counted(store, "lakeport_sharing_bytes_sent_total")
     [file] = owner.recipient().lines("d")
     content = requests.get(file["url"]).content

@@ -114,7 +114,7 @@ def test_pruning(shared, numbers):
 
 @pytest.mark.ci
 def test_bad_requests(shared, numbers):
-    profile = shared(numbers)
+    profile = shared(numbers, history=True)
     for body in ({"version": -1}, {"version": 99}, {"version": 1, "timestamp": "2026-01-01T00:00:00Z"},
                  {"predicateHints": "x"}, {"timestamp": "yesterday"}, {"limitHint": "many"}):
         answer, _ = query(profile, "numbers", body)
@@ -145,7 +145,7 @@ def test_deletion_vectors_and_column_mapping(shared, bucket):
 
     s3 = make_client()
     expected = delta_fixture.upload(s3, bucket, "dv")
-    profile = shared(f"dv:delta:{bucket}:dv")
+    profile = shared(f"dv:delta:{bucket}:dv", history=True)
     frame = delta_sharing.load_as_pandas(profile.table("dv"))
     assert sorted(frame["value"]) == expected
     answer, _ = query(profile, "dv", {})
@@ -219,7 +219,7 @@ def test_pandas_of_a_version_and_a_time(shared, bucket, storage_options, use_del
     for n in range(3):
         write_deltalake(f"s3://{bucket}/t", pa.table({"n": [n]}), mode="append", storage_options=storage_options)
         times.append(now())
-    profile = shared(f"t:delta:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", history=True)
     read = lambda **which: sorted(delta_sharing.load_as_pandas(
         profile.table("t"), use_delta_format=use_delta_format, **which)["n"])
     for version in range(3):
@@ -267,7 +267,7 @@ def changed(rows):
 def test_change_data_feed(shared, bucket, feed, use_delta_format):
     """The feed that recipients get is the one that its owner gets."""
     table, times = feed
-    shared_table = shared(f"feed:delta:{bucket}:feed").table("feed")
+    shared_table = shared(f"feed:delta:{bucket}:feed", history=True).table("feed")
     read = lambda **which: delta_sharing.load_table_changes_as_pandas(
         shared_table, use_delta_format=use_delta_format, **which)
     assert table.version() == 7
@@ -293,7 +293,7 @@ def test_change_data_feed_of_deletion_vectors(shared, bucket):
     from harness import delta_fixture
 
     expected = delta_fixture.upload_feed(make_client(), bucket, "fed")
-    profile = shared(f"fed:delta:{bucket}:fed")
+    profile = shared(f"fed:delta:{bucket}:fed", history=True)
     for first in (0, 1):
         frame = delta_sharing.load_table_changes_as_pandas(profile.table("fed"), starting_version=first, use_delta_format=True)
         found = [(int(r["_commit_version"]), r["_change_type"], int(r["value"])) for r in frame.to_dict("records")]
@@ -308,7 +308,7 @@ def test_changes_in_odd_partitions(shared, bucket, storage_options):
     write_deltalake(where, pa.table(row), partition_by=["p"], storage_options=storage_options,
                     configuration={"delta.enableChangeDataFeed": "true"})
     DeltaTable(where, storage_options=storage_options).update(updates={"s": "'new'"})
-    profile = shared(f"odd:delta:{bucket}:odd")
+    profile = shared(f"odd:delta:{bucket}:odd", history=True)
     for use_delta_format in (False, True):
         frame = delta_sharing.load_table_changes_as_pandas(profile.table("odd"), starting_version=1, use_delta_format=use_delta_format)
         assert changed(frame.to_dict("records")) == [
@@ -318,7 +318,7 @@ def test_changes_in_odd_partitions(shared, bucket, storage_options):
 @pytest.mark.ci
 def test_following_a_table(shared, numbers, bucket, storage_options):
     """What Spark's streams ask for, by hand: files that came and went since a version."""
-    profile = shared(numbers)
+    profile = shared(numbers, history=True)
     DeltaTable(f"s3://{bucket}/numbers", storage_options=storage_options).delete("n < 10")
     kinds = lambda lines: sorted((kind, file["version"]) for line in lines[2:] for kind, file in line.items())
     answer, lines = query(profile, "numbers", {"startingVersion": 2})
@@ -340,7 +340,7 @@ def test_following_a_table(shared, numbers, bucket, storage_options):
 @pytest.mark.ci
 def test_pandas_with_hints(shared, numbers):
     """The client hands on what the server leaves: whole files, and none that can't hold a wanted row."""
-    table = shared(numbers).table("numbers")
+    table = shared(numbers, history=True).table("numbers")
     read = lambda **more: sorted(delta_sharing.load_as_pandas(table, **more)["n"])
     for use_delta_format in (False, True):
         assert read(jsonPredicateHints=hint("equal", "p", "string", "p1"), use_delta_format=use_delta_format) == [*range(10, 20), *range(30, 40)]
@@ -395,7 +395,7 @@ def test_expired_token(cli, numbers, tmp_path):
 
 
 def test_reads_while_the_table_changes(shared, numbers, bucket, storage_options):
-    profile = shared(numbers)
+    profile = shared(numbers, history=True)
     stop = threading.Event()
 
     def write():

@@ -74,7 +74,7 @@ def write(bucket, storage_options):
 @pytest.mark.ci
 def test_pages_stay_on_their_version(write, bucket, shared):
     write(range(5))
-    profile = shared(f"t:delta:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", history=True)
     found = pages(lambda token: query(profile, maxFiles=2, pageToken=token), lambda: write([99], mode="overwrite").create_checkpoint())
     assert [len(page) for page in found] == [2, 2, 1]
     assert values(line["file"] for page in found for line in page) == list(range(5))
@@ -84,7 +84,7 @@ def test_pages_of_changes(write, bucket, shared):
     write(range(3), configuration={"delta.enableChangeDataFeed": "true"})
     write(range(3, 6)).delete("k = 1")
     write([6]).alter.set_table_properties({"delta.logRetentionDuration": "interval 60 days"})
-    profile = shared(f"t:delta:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", history=True)
     feed = {"startingVersion": 0, "includeHistoricalMetadata": "true"}
     for fetch in (
         lambda **paging: call(profile, "GET", "schemas/s/tables/t/changes", params=feed | paging),
@@ -98,7 +98,7 @@ def test_pages_of_changes(write, bucket, shared):
 
 def test_page_tokens_are_bound_to_their_request(write, bucket, shared):
     write(range(3))
-    profile, other = shared(f"t:delta:{bucket}:t", f"u:delta:{bucket}:t"), shared(f"t:delta:{bucket}:t")
+    profile, other = shared(f"t:delta:{bucket}:t", f"u:delta:{bucket}:t", history=True), shared(f"t:delta:{bucket}:t", history=True)
     token = lines_of(query(profile, maxFiles=1))[-1]["endStreamAction"]["nextPageToken"]
     assert len(lines_of(query(profile, maxFiles=5, pageToken=token, includeRefreshToken=True))) == 5
     for refused, cause in (
@@ -116,7 +116,7 @@ def test_page_tokens_are_bound_to_their_request(write, bucket, shared):
 @pytest.mark.ci
 def test_asynchronous_query(write, bucket, shared):
     write(range(4))
-    profile = shared(f"t:delta:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", history=True)
 
     def submit(key):
         answer = query(profile, capabilities="asyncquery=true", idempotencyKey=key, predicateHints=["k > 0"])
@@ -142,7 +142,7 @@ def test_asynchronous_query(write, bucket, shared):
 def test_changes_do_not_reach_before_the_start_version(write, bucket, shared, cli):
     write([1, 2], configuration={"delta.enableChangeDataFeed": "true"}).delete("k = 1")
     write([3])
-    profile = shared(f"t:delta:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", history=True)
     update(cli, profile, "--start-version", "1")
     for refused in query(profile, startingVersion=1), call(profile, "GET", "schemas/s/tables/t/changes?startingVersion=1"):
         assert refused.status_code == 400 and "since version 2" in refused.text
@@ -171,7 +171,7 @@ def vend(profile, **body):
 def test_directory_access(write, s3, bucket, shared, cli):
     write(range(3))
     s3.put_object(Bucket=bucket, Key="t2/secret", Body=b"secret")
-    profile, location = shared(f"t:delta:{bucket}:t"), f"s3://{bucket}/t"
+    profile, location = shared(f"t:delta:{bucket}:t", history=True), f"s3://{bucket}/t"
     table = call(profile, "GET", "schemas/S/tables/T").json()
     assert (table["name"], table["format"], table["accessModes"]) == ("t", "delta,iceberg", ["url"]) and "location" not in table
     assert vend(profile).status_code == 403
@@ -229,7 +229,7 @@ def test_volumes(s3, bucket, shared, cli):
 
 def test_credentials_do_not_open_a_new_bucket_of_the_same_name(write, s3, bucket, shared, cli):
     write([1])
-    profile = shared(f"t:delta:{bucket}:t", f"v:volume:{bucket}:t")
+    profile = shared(f"t:delta:{bucket}:t", f"v:volume:{bucket}:t", history=True)
     update(cli, profile, "--table", "s/t", "--directory-access", "on")
     paths = "schemas/s/tables/t/temporary-table-credentials", "schemas/s/volumes/v/temporary-volume-credentials"
     vended = [call(profile, "POST", path).json() for path in paths]
@@ -263,7 +263,7 @@ def test_shallow_clone(s3, bucket, source_bucket, shared, cli):
     last["add"]["path"] = f"{source}/{last['add']['path']}"
     last["add"]["deletionVector"] |= {"storageType": "p", "pathOrInlineDv": f"s3://{source_bucket}/{vector}"}
     delta_fixture.put_commit(s3, bucket, "clone", 0, [*head, last])
-    profile = shared(f"source:delta:{source_bucket}:source")
+    profile = shared(f"source:delta:{source_bucket}:source", history=True)
     add = "table", "share", "update", f"it/{profile.share}", "--add", f"s:t:delta:{bucket}:clone"
     assert "--allowed-location" in cli.run(*add).stderr
 

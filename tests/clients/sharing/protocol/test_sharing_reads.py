@@ -91,7 +91,7 @@ def test_urls_of_an_iceberg_table_are_renewed_after_an_overwrite(warehouse, shar
     table = catalog.create_table("renewed.t", pa.schema([("id", pa.int64())]))
     for n in (1, 2, 3):
         table.append(pa.table({"id": [n]}))
-    profile = shared(f"t:uniform:{warehouse}:renewed:t")
+    profile = shared(f"t:uniform:{warehouse}:renewed:t", history=True)
     metadata = lines(requests.get(f"{table_url(profile)}/metadata", headers=profile.headers(**BOTH), timeout=60))[1]["metaData"]
     assert (metadata["size"], metadata["numFiles"]) == (int(table.current_snapshot().summary["total-files-size"]), 3)
     assert_renewed(profile, lambda: table.delete("id = 2"), lambda: table.overwrite(pa.table({"id": [9]})))
@@ -102,7 +102,7 @@ def test_time_travel_to_a_version_with_deletion_vectors(s3, bucket, shared, cli)
     """The client takes the format from the metadata of the latest version, which has no vector any more."""
     delta_fixture.upload_feed(s3, bucket, "t", deleted=(2, 5))
     cli("table", "optimize", f"it/{bucket}/t")
-    table, left = shared(f"t:delta:{bucket}:t").table("t"), [0, 1, 3, 4, 6, 7, 8, 9]
+    table, left = shared(f"t:delta:{bucket}:t", history=True).table("t"), [0, 1, 3, 4, 6, 7, 8, 9]
     assert sorted(delta_sharing.load_as_pandas(table, version=1)["value"]) == left
     assert sorted(delta_sharing.load_as_pandas(table, use_delta_format=False)["value"]) == left
 
@@ -112,7 +112,7 @@ def test_deletion_vectors_enabled_by_deltalake(delta, shared):
     delta.append(1, configuration=FEED)
     delta.open().alter.set_table_properties({"delta.enableDeletionVectors": "true"})
     delta.append(2)
-    profile = shared(delta.spec)
+    profile = shared(delta.spec, history=True)
     metadata = requests.get(f"{table_url(profile)}/metadata", headers=profile.headers(**BOTH), timeout=60)
     assert lines(metadata)[0]["protocol"]["deltaProtocol"]["readerFeatures"] == ["deletionVectors"]
     assert (ids(profile), ids(profile, version=0)) == ([1, 2], [1])
@@ -123,7 +123,7 @@ def test_deletion_vectors_enabled_by_deltalake(delta, shared):
 def test_feed_of_timestamps_without_a_zone(delta, shared):
     rows = pa.table({"at": [datetime(2024, 1, 1, 12, 30)]})
     write_deltalake(delta.uri, rows, configuration=FEED, storage_options=delta.options)
-    table = shared(delta.spec).table("t")
+    table = shared(delta.spec, history=True).table("t")
     with pytest.raises(requests.HTTPError, match="use_delta_format=True"):
         delta_sharing.load_table_changes_as_pandas(table, starting_version=0)
     feed = delta_sharing.load_table_changes_as_pandas(table, starting_version=0, use_delta_format=True)
@@ -133,7 +133,7 @@ def test_feed_of_timestamps_without_a_zone(delta, shared):
 def test_a_query_with_two_slashes_an_empty_hint_and_a_limit_of_zero(delta, shared):
     """This is how the Go connector asks for all files."""
     delta.append(1, 2)
-    profile = shared(delta.spec)
+    profile = shared(delta.spec, history=True)
     url = table_url(profile).replace("/shares/", "//shares/") + "/query"
     answer = requests.post(url, json={"predicateHints": [""], "limitHint": 0}, headers=profile.headers(), timeout=60)
     assert sorted(download(lines(answer)).values()) == [[1], [2]]
@@ -143,7 +143,7 @@ def test_stray_files_and_folders_in_the_log(delta, shared):
     delta.append(1)
     for name in ["", ".tmp/leftover", f"{0:020}.json.tmp", f"{99:020}.json.tmp"] + [f"{0:020}.json{n}/part" for n in range(6)]:
         delta.put(name, b"")
-    profile = shared(delta.spec)
+    profile = shared(delta.spec, history=True)
     assert ids(profile) == [1]
     add = next(line for line in lines_of_commit(delta, 0) if "add" in line)["add"]
     delta.put(f"{1:020}.json", json.dumps({"remove": {"path": add["path"], "dataChange": True}}).encode())
@@ -161,7 +161,7 @@ def test_a_deleted_checkpoint(delta, shared, when):
     delta.open().create_checkpoint()
     if when == "before sharing":
         delta.delete(f"{1:020}.checkpoint.parquet")
-    profile = shared(delta.spec)
+    profile = shared(delta.spec, history=True)
     # This caches the new version, but not its files.
     body = json.dumps({"commitInfo": {"operation": "WRITE"}}).encode()
     delta.put(f"{2:020}.json", body)
@@ -184,7 +184,7 @@ def test_checkpoint_of_a_table_with_a_feed_and_a_constraint(delta, shared, cli):
     assert (after.metadata().id, after.metadata().configuration) == (before.metadata().id, before.metadata().configuration)
     with pytest.raises(Exception, match="(?i)invalid data|violat"):
         delta.append(-1)
-    profile = shared(delta.spec)
+    profile = shared(delta.spec, history=True)
     assert ids(profile) == [1, 2, 3]
     with pytest.raises(requests.HTTPError, match="version 0 is no longer"):
         ids(profile, version=0)

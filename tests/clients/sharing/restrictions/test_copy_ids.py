@@ -119,7 +119,7 @@ def test_a_stream_that_has_passed_the_versions_from_before_level_20_goes_on(tmp_
 @pytest.mark.parametrize("options", [[], ["--mask", "card=redact"], ["--exclude-columns", "card"]])
 def test_streams_of_the_last_release_go_on_inside_a_version(own_store, options):
     store = own_store(OLD, n_drives=1)
-    reader = Owner(store, with_floats(range(24)), "part").share("--row-filter", "id > 4", *options).recipient()
+    reader = Owner(store, with_floats(range(24)), "part").share_history("--row-filter", "id > 4", *options).recipient()
 
     def iceberg_order(table):
         loaded = reader.iceberg(table)
@@ -152,7 +152,7 @@ def test_both_releases_serve_spliced_files_during_an_upgrade(tmp_path, route):
         node.binary = OLD
     try:
         cluster.start()
-        owner = Owner(old, with_floats(range(80)), "part").share("--columns", "id,rate")
+        owner = Owner(old, with_floats(range(80)), "part").share_history("--columns", "id,rate")
         cluster.switch(new, BINARY)
         if route == "direct":
             old.cli("admin", "config", "set", "it", "delta_sharing.urls", "direct")

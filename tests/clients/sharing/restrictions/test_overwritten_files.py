@@ -44,7 +44,7 @@ def with_landing_file(store):
 @pytest.mark.parametrize("modes", [["manual"], ["delay:1h"], ["delay:1h", "manual"]], ids="-".join)
 def test_published_files_hold_when_they_are_overwritten_and_the_clock_is_set_back(store, modes, options):
     owner, url = with_landing_file(store)
-    reader = owner.share(*options).recipient()
+    reader = owner.share_history(*options).recipient()
     for mode in modes:
         owner.update("--publish", mode)
     store.clock.move(seconds=-60)
@@ -127,7 +127,7 @@ def test_the_iceberg_endpoint_refuses_a_snapshot_with_an_overwritten_file(store)
 @pytest.mark.ci
 def test_a_column_list_holds_for_an_overwritten_file(store):
     owner, url = with_landing_file(store)
-    reader = owner.share("--columns", "id,note").recipient()
+    reader = owner.share_history("--columns", "id,note").recipient()
     assert reader.ids("i") == reader.ids("d") == [1]
     loaded, urls = reader.iceberg("i"), [file["url"] for table in "id" for file in reader.lines(table)]
     listed = data_files(loaded)

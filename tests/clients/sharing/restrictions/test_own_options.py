@@ -154,7 +154,7 @@ def test_a_change_that_only_narrows_is_not_called_wider(store):
 
 
 def test_opening_a_new_field_or_a_new_log_is_a_widening(store):
-    owner = Owner(store, pa.table({"id": [1], "home": [{"city": "Oslo"}]})).share()
+    owner = Owner(store, pa.table({"id": [1], "home": [{"city": "Oslo"}]})).share_history()
     owner.update("--table", "s/i", "--columns", "id,home")
     owner.iceberg().update_schema().add_column(("home", "code"), StringType()).commit()
     for columns in "home", "home.code":

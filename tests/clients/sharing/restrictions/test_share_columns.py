@@ -56,7 +56,7 @@ def assert_closed(reader, *tables):
 
 @pytest.mark.parametrize(("rule", "earlier"), [pytest.param(MASK, {"ssn": MASKED}, marks=pytest.mark.ci), (EXCLUDE, {})])
 def test_a_rule_outlives_its_column(store, rule, earlier):
-    owner = Owner(store, people(1, "ssn")).share(*rule)
+    owner = Owner(store, people(1, "ssn")).share_history(*rule)
     reader = owner.recipient()
     drop_ssn(owner)
     assert [reader.rows(table) for table in TABLES] == [[{"id": 1}]] * 2
@@ -71,7 +71,7 @@ def test_a_rule_outlives_its_column(store, rule, earlier):
 
 
 def test_a_mask_may_precede_its_column(store):
-    owner = Owner(store, people(1)).share()
+    owner = Owner(store, people(1)).share_history()
     reader = owner.recipient()
     for rule in MASK, EXCLUDE, [*MASK, "--absent-columns", "snn"]:
         assert "--absent-columns ssn" in owner.refusal(*rule)
@@ -86,7 +86,7 @@ def test_a_mask_may_precede_its_column(store):
 
 
 def test_a_renamed_column_is_plain_under_neither_name(store):
-    owner = Owner(store, people(1, "ssn")).share(*MASK)
+    owner = Owner(store, people(1, "ssn")).share_history(*MASK)
     reader = owner.recipient()
     rename_ssn(owner)
     assert_closed(reader, *TABLES)
@@ -103,7 +103,7 @@ def test_a_renamed_column_is_plain_under_neither_name(store):
 
 
 def test_a_column_that_takes_the_name_does_not_take_the_mask_away(store):
-    owner = Owner(store, people(1, "ssn")).share(*MASK)
+    owner = Owner(store, people(1, "ssn")).share_history(*MASK)
     owner.iceberg().update_schema().rename_column("ssn", "old").commit()
     add_ssn(owner)
     assert_closed(owner.recipient(), "i")
@@ -111,7 +111,7 @@ def test_a_column_that_takes_the_name_does_not_take_the_mask_away(store):
 
 
 def test_a_column_that_may_be_a_replacement_waits_for_the_owner(store):
-    owner = Owner(store, people(1, "ssn")).share(*MASK)
+    owner = Owner(store, people(1, "ssn")).share_history(*MASK)
     reader = owner.recipient()
     overwrite(owner, people(1, "other"))
     owner.iceberg().update_schema().delete_column("ssn").add_column("other", StringType()).commit()
@@ -125,7 +125,7 @@ def test_a_column_that_may_be_a_replacement_waits_for_the_owner(store):
 
 @pytest.mark.parametrize("mode", ["manual", "delay:1h"])
 def test_commands_validate_the_published_version(store, mode):
-    owner = Owner(store, people(1)).share()
+    owner = Owner(store, people(1)).share_history()
     reader = owner.recipient()
     owner.update("--publish", mode)
     add_ssn(owner)
@@ -142,7 +142,7 @@ def test_commands_validate_the_published_version(store, mode):
 
 
 def test_a_column_that_only_the_published_version_has_can_be_masked(store):
-    owner = Owner(store, people(1, "ssn")).share("--publish", "manual")
+    owner = Owner(store, people(1, "ssn")).share_history("--publish", "manual")
     drop_ssn(owner)
     owner.update(*MASK)
     reader = owner.recipient()
@@ -150,7 +150,7 @@ def test_a_column_that_only_the_published_version_has_can_be_masked(store):
 
 
 def test_the_owner_is_told_of_a_closed_published_version(store):
-    owner = Owner(store, people(1, "ssn")).share("--columns", "id,ssn", "--publish", "manual")
+    owner = Owner(store, people(1, "ssn")).share_history("--columns", "id,ssn", "--publish", "manual")
     rename_ssn(owner)
     assert "can't read the published version" in owner.update("--columns", "id,tax")
     assert all(table["closed"] for table in owner.info()["schemas"][0]["tables"])
@@ -160,7 +160,7 @@ def test_the_owner_is_told_of_a_closed_published_version(store):
 
 def test_excluded_columns_and_fields(store, tmp_path):
     rows = people(1, "ssn").append_column("home", [[{"zip": "MKzip00001", "city": "MKcity00001"}]]).append_column("tags", [[["a"]]])
-    owner = Owner(store, rows, partition="ssn").share("--exclude-columns", "ssn,tags,home.zip")
+    owner = Owner(store, rows, partition="ssn").share_history("--exclude-columns", "ssn,tags,home.zip")
     reader = owner.recipient()
     for table in TABLES:
         assert reader.rows(table) == [{"id": 1, "home": {"city": "MKcity00001"}}]

@@ -83,7 +83,7 @@ def scan(loaded, **options):
 
 @pytest.mark.ci
 def test_turning_history_off_closes_every_route(table, share):  # noqa: F811
-    assert "history is on" in share.create(table.spec)
+    assert "history is on" in share.create(table.spec, "--history", "on")
     table.append("second")
     old, loaded = version(share), share.iceberg()
     old_files, lines = files_of(loaded), share.query(includeRefreshToken=True)
@@ -181,7 +181,7 @@ def test_copied_manifests_keep_the_live_files(share, warehouse, namespace, forma
 
 def test_options_change_one_at_a_time(cli, share, bucket, storage_options):  # noqa: F811
     share.create(Delta(bucket, storage_options).spec, "--history", "off")
-    share.update("--add", f"s:u:delta:{bucket}:t", "--columns", "name", "--row-filter", "name = 'kept'")
+    share.update("--add", f"s:u:delta:{bucket}:t", "--columns", "name", "--row-filter", "name = 'kept'", "--history", "on")
     url = share.query()[2]["file"]["url"]
     share.update("--table", "s/t", "--delete-protection", "on", "--maintenance", "360m")
     assert requests.get(url, timeout=60).status_code == 200, "these options don't concern recipients"

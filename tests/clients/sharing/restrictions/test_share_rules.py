@@ -119,7 +119,7 @@ def test_a_window_moves_at_midnight_and_a_read_keeps_its_own(tmp_path):
     to_noon = 36 * 3600 - (now.hour * 3600 + now.minute * 60)
     rows = pa.table({"id": range(4), "day": [now.date() - dt.timedelta(days=90 - n) for n in range(4)]})
     try:
-        reader = Owner(store.start(), rows).share("--row-filter", "day >= current_date - 90").recipient()
+        reader = Owner(store.start(), rows).share_history("--row-filter", "day >= current_date - 90").recipient()
         assert reader.ids("i") in ([0, 1, 2, 3], [1, 2, 3])
         clock.move(0, to_noon)
         files, token = reader.lines("d"), reader.lines("d", "endStreamAction", includeRefreshToken=True)[0]["refreshToken"]
@@ -137,7 +137,7 @@ def test_every_engine_gets_masked_columns_and_fields(store):
     owner = Owner(store, PEOPLE, "region")
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
     owner.delete("id = 10")
-    owner.share("--row-filter", f"{BY_TENANT} AND mail LIKE 'MK%'")
+    owner.share_history("--row-filter", f"{BY_TENANT} AND mail LIKE 'MK%'")
     owner.update("--columns", "id,card,mail,pay,born,seen,region,home.zip,home.city,calls")
     owner.update(*masks("card=last:4", "mail=first:1", "pay=constant:1.50", "born=year", "seen=month", "region=redact"))
     owner.update(*masks("home.zip=null", "calls.element.to=constant:"))
@@ -204,7 +204,7 @@ def test_hashes_join_within_a_share_and_outlast_the_cache_and_the_sealing_key(ow
 
 
 def test_invalid_rules_name_their_column_and_a_changed_column_closes_the_table(store):
-    owner = Owner(store, PEOPLE).share("--mask", "home.zip=redact")
+    owner = Owner(store, PEOPLE).share_history("--mask", "home.zip=redact")
     for pair in ("nothing=null", "id=last:4", "card=month", "born=hash", "pay=constant:1.505", "id=constant:x", "card=last:-1", "card=md5",
                  "home=null", "HOME.zip=hash", "calls=constant:1", "card=", "born=constant:2026-02-30"):
         assert pair.split("=")[0].lower() in owner.refusal("--mask", pair), pair
@@ -228,7 +228,7 @@ def test_a_commit_for_another_tenant_is_empty_in_a_stream(store):
     def with_rows(files):
         return [file for file in files if file.get("stats") != '{"numRecords":0}']
 
-    owner = Owner(store, ROWS).share("--row-filter", BY_TENANT)
+    owner = Owner(store, ROWS).share_history("--row-filter", BY_TENANT)
     owner.append(ROWS)
     owner.delete("id = 1")
     owner.delta().update({"note": "'new'"}, predicate="id = 4")
@@ -244,7 +244,7 @@ def test_a_commit_for_another_tenant_is_empty_in_a_stream(store):
 
 
 def test_preview_apply_and_the_audit_log(store, tmp_path):
-    owner = Owner(store, ROWS).share("--row-filter", BY_TENANT, "--mask", "note=hash", "--publish", "manual")
+    owner = Owner(store, ROWS).share_history("--row-filter", BY_TENANT, "--mask", "note=hash", "--publish", "manual")
     reader, name = owner.recipient("r", "tenant=b", "spare=MKspare"), f"{owner.name}-r"
     owner.append(ROWS)
     for table, shown in zip(TABLES, store.cli_json("share", "preview", owner.path, "--as", name), strict=True):

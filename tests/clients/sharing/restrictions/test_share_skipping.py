@@ -65,7 +65,7 @@ def check(owner, reader, table, where, source):
 
 @pytest.mark.parametrize("writer", WRITERS)
 def test_delta_files_with_deleted_rows(store, tmp_path, writer):
-    owner, s3, file = Owner(store, ROWS.slice(1, 1)).share(), store.s3(), tmp_path / "file.parquet"
+    owner, s3, file = Owner(store, ROWS.slice(1, 1)).share_history(), store.s3(), tmp_path / "file.parquet"
     reader, log = owner.recipient(), Log(s3, owner.name, ["deletionVectors"])
     WRITERS[writer](file)
     s3.put_object(Bucket=owner.name, Key=f"{log.prefix}/{file.name}", Body=file.read_bytes())

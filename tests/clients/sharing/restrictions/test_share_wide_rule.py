@@ -101,7 +101,7 @@ def test_a_new_rule_does_not_open_a_closed_table(store):
 
 
 def test_apply_has_the_rule_apart_from_the_options_of_tables(store, tmp_path):
-    owner = Owner(store, ROWS).share("--rule", "--row-filter", "id > 1", "--mask", "ssn=null", "--absent-columns", "ssn")
+    owner = Owner(store, ROWS).share_history("--rule", "--row-filter", "id > 1", "--mask", "ssn=null", "--absent-columns", "ssn")
     owner.update("--add", f"all:*:iceberg:{owner.name}:n")
     reader, file = owner.recipient(), tmp_path / "shares.yaml"
     (share,) = (one for one in yaml.safe_load(store.cli("apply", "it", "--export").stdout)["shares"] if one["name"] == owner.name)

@@ -158,7 +158,7 @@ def test_a_pinned_view_keeps_its_version_through_snapshot_expiry(owner):
 
 
 def test_a_delay_holds_back_no_restriction_and_a_restart_approves_nothing(owner):
-    reader = owner.share_view("--publish", "delay:1s")
+    reader = owner.share_view("--publish", "delay:1s", "--history", "on")
     wait_for(lambda: reader.ask("v", version=1).ok, "the rows are published")
     owner.update("--publish", "delay:1h")
     expected = owner.result(NARROWER)

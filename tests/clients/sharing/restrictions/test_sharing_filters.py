@@ -82,7 +82,7 @@ def test_no_route_of_a_delta_table_has_withheld_values(write, share):
     table.alter.add_constraint({"c": "name <> 'MARKER rule'"})
     table.update({"name": "name || '!'"}, predicate="id = 2 OR id = 777001")
     table.delete("id = 4 OR id = 777002")
-    shared = share(source, *PART)
+    shared = share(source, *PART, "--history", "on")
     assert shared.rows() == [{"id": 1, "name": "ann"}, {"id": 2, "name": "bob!"}]
     assert [row["id"] for row in shared.rows(version=0)] == [1, 2, 4]
     feed = pa.table(table.load_cdf(starting_version=0).read_all())
@@ -128,7 +128,7 @@ def test_hints_and_pages_reveal_nothing(write, share):
 
 
 def test_a_restriction_ends_earlier_urls_and_tokens(write, share):
-    shared = share(write(PEOPLE)[1])
+    shared = share(write(PEOPLE)[1], "--history", "on")
     for options in [("--columns", "id,name,tier"), PART]:
         lines = [json.loads(line) for line in shared.request("/query", {"includeRefreshToken": True}).text.splitlines()]
         url, token = lines[2]["file"]["url"], lines[-1]["endStreamAction"]["refreshToken"]
@@ -221,7 +221,7 @@ def test_partition_filter_keeps_vectors_of_other_partitions(s3, bucket, share):
     adds = [{"add": log.file(pa.table({"n": [0, 1, 2]}), p=p) | {"deletionVector": vector | place | {"offset": offset}}}
             for p, (vector, _), offset in zip("ab", records, [1, 1 + len(records[0][1])], strict=True)]
     log.commit(log.metadata([field("n", "long"), field("p", "string")], ["p"]), *adds)
-    shared = share(log.source, "--partition-filter", "p = 'b'")
+    shared = share(log.source, "--partition-filter", "p = 'b'", "--history", "on")
     assert read(shared.url) == [{"n": 0, "p": "b"}]
     _, vector_url = urls_in(json.loads(shared.request("/query", {}, FORMATS[1]).text.splitlines()[2]))
     assert requests.get(vector_url, timeout=30).content == b"\x01" + records[1][1]
@@ -272,7 +272,7 @@ def test_a_schema_change_closes_a_mapped_table(s3, bucket, share, changed):
     log = Log(s3, bucket, ["columnMapping"], {"delta.columnMapping.mode": "name", "delta.columnMapping.maxColumnId": "9"})
     fields = [field("id", "long", 1), field("tier", "string", 2), field("other", "string", 3)]
     log.commit(log.metadata(fields), {"add": log.file(pa.table({"col-1": [1, 2], "col-2": ["a", "b"], "col-3": ["b", "a"]}))})
-    shared = share(log.source, "--columns", "id", "--row-filter", "tier = 'a' OR tier IS NULL")
+    shared = share(log.source, "--columns", "id", "--row-filter", "tier = 'a' OR tier IS NULL", "--history", "on")
     log.commit(log.metadata([*fields, field("new", "long", 5)]))
     assert read(shared.url) == [{"id": 1}]
     log.commit(log.metadata(changed))
@@ -284,7 +284,7 @@ def test_a_new_filter_does_not_reopen_a_column_list(s3, bucket, share):
     log = Log(s3, bucket, ["columnMapping"], {"delta.columnMapping.mode": "name", "delta.columnMapping.maxColumnId": "9"})
     file = log.file(pa.table({"col-1": [1], "col-2": ["ann"], "col-3": ["MARKER"]}))
     log.commit(log.metadata([field("id", "long", 1), field("name", "string", 2), field("pay", "string", 3)]), {"add": file})
-    shared = share(log.source, "--columns", "id,name")
+    shared = share(log.source, "--columns", "id,name", "--history", "on")
     shared.update("--row-filter", "id > 0")
     log.commit(log.metadata([field("id", "long", 1), field("pay", "string", 2), field("name", "string", 3)]))
     with pytest.raises(AssertionError, match="pass them too: --columns"):
@@ -316,7 +316,7 @@ def test_a_volume_may_not_open_a_filtered_namespace(create, share, cli, warehous
 
 def test_a_column_that_comes_back_without_mapping_stays_closed(write, share):
     rows = pa.table({"id": [1, 2], "tier": ["a", "b"]})
-    shared = share(write(rows)[1], "--row-filter", "tier <> 'b' OR tier IS NULL")
+    shared = share(write(rows)[1], "--row-filter", "tier <> 'b' OR tier IS NULL", "--history", "on")
     write(rows.select(["id"]), mode="overwrite", schema_mode="overwrite")
     write(rows, mode="append", schema_mode="merge")
     assert_closed(shared)
@@ -330,7 +330,8 @@ def test_a_column_that_comes_back_without_mapping_stays_closed(write, share):
 def test_a_schema_change_closes_an_iceberg_table(create, share):
     table, source = create(pa.table({"id": [1, 2], "tier": ["a", "b"], "other": ["b", "a"]}))
     table.update_spec().add_field("tier", IdentityTransform(), "part").commit()
-    shares = [share(source, option, "tier = 'a'", "--rewrite", "on") for option in ("--row-filter", "--partition-filter")]
+    options = "--rewrite", "on", "--history", "on"
+    shares = [share(source, option, "tier = 'a'", *options) for option in ("--row-filter", "--partition-filter")]
     table.update_schema().rename_column("tier", "level").commit()
     table.update_schema().rename_column("other", "tier").commit()
     for shared in shares:
@@ -344,7 +345,7 @@ def test_files_of_an_earlier_partitioning_do_not_pass_as_null(s3, bucket, share,
     log.commit(log.metadata(fields, ["day"]), {"add": old})
     new = log.file(pa.table({"id": [2], "day": ["tue"]}), owner=None)
     log.commit(log.metadata(fields, ["owner"]), {"remove": old | {"extendedFileMetadata": True}}, {"add": new})
-    shared = share(log.source, option, "owner IS NULL")
+    shared = share(log.source, option, "owner IS NULL", "--history", "on")
     assert len(shared.files()) == 1
     for response in shared.request("/changes?startingVersion=1"), shared.request("/query", {"startingVersion": 1}):
         assert '"remove"' not in response.text and "can't be read" in response.text

@@ -105,7 +105,7 @@ def test_only_files_with_surplus_are_copied(store, tmp_path, writer, rule):
 @pytest.mark.parametrize("rule", RULES, ids=["partition", "row", "rewrite"])
 def test_pyiceberg_categories_stay_with_their_tenant(store, rule):
     frame = pd.DataFrame({"id": [1, 2, 3], "tenant": ["acme", "globex", "acme"], "client": pd.Categorical(CLIENTS)})
-    owner = Owner(store, pa.table({"id": [0], "tenant": ["acme"], "client": ["first"]}), "tenant").share(*rule)
+    owner = Owner(store, pa.table({"id": [0], "tenant": ["acme"], "client": ["first"]}), "tenant").share_history(*rule)
     owner.iceberg().append(pa.Table.from_pandas(frame, preserve_index=False))
     reader = owner.recipient("acme", "tenant=acme")
     for query in {}, {"startingVersion": 1}:
@@ -123,7 +123,7 @@ def written(table):
 
 
 def test_a_copy_takes_the_column_mapping_and_deletion_vector_of_its_source(store):
-    owner, s3 = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share(), store.s3()
+    owner, s3 = Owner(store, pa.table({"id": [0], "tenant": ["acme"]}), "tenant").share_history(), store.s3()
     fields = [
         {"name": name, "type": kind, "nullable": True, "metadata": {"delta.columnMapping.id": n, "delta.columnMapping.physicalName": own}}
         for n, name, kind, own in [(1, "id", "long", "id"), (2, "renamed", "string", "client"), (3, "tenant", "string", "tenant")]

@@ -29,7 +29,7 @@ def share_view(owner: Owner, name: str, sources: dict[str, str], where: str = ""
     version = {"version-id": 1, "timestamp-ms": 1, "schema-id": 0, "summary": {}, "default-namespace": ["n"], "representations": [query]}
     body = {"name": name, "schema": schema, "view-version": version, "properties": {}}
     owner.catalog._session.post(owner.catalog.url("namespaces/n/views"), json=body).raise_for_status()
-    owner.update("--add", f"s:{name}:iceberg:{owner.name}:n:{name}")
+    owner.update("--add", f"s:{name}:iceberg:{owner.name}:n:{name}", "--history", "on")
 
 
 def download(files: list[Any]) -> pa.Table:
@@ -53,7 +53,7 @@ def check_statistics_and_hints(reader: Reader) -> None:
 
 @pytest.mark.parametrize("where", ["", pytest.param("WHERE secret > 'MKsecret00002' AND id <> 5", marks=pytest.mark.ci)])
 def test_swapped_names_on_every_route(own_store: Any, where: str) -> None:
-    owner = Owner(own_store(n_drives=1), rows(0), partition="part").share()
+    owner = Owner(own_store(n_drives=1), rows(0), partition="part").share_history()
     share_view(owner, "v", SOURCES, where)
     reader = owner.recipient()
     owner.append(rows(100))

@@ -108,7 +108,7 @@ def test_other_keys_behave_as_in_s3(s3, bucket, key):
 
 @pytest.mark.parametrize("way", ["itself", *WAYS])
 def test_encrypting_a_commit_keeps_the_time_of_its_version(store, s3, way):
-    owner = Owner(store, rows(0)).share()
+    owner = Owner(store, rows(0)).share_history()
     owner.append(rows(1))
     reader, log = owner.recipient(), Log(s3, owner.name, way, ServerSideEncryption="AES256")
 

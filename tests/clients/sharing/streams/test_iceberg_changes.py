@@ -25,7 +25,7 @@ class Followed:
 
     def __init__(self, warehouse, catalog, shared, name):
         self.path, self.table = f"it/{warehouse}/n/{name}", catalog.create_table(f"n.{name}", rows([0]).schema)
-        self.profile, self.versions = shared(f"t:uniform:{warehouse}:n:{name}"), [Counter()]
+        self.profile, self.versions = shared(f"t:uniform:{warehouse}:n:{name}", history=True), [Counter()]
 
     def committed(self, content=None):
         content = content or self.table.refresh().scan().to_arrow()

@@ -120,7 +120,7 @@ def test_no_stream_begins_with_delete_files(store, options):
     iceberg_tables.commit(owner.iceberg(), {"action": "add-snapshot", "snapshot": last | counted})
     iceberg_tables.move_main(owner.iceberg(), 7)
     iceberg_tables.remove_history(owner.iceberg())
-    reader = owner.share(*options).recipient()
+    reader = owner.share_history(*options).recipient()
     with pytest.raises(FileNotFoundError, match=r"delete-files.*rewrite-on"):
         ids(reader.iceberg("i").incremental_append_scan())
     assert [row["id"] for row in reader.duckdb("i")] == [2, 3]
@@ -137,7 +137,7 @@ def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
     owner = Owner(own_store(), rows(1))
     owner.append(rows(2))
     owner.append(rows(3))
-    reader = owner.share(*KINDS[kind]).recipient()
+    reader = owner.share_history(*KINDS[kind]).recipient()
     streams = [Stream(reader, name) for name in TABLES]
     assert [len(stream.read(1)) for stream in streams] == [1, 1]
     earlier = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
@@ -162,7 +162,7 @@ def test_a_stream_goes_on_through_maintenance_and_a_restart(own_store, kind):
 @pytest.mark.parametrize("kind", ["all", "start", "filtered"])
 def test_a_stream_passes_a_new_column_and_can_skip_deletes(store, kind):
     owner = Owner(store, rows(1, 2))
-    reader = owner.share(*KINDS[kind]).recipient()
+    reader = owner.share_history(*KINDS[kind]).recipient()
     streams = [Stream(reader, name) for name in TABLES]
     assert [stream.read() for stream in streams] == [[1, 2]] * 2
     wider = rows(3).append_column("more", [["x"]])
@@ -187,7 +187,7 @@ def test_a_stream_passes_a_new_column_and_can_skip_deletes(store, kind):
 
 def test_a_stream_can_skip_delete_files(store):
     owner = Owner(store, rows(1, 2))
-    stream = Stream(reader := owner.share(*KINDS["start"]).recipient(), "i")
+    stream = Stream(reader := owner.share_history(*KINDS["start"]).recipient(), "i")
     assert stream.read() == [1, 2]
     iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [1, 3]}), 1)
     for last in 3, 4:
@@ -199,7 +199,7 @@ def test_a_stream_can_skip_delete_files(store):
 @pytest.mark.parametrize("kind", ["start", "filtered"])
 def test_after_a_scan_a_compaction_continues_a_chain_and_a_delete_begins_one(store, kind):
     owner = Owner(store, rows(1, 2))
-    reader = owner.share(*KINDS[kind]).recipient()
+    reader = owner.share_history(*KINDS[kind]).recipient()
     assert [reader.ids(name) for name in TABLES] == [[1, 2]] * 2
     owner.delete("id = 1")
     scanned = {name: reader.iceberg(name).current_snapshot().snapshot_id for name in TABLES}
@@ -231,7 +231,7 @@ def test_own_snapshots_outlive_expiry_and_publishing_modes(store, last):
     owner.append(pa.concat_tables([rows(3), rows(4, part="b")]))
     {"append": lambda: None, "compaction": lambda: maintain(owner), "delete": lambda: owner.delete("id = 0")}[last]()
     expire(owner)
-    reader, first = owner.share().recipient(), owner.iceberg().current_snapshot()
+    reader, first = owner.share_history().recipient(), owner.iceberg().current_snapshot()
     streams = [Stream(reader, "i") for _ in range(4)]
     for n_files, stream in enumerate(streams, 1):
         stream.read(n_files)
@@ -251,7 +251,7 @@ def test_own_snapshots_outlive_expiry_and_publishing_modes(store, last):
 @pytest.mark.parametrize("end", ["window", "erasure"])
 def test_expired_snapshots_are_not_served_for_ever(own_store, end):
     owner = Owner(own_store(), rows(1, 2))
-    stream = Stream(reader := owner.share().recipient(), "i")
+    stream = Stream(reader := owner.share_history().recipient(), "i")
     assert stream.read() == [1, 2]
     (deleted,) = data_files(reader.iceberg("i"))
     owner.delete("id = 1")
@@ -270,7 +270,7 @@ def test_expired_snapshots_are_not_served_for_ever(own_store, end):
 @pytest.mark.parametrize("kind", ["all", "filtered"])
 def test_a_new_stream_begins_after_files_that_were_released_without_history(store, kind):
     owner = Owner(store, rows(1))
-    reader = owner.share(*KINDS[kind]).recipient()
+    reader = owner.share_history(*KINDS[kind]).recipient()
     assert [Stream(reader, name).read() for name in TABLES] == [[1]] * 2
     owner.append(rows(2))
     maintain(owner)
@@ -285,7 +285,7 @@ def test_a_new_stream_begins_after_files_that_were_released_without_history(stor
 
 def test_own_snapshots_appear_when_they_are_published(store):
     owner = Owner(store, rows(1))
-    reader = owner.share(*KINDS["manual"]).recipient()
+    reader = owner.share_history(*KINDS["manual"]).recipient()
     assert Stream(reader, "i").read() == [1]
     owner.append(rows(2))
     own, shared = owner.iceberg(), reader.iceberg("i")
@@ -301,7 +301,7 @@ def test_own_snapshots_appear_when_they_are_published(store):
 
 def test_spark_renews_its_urls_after_a_new_codec(store):
     owner = Owner(store, rows(1))
-    reader = owner.share("--mask", "note=null").recipient()
+    reader = owner.share_history("--mask", "note=null").recipient()
 
     def query(**body):
         headers = {"Authorization": f"Bearer {reader.token}", "User-Agent": "Delta-Sharing-Spark/1.4.1 Spark/4.1.2"}
@@ -323,7 +323,7 @@ def test_spark_renews_its_urls_after_a_new_codec(store):
 def test_a_tenant_streams_past_the_deletes_of_others_but_not_past_a_new_filter(store):
     owner = Owner(store, rows(1), "part")
     owner.append(rows(2, 3, part="b"))
-    reader = owner.share("--partition-filter", "part = 'a'").recipient()
+    reader = owner.share_history("--partition-filter", "part = 'a'").recipient()
     streams = [Stream(reader, name) for name in TABLES]
     assert [stream.read() for stream in streams] == [[1]] * 2
     owner.delete("id = 2")
@@ -338,7 +338,7 @@ def test_a_tenant_streams_past_the_deletes_of_others_but_not_past_a_new_filter(s
 
 def test_a_first_stream_gets_all_rows_after_scans_and_a_vacuum(store):
     owner = Owner(store, rows(1))
-    reader = owner.share(*KINDS["start"]).recipient()
+    reader = owner.share_history(*KINDS["start"]).recipient()
     assert [reader.ids(name) for name in TABLES] == [[1]] * 2
     owner.append(rows(2))
     compact_and_clean(owner)
@@ -349,7 +349,7 @@ def test_a_first_stream_gets_all_rows_after_scans_and_a_vacuum(store):
 @pytest.mark.parametrize("closing", [["--start-version", "current"], ["--start-version", "0", "--history", "off"]])
 def test_a_chain_opens_no_withheld_version(store, kind, closing):
     owner = Owner(store, rows(1, 2))
-    reader, old = owner.share(*KINDS[kind]).recipient(), {}
+    reader, old = owner.share_history(*KINDS[kind]).recipient(), {}
     for name in TABLES:
         table = reader.iceberg(name)
         first = table.snapshots()[0]
@@ -363,7 +363,7 @@ def test_a_chain_opens_no_withheld_version(store, kind, closing):
 
 def test_concurrent_streams_of_one_recipient_share_a_chain(store):
     owner = Owner(store, rows(1))
-    reader = owner.share(*KINDS["start"]).recipient()
+    reader = owner.share_history(*KINDS["start"]).recipient()
     streams = [Stream(reader, name) for name in TABLES * 3]
 
     def follow(stream):
@@ -380,7 +380,7 @@ def test_concurrent_streams_of_one_recipient_share_a_chain(store):
 def test_a_new_stream_can_start_after_the_first_version_was_erased(store, name):
     owner = Owner(store, rows(1))
     owner.append(rows(2))
-    reader = owner.share(*KINDS["filtered"]).recipient()
+    reader = owner.share_history(*KINDS["filtered"]).recipient()
     assert Stream(reader, name).read() == [1, 2]
     compact_and_clean(owner)
     owner.delta().create_checkpoint()
@@ -402,7 +402,7 @@ def stream_past_midnight(folder):
     store, today = Store(folder, n_drives=1), dt.datetime.now(dt.UTC).date()
     try:
         dated = pa.table({"id": range(12), "day": [today + dt.timedelta(days=n % 2) for n in range(12)], "part": list("abcdefghijkl")})
-        reader = Owner(store.start(), dated, "part").share("--row-filter", "day >= current_date").recipient()
+        reader = Owner(store.start(), dated, "part").share_history("--row-filter", "day >= current_date").recipient()
         streams = [Stream(reader, name) for name in TABLES]
         before = [stream.read(7) for stream in streams]
         pass_midnight()
@@ -429,7 +429,7 @@ def changes(reader, version, **options):
 def test_a_stream_goes_on_from_a_compaction_that_a_branch_swap_undoes(store, kind):
     owner = Owner(store, rows(1))
     owner.append(rows(2))
-    stream, table = Stream(reader := owner.share(*KINDS[kind]).recipient(), "i"), owner.iceberg()
+    stream, table = Stream(reader := owner.share_history(*KINDS[kind]).recipient(), "i"), owner.iceberg()
     table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
     maintain(owner)
     assert stream.read() == [1, 2]
@@ -446,7 +446,7 @@ def test_a_stream_goes_on_from_a_compaction_that_a_branch_swap_undoes(store, kin
 def test_a_branch_swap_with_delete_files_changes_only_its_own_rows(store, options):
     owner = Owner(store, rows(1, 2, 3))
     owner.append(rows(4))
-    reader, heads = owner.share(*options).recipient(), []
+    reader, heads = owner.share_history(*options).recipient(), []
     for number in 1, 2:
         iceberg_tables.delete_by_value(owner.iceberg(), pa.table({"id": [number]}), 1)
         heads.append(owner.iceberg().current_snapshot().snapshot_id)
@@ -461,7 +461,7 @@ def test_a_branch_swap_with_delete_files_changes_only_its_own_rows(store, option
 def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store, options):
     owner = Owner(store, rows(1))
     owner.append(rows(2))
-    reader, table = owner.share(*options).recipient(), owner.iceberg()
+    reader, table = owner.share_history(*options).recipient(), owner.iceberg()
     table.manage_snapshots().create_branch(table.current_snapshot().snapshot_id, "staging").commit()
     for change, expected in [
         (lambda: table.append(rows(3), branch="staging"), [["insert", 3]]),
@@ -482,7 +482,7 @@ def test_a_branch_swap_that_undoes_a_compaction_changes_only_its_own_rows(store,
 @pytest.mark.parametrize("commits", [[1, 1], [2]])
 def test_a_file_that_was_committed_twice_is_never_read_once(store, options, commits):
     owner = Owner(store, rows(1))
-    reader, table = owner.share(*options).recipient(), owner.iceberg()
+    reader, table = owner.share_history(*options).recipient(), owner.iceberg()
     file = iceberg_tables.put(table, iceberg_tables.with_ids(rows(2), 1, 2, 3))
     for n_times in commits:
         iceberg_tables.adopt(table, [file] * n_times, mapping=False)

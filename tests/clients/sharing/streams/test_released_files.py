@@ -45,7 +45,7 @@ def load(reader, name, tag=""):
 @pytest.mark.parametrize("kind", SHARES)
 def test_a_new_stream_starts_at_once_and_one_that_is_ahead_goes_on(own_store, kind, cause):
     owner = create_tables(own_store)
-    reader = owner.share(*SHARES[kind]).recipient()
+    reader = owner.share_history(*SHARES[kind]).recipient()
     behind, ahead = ([Stream(reader, name) for name in TABLES] for _ in range(2))
     assert [len(stream.read(1)) for stream in behind] == [1, 1]
     compact_and_delete(owner)
@@ -71,7 +71,7 @@ def test_a_new_stream_starts_at_once_and_one_that_is_ahead_goes_on(own_store, ki
 @pytest.mark.parametrize("kind", [pytest.param("all", marks=pytest.mark.ci), "filtered"])
 def test_a_client_that_caches_its_load_gets_the_shortened_chain(own_store, kind):
     owner = create_tables(own_store)
-    reader = owner.share(*SHARES[kind]).recipient()
+    reader = owner.share_history(*SHARES[kind]).recipient()
     assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
     compact_and_delete(owner)
     tags = {name: load(reader, name).headers["ETag"] for name in TABLES}
@@ -103,7 +103,7 @@ def revoke_and_grant(owner, reader, how, meanwhile):
 @pytest.mark.parametrize("how", ["grant", "token"])
 @pytest.mark.parametrize("kind", [pytest.param("filtered", marks=pytest.mark.ci), *sorted(SHARES.keys() - {"filtered"})])
 def test_one_stream_fails_on_the_files_from_before_a_grant_and_the_next_starts(own_store, kind, how):
-    owner = create_tables(own_store).share(*SHARES[kind])
+    owner = create_tables(own_store).share_history(*SHARES[kind])
     reader = owner.recipient() if how == "grant" else new_token(owner)
     running = [Stream(reader, name) for name in TABLES]
     # Its promise keeps the files while the first recipient's grant is revoked.
@@ -150,7 +150,7 @@ REVOCATIONS = [
 
 @pytest.mark.parametrize(("kind", "how", "listings"), REVOCATIONS)
 def test_streams_start_and_continue_after_files_were_released_during_a_revocation(own_store, kind, how, listings):
-    owner = create_tables(own_store).share(*SHARES[kind])
+    owner = create_tables(own_store).share_history(*SHARES[kind])
     reader = owner.recipient() if how == "grant" else new_token(owner)
     running = [Stream(reader, name) for name in TABLES]
     for n in 3, 4:
@@ -174,7 +174,7 @@ def test_streams_start_and_continue_after_files_were_released_during_a_revocatio
 @pytest.mark.parametrize("listings", ["cached", "restarted"])
 @pytest.mark.parametrize("kind", sorted(SHARES.keys() - {"manual"}))
 def test_a_stream_starts_after_files_were_deleted_during_a_revocation(own_store, kind, listings):
-    owner = create_tables(own_store).share(*SHARES[kind])
+    owner = create_tables(own_store).share_history(*SHARES[kind])
     reader = owner.recipient()
     assert [Stream(reader, name).read() for name in TABLES] == [[1, 2]] * 2
 
@@ -193,7 +193,7 @@ def test_a_stream_starts_after_files_were_deleted_during_a_revocation(own_store,
 @pytest.mark.parametrize("kind", ["filtered", "columns"])
 def test_a_stream_reads_the_listed_copies_of_files_that_were_uploaded_again(own_store, kind):
     owner = create_tables(own_store)
-    reader, source = owner.share(*SHARES[kind]).recipient(), vended(owner.iceberg())
+    reader, source = owner.share_history(*SHARES[kind]).recipient(), vended(owner.iceberg())
     streams = [Stream(reader, name) for name in TABLES]
     assert [len(stream.read(1)) for stream in streams] == [1, 1]
     for s3, uris in (source, data_files(owner.iceberg())), (owner.store.s3(), owner.delta().file_uris()):

@@ -23,7 +23,7 @@ def store(tmp_path_factory):
 @pytest.mark.parametrize("rule", [pytest.param((), marks=pytest.mark.ci), ("--mask", "note=redact")], ids=["plain", "masked"])
 def test_deleted_files_are_closed_to_later_recipients_and_go_with_their_reader(store, rule):
     owner = writer(store)
-    reader = owner.share(*rule).recipient()
+    reader = owner.share_history(*rule).recipient()
     owner.append(rows(3))
     assert all(ids_in(changes(reader, table, 2, 2)) == [3] for table in TABLES)
     owner.delete("id = 3")
@@ -40,7 +40,7 @@ def test_deleted_files_are_closed_to_later_recipients_and_go_with_their_reader(s
 
 def test_a_repeated_request_keeps_no_file_beyond_the_window(own_store):
     owner = writer(own_store(n_drives=1))
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     owner.append(rows(3))
     files = [file for table in TABLES for file in changes(reader, table, 2, 2)]
     owner.delete("id = 3")
@@ -56,7 +56,7 @@ def test_a_repeated_request_keeps_no_file_beyond_the_window(own_store):
 def test_the_output_of_compactions_is_not_retained(store):
     owner = Owner(store, pa.table({"id": range(100), "note": [os.urandom(2_000).hex() for _ in range(100)]}))
     owner.delta().alter.set_table_properties({"delta.logRetentionDuration": "interval 0 seconds"})
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     for n in range(6):
         owner.append(rows(100 + n))
         assert all(reader.ask(table, startingVersion=2).ok for table in TABLES)
@@ -70,7 +70,7 @@ def test_the_output_of_compactions_is_not_retained(store):
 
 def test_a_load_has_expired_snapshots_only_as_far_as_a_stream_may_need_them(store):
     owner = writer(store)
-    scanning, paused = owner.share().recipient("scans"), owner.recipient("pauses")
+    scanning, paused = owner.share_history().recipient("scans"), owner.recipient("pauses")
     checkpoint = paused.iceberg("i").current_snapshot().snapshot_id
     for n in range(40):
         owner.iceberg().append(rows(10 + n))
@@ -82,7 +82,7 @@ def test_a_load_has_expired_snapshots_only_as_far_as_a_stream_may_need_them(stor
 @pytest.mark.ci
 def test_a_deleted_shared_table_is_named_and_comes_back_by_default(store):
     owner = Owner(store, rows(1, 2))
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     time.sleep(0.002)
     moment = dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds")
     assert f"{owner.name} (as s.d)" in store.cli("rm", "-r", "--force", f"{owner.path}/d/").stderr

@@ -107,12 +107,12 @@ def assert_resumes(reader, event, before, after):
     (["--partition-filter", "part < 6"], ["--partition-filter", ""], range(12), ALL),
 ])
 def test_a_position_survives_a_change_of_options(store, first, then, before, after):
-    owner = Owner(store, rows(ALL), "part").share(*first)
+    owner = Owner(store, rows(ALL), "part").share_history(*first)
     assert_resumes(owner.recipient(), lambda: owner.update(*then), before, after)
 
 
 def test_a_position_survives_new_keys_codecs_and_copies(store):
-    owner = Owner(store, rows(ALL), "part").share("--mask", "card=redact")
+    owner = Owner(store, rows(ALL), "part").share_history("--mask", "card=redact")
     reader = owner.recipient()
     known = {table: {file["id"] for file in files(ask(reader, table))} for table in TABLES}
 
@@ -128,7 +128,7 @@ def test_a_position_survives_new_keys_codecs_and_copies(store):
 
 
 def test_a_tenant_has_no_slots_in_other_partitions(store):
-    owner = Owner(store, rows(ALL), "part").share("--row-filter", "part < current_recipient('parts') AND id > 1")
+    owner = Owner(store, rows(ALL), "part").share_history("--row-filter", "part < current_recipient('parts') AND id > 1")
     reader = owner.recipient("r", "parts=4")
     for table in TABLES:
         assert [len(files(ask(reader, table, agent=agent, version=FIRST[table]))) for agent in (STREAM, BATCH)] == [4, 3]
@@ -139,7 +139,7 @@ def test_a_tenant_has_no_slots_in_other_partitions(store):
 def test_urls_are_renewed_past_midnight_and_a_position_survives_it(unstarted, option):
     clock = MovableClock(unstarted)
     partition = "day" if option == "--partition-filter" else "part"
-    owner = Owner(unstarted.start(), rows(ALL), partition).share(option, "day >= current_date - 8")
+    owner = Owner(unstarted.start(), rows(ALL), partition).share_history(option, "day >= current_date - 8")
     reader, midnight = owner.recipient(), DAY_S - int(time.time()) % DAY_S
 
     def event():
@@ -156,7 +156,7 @@ def test_urls_are_renewed_past_midnight_and_a_position_survives_it(unstarted, op
 @pytest.mark.ci
 def test_a_filter_that_is_set_after_midnight_gets_the_new_date(unstarted):
     clock = MovableClock(unstarted)
-    owner = Owner(unstarted.start(), rows(ALL)).share("--row-filter", "day >= current_date - 8")
+    owner = Owner(unstarted.start(), rows(ALL)).share_history("--row-filter", "day >= current_date - 8")
     reader, midnight = owner.recipient(), DAY_S - int(time.time()) % DAY_S
 
     def read():
@@ -176,7 +176,7 @@ def test_changes_are_generated_from_files_that_a_vacuum_has_deleted(unstarted, t
     owner = Owner(unstarted.start(), rows([0]))
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
     owner.append(rows([1]))
-    reader = owner.share(*options).recipient()
+    reader = owner.share_history(*options).recipient()
     assert ids(files(ask(reader, table, "changes", agent=BATCH, startingVersion=2))) == [1]
     owner.append(rows(added := range(2, 60_000)))
     replaced = [task.file.file_path for task in owner.iceberg().scan().plan_files()]
@@ -195,7 +195,7 @@ def test_changes_are_generated_from_files_that_a_vacuum_has_deleted(unstarted, t
 
 @pytest.mark.ci
 def test_times_are_those_of_publication(store):
-    owner = Owner(store, rows([0])).share()
+    owner = Owner(store, rows([0])).share_history()
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
     reader = owner.recipient()
     owner.update("--publish", "manual")
@@ -216,7 +216,7 @@ def test_times_are_those_of_publication(store):
 
 
 def test_a_slow_iceberg_commit_has_the_time_at_which_it_became_visible(store):
-    owner = Owner(store, rows([0])).share()
+    owner = Owner(store, rows([0])).share_history()
     with owner.iceberg().transaction() as transaction:
         transaction.append(rows([1]))
         since = now()
@@ -224,7 +224,7 @@ def test_a_slow_iceberg_commit_has_the_time_at_which_it_became_visible(store):
 
 
 def test_changes_since_a_time_do_not_skip_commits_that_were_cleaned_up(store):
-    owner = Owner(store, rows([0])).share()
+    owner = Owner(store, rows([0])).share_history()
     since = now()
     for n in 1, 2:
         owner.append(rows([n]))
@@ -236,7 +236,7 @@ def test_changes_since_a_time_do_not_skip_commits_that_were_cleaned_up(store):
 
 
 def test_changes_since_a_time_before_a_swap_are_refused(store):
-    owner = Owner(store, rows([0])).share("--by-name", "on")
+    owner = Owner(store, rows([0])).share_history("--by-name", "on")
     owner.catalog.create_table("n.new", rows([1]).schema).append(rows([1]))
     since = now()
     owner.catalog.rename_table("n.i", "n.old")
@@ -248,7 +248,7 @@ def test_changes_since_a_time_before_a_swap_are_refused(store):
 
 def test_a_delayed_version_stays_visible_after_a_long_downtime(unstarted):
     clock = MovableClock(unstarted)
-    owner = Owner(unstarted.start(), rows([0])).share("--publish", "delay:1s")
+    owner = Owner(unstarted.start(), rows([0])).share_history("--publish", "delay:1s")
     reader = owner.recipient()
     owner.append(rows([1]))
 
@@ -263,13 +263,13 @@ def test_a_delayed_version_stays_visible_after_a_long_downtime(unstarted):
 
 
 def test_spark_gets_a_size_without_a_rewrite(store):
-    owner = Owner(store, rows(range(132)), "part").share("--mask", "card=redact")
+    owner = Owner(store, rows(range(132)), "part").share_history("--mask", "card=redact")
     assert lines(ask(owner.recipient(), "d", "metadata", agent=BATCH), "metaData")[0]["size"] == 2**63 - 1
 
 
 def test_keep_alive_spaces_leave_the_first_lines_of_a_page_alone(unstarted):
     numbers = pa.array(range(300_000))
-    owner = Owner(unstarted.start(), pa.table({"id": numbers, "card": numbers.cast(pa.string())})).share("--mask", "card=hash")
+    owner = Owner(unstarted.start(), pa.table({"id": numbers, "card": numbers.cast(pa.string())})).share_history("--mask", "card=hash")
     reader, stage = owner.recipient(), 'stage="prune"'
     assert stage not in unstarted.get("/_lakeport/metrics")[1]
     with ThreadPoolExecutor() as pool:
@@ -285,7 +285,7 @@ def test_keep_alive_spaces_leave_the_first_lines_of_a_page_alone(unstarted):
 
 def test_streams_continue_after_a_switchover_and_stop_after_a_promotion(own_store):
     first, second = own_store(n_drives=1), own_store(n_drives=1)
-    owner = Owner(first, rows(ALL), "part").share("--mask", "card=redact")
+    owner = Owner(first, rows(ALL), "part").share_history("--mask", "card=redact")
     reader = owner.recipient()
     add_standby(first, second)
 
@@ -312,13 +312,13 @@ def test_streams_continue_after_a_switchover_and_stop_after_a_promotion(own_stor
 
 
 def test_a_poller_reloads_another_table_that_was_added_under_the_name(store):
-    owner, other = Owner(store, rows([0])).share(), Owner(store, rows([10]))
+    owner, other = Owner(store, rows([0])).share_history(), Owner(store, rows([10]))
     reader = owner.recipient()
     other.append(rows([11]))
     for table, spec in ("d", f"delta:{other.name}:d"), ("i", f"iceberg:{other.name}:n:i"):
         assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table]))) == [0]
         owner.update("--remove", f"s/{table}")
-        owner.update("--add", f"s:{table}:{spec}")
+        owner.update("--add", f"s:{table}:{spec}", "--history", "on")
         refused = ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1)
         assert refused.status_code == 400 and "reload" in refused.text
         assert ids(files(ask(reader, table, agent=BATCH))) == [10, 11]

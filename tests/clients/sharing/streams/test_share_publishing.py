@@ -39,7 +39,7 @@ def listed(reader):
 
 @pytest.mark.parametrize("options", [[], ["--history", "off"], ["--row-filter", "id < 9"]])
 def test_nothing_after_the_published_version_exists(store, options):
-    owner = Owner(store, rows(1, 2)).share(*options)
+    owner = Owner(store, rows(1, 2)).share_history(*options)
     reader = owner.recipient()
     earlier = vended(reader.iceberg("i"))
     owner.update("--publish", "manual")
@@ -103,7 +103,7 @@ def test_a_transaction_is_published_whole(store):
 
 @pytest.mark.ci
 def test_a_rebuilt_table_waits_for_the_next_publication(store):
-    owner = Owner(store, rows(1)).share("--by-name", "on", "--mask", "note=redact", "--publish", "manual")
+    owner = Owner(store, rows(1)).share_history("--by-name", "on", "--mask", "note=redact", "--publish", "manual")
     reader = owner.recipient()
     owner.catalog.rename_table("n.i", "n.old")
     owner.catalog.create_table("n.i", rows(1).schema).append(rows(2))
@@ -116,7 +116,7 @@ def test_a_rebuilt_table_waits_for_the_next_publication(store):
 
 
 def test_what_would_open_unpublished_versions_is_refused(store):
-    owner = Owner(store, rows(1)).share()
+    owner = Owner(store, rows(1)).share_history()
     assert "--publish manual" in store.cli("share", "publish", owner.path, check=False).stderr
     for mode, words in ("later", "expected immediate"), ("delay:0s", "publish"), ("ref:", "ref:BRANCH"), ("ref:audit", "'s.d'"):
         assert words in owner.refusal("--publish", mode)
@@ -127,7 +127,7 @@ def test_what_would_open_unpublished_versions_is_refused(store):
 
 @pytest.mark.parametrize("options", [[], ["--columns", "id"]])
 def test_branches_and_tags(store, options):
-    owner = Owner(store, rows(1)).share(*options)
+    owner = Owner(store, rows(1)).share_history(*options)
     reader, first = owner.recipient(), owner.iceberg().current_snapshot().snapshot_id
     assert "lacks the Iceberg branch or tag" in owner.update("--remove", "s/d", "--publish", "ref:audited")
     assert reader.ask("i").status_code == 404
@@ -146,7 +146,7 @@ def test_branches_and_tags(store, options):
 
 
 def test_a_tag_that_lacks_a_filtered_column_is_refused(store):
-    owner = Owner(store, rows(1)).share()
+    owner = Owner(store, rows(1)).share_history()
     owner.iceberg().manage_snapshots().create_tag(owner.iceberg().current_snapshot().snapshot_id, "v1").commit()
     owner.iceberg().update_schema().add_column("region", StringType()).commit()
     owner.update("--remove", "s/d", "--table", "s/i", "--row-filter", "region IS NULL")
@@ -157,7 +157,7 @@ def test_a_tag_that_lacks_a_filtered_column_is_refused(store):
 
 
 def test_a_delay(store):
-    owner = Owner(store, rows(1)).share("--publish", "delay:1h")
+    owner = Owner(store, rows(1)).share_history("--publish", "delay:1h")
     reader = owner.recipient()
     assert [reader.ask(table).status_code for table in TABLES] == [404, 404]
     assert "waits for its delay" in store.cli("share", "doctor", owner.path, check=False).stdout
@@ -187,7 +187,7 @@ def test_published_files_are_kept_until_later_ones_are_published(tmp_path, mode)
         owner = Owner(store.start(), rows(1, 2, 3, 4))
         store.cli("admin", "config", "set", "it", "iceberg.snapshot_management", "disabled maxSnapshotAgeHours=1")
         owner.delete("id = 4")
-        reader, kept = owner.share("--publish", mode).recipient(), owner.iceberg().current_snapshot().snapshot_id
+        reader, kept = owner.share_history("--publish", mode).recipient(), owner.iceberg().current_snapshot().snapshot_id
         # Clients write by the true time, so only the store's own stamps make these commits later.
         clock.move(0, 600)
         clock.confirm()

@@ -94,7 +94,7 @@ def changes(reader, table, first, last):
 @RULES
 def test_a_range_and_later_versions_outlive_clean_up_until_they_are_erased(store, rule):
     owner = writer(store)
-    reader = owner.share(*rule).recipient()
+    reader = owner.share_history(*rule).recipient()
     unpromised = [file for table in TABLES for file in reader.lines(table)]
     owner.delete("id < 3")
     owner.append(rows(3))
@@ -121,7 +121,7 @@ def test_a_range_and_later_versions_outlive_clean_up_until_they_are_erased(store
 
 def test_a_stream_retains_few_metadata_files(store):
     owner = writer(store)
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     assert ids_in(changes(reader, "i", 1, 1)) == [1, 2]
     table, padding = owner.iceberg(), 200_000
     table.transaction().set_properties({f"p{n}": random.randbytes(500).hex() for n in range(padding // 1000)}).commit_transaction()
@@ -143,7 +143,7 @@ def time_of(file):
 
 def test_a_table_without_promises_retains_nothing(store):
     owner = writer(store)
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     assert [ids_in(reader.lines(table)) for table in TABLES] == [[1, 2]] * 2
     owner.delete("id = 1")
     clean_up(owner)
@@ -153,7 +153,7 @@ def test_a_table_without_promises_retains_nothing(store):
 @pytest.mark.parametrize("options", [(), ("--mask", "note=redact"), ("--history", "off")], ids=["plain", "masked", "no_history"])
 def test_a_pinned_version_outlives_clean_up_until_it_is_unshared(store, options):
     owner = writer(store)
-    reader = owner.share("--publish", "manual", *options).recipient()
+    reader = owner.share_history("--publish", "manual", *options).recipient()
     owner.delete("id < 3")
     owner.delta().create_checkpoint()
     owner.append(rows(2, 3))
@@ -173,7 +173,7 @@ def test_a_pinned_version_outlives_clean_up_until_it_is_unshared(store, options)
 def test_a_promise_does_not_reach_noncurrent_versions(store):
     owner = Owner(store, rows(1, 2, 3))
     store.s3().put_bucket_versioning(Bucket=owner.name, VersioningConfiguration={"Status": "Enabled"})
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
 
     def statuses():
         return [download(file).status_code for file in reader.lines("d", "add", startingVersion=0)]
@@ -202,7 +202,7 @@ def test_a_pinned_table_outlives_its_rebuild(store, rule, is_versioned):
         store.s3().put_bucket_versioning(Bucket=owner.name, VersioningConfiguration={"Status": "Enabled"})
     rebuild(owner, 1)
     owner.append(rows(2))
-    reader = owner.share("--publish", "manual", *rule).recipient()
+    reader = owner.share_history("--publish", "manual", *rule).recipient()
     owner.catalog.rename_table("n.i", "n.backup")
     owner.catalog.drop_table("n.backup")
     delete(owner, keys(owner))
@@ -223,7 +223,7 @@ def test_a_rebuild_that_is_dated_before_the_pin_stays_unpublished(tmp_path):
     try:
         owner = Owner(store.start(), rows(1))
         clock.move(seconds=60)
-        reader = owner.share("--publish", "manual").recipient()
+        reader = owner.share_history("--publish", "manual").recipient()
         clock.move()
         delete(owner, keys(owner, "d/"))
         write_deltalake(owner.location, rows(7), storage_options=store.storage_options())
@@ -240,7 +240,7 @@ def test_a_pinned_table_is_readable_during_its_rebuild(store):
     for _ in range(8):
         owner = Owner(store, rows(1))
         owner.append(rows(2))
-        reader = owner.share("--publish", "manual", "--mask", "note=redact").recipient()
+        reader = owner.share_history("--publish", "manual", "--mask", "note=redact").recipient()
         with ThreadPoolExecutor(5) as pool:
             rebuilding = pool.submit(rebuild, owner, 7)
             list(pool.map(read_during, [rebuilding] * 4, [reader] * 4))
@@ -264,7 +264,7 @@ def test_a_delay_publishes_each_rebuild_in_its_turn(tmp_path):
         owner = Owner(store.start(), rows(1))
         rebuild(owner, 1)
         owner.append(rows(2))
-        reader = owner.share("--publish", "delay:1h").recipient()
+        reader = owner.share_history("--publish", "delay:1h").recipient()
         # The store follows a step of up to five minutes only gradually.
         at(6)
         rebuild(owner, 3)
@@ -282,7 +282,7 @@ def test_a_delay_publishes_each_rebuild_in_its_turn(tmp_path):
 
 def test_a_purge_ends_a_pinned_table(store):
     owner = writer(store)
-    reader = owner.share("--publish", "manual", "--remove", "s/d").recipient()
+    reader = owner.share_history("--publish", "manual", "--remove", "s/d").recipient()
     [file] = reader.lines("i")
     owner.delete("id = 1")
     clean_up(owner)
@@ -294,7 +294,7 @@ def test_a_purge_ends_a_pinned_table(store):
 
 def test_an_erased_version_is_unpublished_until_the_next_publication(store):
     owner = writer(store)
-    reader = owner.share("--publish", "manual").recipient()
+    reader = owner.share_history("--publish", "manual").recipient()
     owner.delete("id = 1")
     clean_up(owner)
     for table in TABLES:
@@ -306,7 +306,7 @@ def test_an_erased_version_is_unpublished_until_the_next_publication(store):
 
 def test_deleted_commits_do_not_return(store):
     owner = Owner(store, rows(1))
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     assert ids_in(reader.lines("d", "add", startingVersion=0)) == [1]
     before = keys(owner, "d/")
     owner.append(rows(2))
@@ -322,7 +322,7 @@ def test_deleted_commits_do_not_return(store):
 
 def test_retained_files_end_with_the_window(own_store):
     owner = writer(own_store(n_drives=1))
-    reader = owner.share().recipient()
+    reader = owner.share_history().recipient()
     assert [ids_in(reader.lines(table, "add", startingVersion=0)) for table in TABLES] == [[1, 2]] * 2
     owner.delete("id = 1")
     clean_up(owner)
@@ -339,7 +339,7 @@ def test_deletion_vectors_are_retained_with_their_files(store, rule, is_pinned):
     delete(owner, keys(owner, "d/"))
     upload_feed(s3, owner.name, "d", deleted=[2])
     added = json.loads(s3.get_object(Bucket=owner.name, Key=f"d/_delta_log/{1:020}.json")["Body"].read().splitlines()[1])["add"]
-    reader = owner.share("--remove", "s/i").recipient()
+    reader = owner.share_history("--remove", "s/i").recipient()
     owner.update("--publish", "manual" if is_pinned else "immediate", *rule)
 
     def deleted_since(version):
@@ -369,7 +369,7 @@ def test_a_promise_of_one_node_holds_on_all_and_outlives_it(tmp_path, request):
     owner = writer(first)
     # Its files are too large to be inline.
     owner.append(pa.table({"id": [3], "note": [random.Random(1).randbytes(30_000).hex()]}))
-    reader = owner.share().recipient(node=promising)
+    reader = owner.share_history().recipient(node=promising)
     assert [ids_in(changes(reader, table, 2, 2)) for table in TABLES] == [[3]] * 2
     owner.delete("id > 1")
     clean_up(owner)
@@ -387,7 +387,7 @@ def test_a_promise_of_one_node_holds_on_all_and_outlives_it(tmp_path, request):
 
 
 def test_delete_protection_still_refuses(store):
-    owner = Owner(store, rows(1)).share("--publish", "manual")
+    owner = Owner(store, rows(1)).share_history("--publish", "manual")
     owner.update("--table", "s/d", "--delete-protection", "on")
     with pytest.raises(ClientError, match="delete protection"):
         store.s3().delete_object(Bucket=owner.name, Key=keys(owner, "d/part").pop())

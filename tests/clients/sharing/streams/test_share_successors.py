@@ -96,7 +96,7 @@ def recreate(owner, n):
 
 
 def delayed(store, delay):
-    owner = Owner(store, rows(1)).share("--by-name", "on", "--mask", "ssn=redact")
+    owner = Owner(store, rows(1)).share_history("--by-name", "on", "--mask", "ssn=redact")
     reader = owner.recipient()
     owner.update("--publish", f"delay:{delay}")
     return owner, reader
@@ -161,8 +161,8 @@ def test_a_successor_may_lack_only_what_its_like_predecessor_lacked(store):
 
 
 def test_another_table_under_the_same_name_ends_streams(store):
-    owner = Owner(store, rows(1)).share()
-    reader, again = owner.recipient(), ["--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i"]
+    owner = Owner(store, rows(1)).share_history()
+    reader, again = owner.recipient(), ["--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i", "--history", "on"]
     owner.update(*again)
     assert reader.ask("i", startingVersion=1).ok
     swap(owner, 2)

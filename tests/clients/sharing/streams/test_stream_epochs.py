@@ -30,7 +30,7 @@ def slots(reader, table, agent=UNITY):
 
 @pytest.mark.ci
 def test_only_known_batch_clients_get_no_slots(store):
-    owner = Owner(store, rows(ALL), "part").share(*OWN_ROWS)
+    owner = Owner(store, rows(ALL), "part").share_history(*OWN_ROWS)
     reader, agents = owner.recipient("r", "first=4"), (UNITY, urllib3.util.SKIP_HEADER, "Delta-Sharing-SparkNext/1", STREAM)
     before = [slots(reader, "d", agent) for agent in agents]
     store.cli("recipient", "update", f"{owner.path}-r", "--property", "first=14")
@@ -73,7 +73,7 @@ def test_a_running_stream_fails_at_its_first_poll_of_a_successor(store, agent, s
 
 def with_tag(store):
     """The tag `v1` has the first of three versions."""
-    owner = Owner(store, successors.rows(1)).share("--remove", "s/d")
+    owner = Owner(store, successors.rows(1)).share_history("--remove", "s/d")
     owner.iceberg().manage_snapshots().create_tag(owner.iceberg().current_snapshot().snapshot_id, "v1").commit()
     for n in 2, 3:
         owner.iceberg().append(successors.rows(n))
@@ -141,7 +141,7 @@ def test_a_view_that_swaps_two_names_ends_its_streams(store, agent):
 
 
 def test_the_doctor_retains_nothing(store):
-    owner = Owner(store, rows([1])).share()
+    owner = Owner(store, rows([1])).share_history()
     reader = owner.recipient()
     store.cli("share", "doctor", owner.path, "--recipient", f"{owner.name}-r")
     owner.iceberg().overwrite(rows([2]))
