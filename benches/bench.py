@@ -38,7 +38,7 @@ def main():
     parser.add_argument("--sections", metavar="WORD,...", help="of the part `catalog`: commits, tables, share, compaction; "
                         "of the part `minio`: one, four, one-tls, four-tls; of `encryption`: one, four; of `saturation`: cpu, link, lakeport, minio; "
                         "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put, speedtest, large; "
-                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, writers, first-read, idle, failover; "
+                        "of `patterns`: spark-two-columns and the like; of `older`: get, listing, spark-listing, writers, first-read, idle, failover; "
                         "of `commits`: delta-append, iceberg, long-log, many-files; "
                         "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash")
     parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older`, `commits` and `selective` to compare with")

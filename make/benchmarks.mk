@@ -14,10 +14,14 @@ bench: bench-tools ## All benchmarks, with results in benches/results (about 100
 $(BENCH_PARTS:%=bench-%): bench-%: bench-tools
 	@PATH="$$PATH:$(BENCH_NGINX)/usr/sbin:$(BENCH_PEERS)/bin" "$(VENV)/bin/python" benches/bench.py $* --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
 
-# It needs no load generator.
+# These need no load generator.
+BESIDE_LAST_RELEASE = --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" \
+  --old-binary "$(or $(LAKEPORT_OLD_BIN),$(HOME)/.cache/lakeport-releases/$(LAST_RELEASE)/lakeport)"
 bench-commits: build venv last-release ## CPU time of small commits, beside the last release's binary (3 minutes)
-	@"$(VENV)/bin/python" benches/bench.py commits --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" \
-	  --old-binary "$(or $(LAKEPORT_OLD_BIN),$(HOME)/.cache/lakeport-releases/$(LAST_RELEASE)/lakeport)" $(BENCH)
+	@"$(VENV)/bin/python" benches/bench.py commits $(BESIDE_LAST_RELEASE) $(BENCH)
+
+bench-listing: build venv last-release ## Spark's listing of a million clean files, beside the last release's binary
+	@"$(VENV)/bin/python" benches/bench.py older --sections spark-listing $(BESIDE_LAST_RELEASE) $(BENCH)
 
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)

@@ -1,4 +1,4 @@
-"""Small requests, a full listing, competing writers, first reads, idle CPU and failover, beside an older binary on the same machine."""
+"""Small requests, full listings, competing writers, first reads, idle CPU and failover, beside an older binary on the same machine."""
 
 import contextlib
 import os
@@ -10,12 +10,12 @@ from typing import Any
 from catalog import appends
 from runner import counts, results, usage
 from runner.context import Context, Server
-from targets import first_reads, sections
+from targets import first_reads, sections, spark_listing
 from targets.figures import Figure, Report, alternate, compare, round_seconds
 
 from parts.selective import Shared, delta_table
 
-SAYS = "hot GETs of 4 KiB, a full listing, competing PyIceberg writers, first reads, idle CPU and failover, beside --old-binary"
+SAYS = "hot GETs of 4 KiB, full listings, competing PyIceberg writers, first reads, idle CPU and failover, beside --old-binary"
 SIDES = "new", "old"
 OBJECTS = {"size": 4 << 10, "keys": 400, "clients": 32}
 FILES = 200_000
@@ -86,7 +86,8 @@ def run(context: Context) -> dict[str, Any] | None:
     from targets import consensus
 
     # The warehouse has the name of the other sections' bucket, so it gets new servers.
-    outcome = sections.run(context, {"get": (start, get), "listing": (start, listing), "writers": (partial(start), writers),
+    outcome = sections.run(context, {"get": (start, get), "listing": (start, listing),
+                                     "spark-listing": (partial(start), spark_listing.measure), "writers": (partial(start), writers),
                                      "first-read": (first_reads.start, first_reads.measure),
                                      "idle": (consensus.start, consensus.idle), "failover": (consensus.start, consensus.failover)})
     return outcome | {"old": results.version(context.options.old_binary)}

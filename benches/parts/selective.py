@@ -24,10 +24,10 @@ ROWS = 1_000
 class Shared:
     """A shared table on a server."""
 
-    def __init__(self, context: Context, server: Server, spec: str, column: str) -> None:
+    def __init__(self, context: Context, server: Server, spec: str, column: str, options: tuple[str, ...] = ("--history", "on")) -> None:
         name, self.column = spec.split(":")[0], column
         command(context, [server.binary, "alias", "set", "it", f"http://{server.address}", ROOT, ROOT])
-        command(context, [server.binary, "table", "share", "create", f"it/{name}", "s", spec])
+        command(context, [server.binary, "table", "share", "create", f"it/{name}", "s", spec, *options])
         profile = json.loads(command(context, [server.binary, "table", "share", "token", "create", f"it/{name}", "--json"]))["profile"]
         self.url = f"{profile['endpoint']}/shares/{name}/schemas/s/tables/{name}"
         # The versions that a batch client reads are not promised to it, so no job reads the table in the background.

@@ -53,11 +53,11 @@ def commit(actions):
     return "\n".join(json.dumps(action) for action in actions).encode()
 
 
-def checkpoint(n_files, meta):
+def checkpoint(n_files, meta, protocol=PROTOCOL):
     """The bytes of a classic checkpoint."""
     nulls = lambda n: {name: pa.nulls(n, kind) for name, kind in zip(CHECKPOINT.names, CHECKPOINT.types)}
-    head = dict(meta, format={"provider": "parquet", "options": []}, configuration=[])
-    tables = [pa.table(nulls(2) | {"protocol": pa.array([PROTOCOL, None], PROTOCOL_TYPE),
+    head = dict(meta, format={"provider": "parquet", "options": []}, configuration=list(meta["configuration"].items()))
+    tables = [pa.table(nulls(2) | {"protocol": pa.array([protocol, None], PROTOCOL_TYPE),
                                    "metaData": pa.array([None, head], METADATA_TYPE)}, schema=CHECKPOINT)]
     for start in range(0, n_files, ROWS_AT_ONCE):
         end = min(start + ROWS_AT_ONCE, n_files)
@@ -68,16 +68,16 @@ def checkpoint(n_files, meta):
     return out.getvalue()
 
 
-def upload(s3, bucket, prefix, n_files):
+def upload(s3, bucket, prefix, n_files, meta=None, protocol=PROTOCOL):
     """Writes the log of a table of `n_files` files."""
     key = lambda name: f"{prefix}/_delta_log/{name}"
-    meta = metadata()
-    head = [{"protocol": PROTOCOL}, {"metaData": meta}]
+    meta = meta or metadata()
+    head = [{"protocol": protocol}, {"metaData": meta}]
     if n_files <= COMMIT_FILES_MAX:
         head += [{"add": add(n)} for n in range(n_files)]
         s3.put_object(Bucket=bucket, Key=key(f"{0:020}.json"), Body=commit(head))
         return
-    body = checkpoint(n_files, meta)
+    body = checkpoint(n_files, meta, protocol)
     s3.put_object(Bucket=bucket, Key=key(f"{0:020}.json"), Body=commit(head))
     s3.upload_fileobj(io.BytesIO(body), bucket, key(f"{0:020}.checkpoint.parquet"))
     hint = {"version": 0, "size": n_files + 2}
