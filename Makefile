@@ -42,7 +42,7 @@ UNIT_TARGETS := $(ALL_TARGETS)
 else ifeq ($(CRATE),lakeport)
 UNIT_TARGETS := $(BINARIES) --bin lakeport
 else
-UNIT_TARGETS := $(BINARIES) --package lakeport-$(CRATE) --lib $(if $(wildcard $(foreach in,crates/*/$(CRATE) tools/$(CRATE),$(in)/tests/*.rs $(in)/tests/*/main.rs)),--test '*')
+UNIT_TARGETS := $(BINARIES) --package lakeport-$(if $(wildcard crates/sharing/$(CRATE)),sharing-)$(CRATE) --lib $(if $(wildcard $(foreach in,crates/*/$(CRATE) tools/$(CRATE),$(in)/tests/*.rs $(in)/tests/*/main.rs)),--test '*')
 endif
 UNIT := $(call FAST,test) $(UNIT_TARGETS)
 # Rust tests can't skip themselves, so the one that mounts a file system is filtered out where that is not permitted.
@@ -132,7 +132,7 @@ check: setup site ## Formatting, house rules, lints, broken links, stale generat
 	@$(call FAST,clippy) --workspace --all-targets -- -D warnings
 	@cargo clippy --release --locked --manifest-path benches/Cargo.toml --workspace --all-targets -- -D warnings
 
-unit: setup ## Rust tests of all crates, or of one: make unit CRATE=sharing FILTER=refresh
+unit: setup ## Rust tests of all crates, or of one: make unit CRATE=delta FILTER=refresh
 	$(call say,Rust tests)
 	@$(UNIT) -- --quiet $(UNIT_SKIP) $(FILTER)
 

@@ -1,5 +1,6 @@
 //! House rules and generated code: `cargo xtask tidy`, `cargo xtask proto`.
 
+mod cycles;
 mod proto;
 mod style;
 mod tidy;

@@ -2,6 +2,7 @@
 //!
 //! - A crate depends on crates of a lower layer only (the layer stands in its manifest).
 //! - A crate depends only on its own folder and on those before it in [`FOLDERS`].
+//! - The crates in [`ACYCLIC`] have no cycle among their modules.
 //! - Every crate is listed in the build configuration for tests.
 //! - Every source file begins with a module doc, and none is longer than [`MAX_LINES`].
 //! - `unsafe` stands only in the crates that may have it.
@@ -12,7 +13,7 @@
 //! - No task is spawned outside the job runner, beyond those in [`SPAWNS`].
 
 use crate::proto::root;
-use crate::style;
+use crate::{cycles, style};
 use anyhow::{Context, Result, anyhow, bail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,8 +23,12 @@ const MAX_LINES: usize = 900;
 /// Both are layer 0: the APIs to the world speak of moments and ids.
 const BESIDE: (&str, &str) = ("lakeport-env", "lakeport-types");
 /// The folders that contain crates, lowest first.
-const FOLDERS: [&str; 9] =
-    ["base", "metadata", "storage", "access", "tables", "apis", "services", "app", "tools"];
+const FOLDERS: [&str; 10] = [
+    "base", "tables", "metadata", "storage", "access", "apis", "sharing", "services", "app",
+    "tools",
+];
+/// The folder whose crates may have no cycle among their modules.
+const ACYCLIC: &str = "crates/sharing";
 const FAST_BUILD: &str = ".cargo/fast.toml";
 const UNSAFE_CRATES: [&str; 3] = ["uring", "erasure", "checksum"];
 /// The places where each crate spawns a task without `lakeport_jobs`. Each such task ends with a request, a connection
@@ -31,19 +36,20 @@ const UNSAFE_CRATES: [&str; 3] = ["uring", "erasure", "checksum"];
 const SPAWNS: &[(&str, usize)] = &[
     ("admin", 1),
     ("audit", 3),
-    ("catalog", 8),
+    ("catalog", 7),
     ("cluster", 10),
     ("console", 2),
     ("drive", 8),
+    ("files", 3),
     ("gateway", 5),
     ("heal", 5),
+    ("iceberg", 2),
     ("kv", 7),
     ("node", 9),
     ("object", 13),
     ("replication", 3),
     ("rpc", 11),
     ("shard", 1),
-    ("share-rewrite", 4),
     ("table-read", 4),
     ("table-write", 2),
     ("uring", 2),
@@ -64,6 +70,9 @@ pub(crate) fn run() -> Result<()> {
         for file in sources(folder)? {
             check_style(&root, &file, &mut faults)?;
         }
+    }
+    for folder in crates.iter().filter(|folder| folder.starts_with(root.join(ACYCLIC))) {
+        check_cycles(folder, &mut faults)?;
     }
     check_formats(&root, &mut faults)?;
     check_metrics(&root, &mut faults)?;
@@ -210,6 +219,25 @@ fn check_style(root: &Path, path: &Path, faults: &mut Vec<String>) -> Result<()>
     let findings = style::check(&std::fs::read_to_string(path)?);
     for finding in findings.map_err(|error| anyhow!("{name}: {error}"))? {
         faults.push(format!("{name}:{}: {}", finding.line, finding.remedy));
+    }
+    Ok(())
+}
+
+fn check_cycles(folder: &Path, faults: &mut Vec<String>) -> Result<()> {
+    let src = folder.join("src");
+    let mut modules = BTreeMap::new();
+    for file in sources(&src)? {
+        let path = file.strip_prefix(&src)?.with_extension("");
+        let mut module: cycles::ItemPath =
+            path.iter().map(|name| name.display().to_string()).collect();
+        module.pop_if(|name| *name == "lib" || *name == "mod");
+        if !module.iter().any(|name| name == "tests") {
+            let tokens = std::fs::read_to_string(&file)?.parse::<proc_macro2::TokenStream>();
+            modules.insert(module, tokens.map_err(|error| anyhow!("{}: {error}", file.display()))?);
+        }
+    }
+    if let Some(cycle) = cycles::find(&modules) {
+        faults.push(format!("the crate {} has a cycle among its modules, {}: move what they share into a module below them", folder_name(folder), cycle.join(" -> ")));
     }
     Ok(())
 }

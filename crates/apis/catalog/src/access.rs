@@ -27,7 +27,7 @@ const DELEGATION: &str = "x-iceberg-access-delegation";
 
 /// The storage configuration and credentials that are returned with a table's metadata.
 #[derive(Default)]
-pub(crate) struct Access {
+pub struct Access {
     config: Value,
     credentials: Value,
     /// Why a client that asked for credentials gets none.
@@ -79,7 +79,7 @@ impl Access {
     }
 
     /// Wraps the credentials in `config` as storage credentials for `locations`.
-    pub(crate) fn with(req: &CatalogRequest, config: Value, locations: &TableLocations) -> Self {
+    pub fn with(req: &CatalogRequest, config: Value, locations: &TableLocations) -> Self {
         let prefixes = prefixes(locations, req.client_has(Quirk::PoolsCredentials)).into_iter();
         Self {
             credentials: prefixes
@@ -91,7 +91,7 @@ impl Access {
     }
 
     /// Returns the body of a `loadCredentials` response.
-    pub(crate) fn credentials_response(self) -> Value {
+    pub fn credentials_response(self) -> Value {
         object!({"storage-credentials": self.credentials})
     }
 
@@ -139,7 +139,7 @@ pub(crate) fn etag_suffix(req: &CatalogRequest) -> String {
 }
 
 /// Like [`etag_suffix`], for responses that always include credentials.
-pub(crate) fn etag_suffix_with_credentials(req: &CatalogRequest) -> String {
+pub fn etag_suffix_with_credentials(req: &CatalogRequest) -> String {
     let half_life_ms = SESSION_TTL.as_millis() / 2;
     let half_lives = u128::from(req.api.now().0) / half_life_ms;
     // Credentials may expire sooner, with the caller's session or identity provider token.
@@ -216,14 +216,14 @@ fn refusal(error: &VendError) -> String {
 
 /// Returns the path of a table's credential refresh endpoint, relative to the catalog's URI.
 /// `before` is inserted in front of the warehouse or share name.
-pub(crate) fn renewal(req: &CatalogRequest, before: &str, table: &str) -> String {
+pub fn renewal(req: &CatalogRequest, before: &str, table: &str) -> String {
     let [prefix, namespace] = ["prefix", "namespace"].map(|name| encode(req.param(name)));
     let table = encode(table);
     format!("v1/{before}{prefix}/namespaces/{namespace}/tables/{table}/credentials")
 }
 
 /// Builds the client properties for credentials, including the S3 and refresh endpoints.
-pub(crate) fn config(
+pub fn config(
     req: &CatalogRequest,
     view: &ControlView,
     credentials: &TemporaryCredentials,

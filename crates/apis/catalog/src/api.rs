@@ -3,28 +3,23 @@ use crate::claim::Claims;
 use crate::commit_locks::{CommitLockService, CommitLocks, Neighbours};
 use crate::delete_guard::DeleteGuard;
 use crate::error::{Error, Kind};
-use crate::files::MetadataFiles;
+use crate::files::{Loaded, MetadataFiles, NewFile};
 use crate::location::Location;
-use crate::shares::current::{ServedCache, new_cache};
-use crate::shares::generated::Generated;
 use crate::table_files::{RemovalCheck, SelfContained};
+use async_trait::async_trait;
+use bytes::Bytes;
 use lakeport_env::Mutant;
 use lakeport_gateway::Gateway;
+use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, ReadError};
-use lakeport_object::{BucketHandle, Engine};
-use lakeport_proto::control::WarehouseRow;
+use lakeport_object::{BucketHandle, Engine, Exemption};
+use lakeport_proto::control::{EntryRow, WarehouseRow};
 use lakeport_settings::ICEBERG_NAMESPACE_SEPARATOR;
-use lakeport_share_rewrite::Rewriter;
 use lakeport_table_read::TableReader;
 use lakeport_types::TimestampMs;
-use std::sync::{Arc, OnceLock};
-use tokio::sync::Semaphore;
+use std::sync::{Arc, OnceLock, Weak};
 use uuid::{Builder, Uuid};
-
-/// How many Delta tables are converted to Iceberg concurrently. Each conversion occupies one of the
-/// threads that read tables for recipients, for up to a minute.
-const CONVERSIONS_AT_ONCE: usize = 2;
 
 /// Settings that are fixed for the lifetime of the process.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +40,13 @@ impl Default for Settings {
 /// the table's row and the time of the file.
 type BackupCheck = Box<dyn Fn(&ControlView, u64, TimestampMs) -> bool + Send + Sync>;
 
+/// The owner of the deleted files that the store retains for shares.
+#[async_trait]
+pub trait RetainedFiles: Send + Sync {
+    /// Releases the retained files under `prefix` that no share has promised to a recipient.
+    async fn release_unpromised(&self, bucket: &BucketHandle, prefix: &str) -> Result<(), Error>;
+}
+
 /// The state that all catalog routes share.
 pub struct CatalogApi {
     pub(crate) gateway: Arc<Gateway>,
@@ -54,8 +56,6 @@ pub struct CatalogApi {
     pub(crate) body_bytes: usize,
     /// Reads and writes the rows of tables, for their maintenance.
     pub(crate) reader: Arc<TableReader>,
-    /// Finds the published versions of shared tables, and copies restricted ones.
-    pub(crate) rewriter: Arc<Rewriter>,
     /// Serialises the commits to each table.
     pub(crate) commit_locks: CommitLocks,
     pub(crate) delete_guard: DeleteGuard,
@@ -64,15 +64,10 @@ pub struct CatalogApi {
     pub(crate) removal: Arc<dyn RemovalCheck>,
     /// What purges and file removals on this node have learned about other tables.
     pub(crate) self_contained: SelfContained,
-    /// Limits concurrent conversions of shared tables for Iceberg clients.
-    pub(crate) conversions: Semaphore,
-    /// Caches the file lists of snapshots that are shared without history.
-    pub(crate) served: ServedCache,
-    /// Holds the manifests for recipients that could not be written to the store.
-    pub(crate) generated: Generated,
     pub(crate) is_in_backup: OnceLock<BackupCheck>,
+    pub(crate) retained_files: OnceLock<Weak<dyn RetainedFiles>>,
     /// Restores the files of dropped tables.
-    pub(crate) windows: OnceLock<std::sync::Weak<dyn lakeport_table_write::restore::Windows>>,
+    pub(crate) windows: OnceLock<Weak<dyn lakeport_table_write::restore::Windows>>,
 }
 
 #[derive(Clone, Debug)]
@@ -86,16 +81,15 @@ impl CatalogApi {
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
-        rewriter: Arc<Rewriter>,
+        reader: Arc<TableReader>,
         settings: Settings,
         neighbours: Option<Neighbours>,
         removal: Arc<dyn RemovalCheck>,
     ) -> Arc<Self> {
         let api = Arc::new(Self {
-            served: new_cache(),
             is_in_backup: OnceLock::new(),
+            retained_files: OnceLock::new(),
             windows: OnceLock::new(),
-            generated: Generated::new(),
             body_bytes: usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
             removal,
@@ -104,14 +98,10 @@ impl CatalogApi {
             keyed: KeyedAnswers::new(Arc::clone(gateway.clock())),
             claims: Claims::new(gateway.sealer()),
             self_contained: SelfContained::default(),
-            conversions: Semaphore::new(CONVERSIONS_AT_ONCE),
-            reader: Arc::clone(rewriter.reader()),
-            rewriter,
+            reader,
             engine,
             gateway,
         });
-        let files = Arc::downgrade(&api);
-        api.gateway.set_current_files(files);
         let locations = Arc::downgrade(&api);
         api.gateway.set_new_locations(locations);
         let policy = Arc::downgrade(&api.gateway);
@@ -122,6 +112,11 @@ impl CatalogApi {
     /// Makes commits keep the metadata files that backups point to. Only the first call has an effect.
     pub fn keep_for_backups(&self, is_in_backup: BackupCheck) {
         self.is_in_backup.get_or_init(|| is_in_backup);
+    }
+
+    /// Makes purges release the files that are retained for shares. Only the first call has an effect.
+    pub fn release_on_purge(&self, files: Weak<dyn RetainedFiles>) {
+        self.retained_files.get_or_init(|| files);
     }
 
     /// Returns the RPC service that grants commit locks to other nodes.
@@ -161,6 +156,55 @@ impl CatalogApi {
     pub async fn bucket(&self, warehouse: &Warehouse) -> Result<BucketHandle, Error> {
         let row = &warehouse.row;
         self.files.bucket(&row.name, row.bucket_id).await
+    }
+
+    /// Loads a metadata file from the log of the table in `row`.
+    pub async fn earlier_table(
+        &self,
+        warehouse: &Warehouse,
+        row: &EntryRow,
+        file: &str,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        let bucket = self.bucket(warehouse).await?;
+        self.files.table(&bucket, file, row.revision, id_of("entry", &row.uuid)?).await
+    }
+
+    /// Returns the metadata that [`Self::cache_table`] has cached under this name.
+    pub fn cached_table(&self, name: &str, revision: u64) -> Option<Arc<Loaded<TableMetadata>>> {
+        self.files.kept_table(name, revision)
+    }
+
+    /// Caches metadata that was derived from a table's row. `name` must not be the URL of a file.
+    pub fn cache_table(&self, name: &str, revision: u64, loaded: Arc<Loaded<TableMetadata>>) {
+        self.files.keep_table(name, revision, loaded);
+    }
+
+    /// Runs `work`, which processes about `text_bytes` of metadata, within the memory budget for that.
+    pub async fn process_metadata<T: Send + 'static>(
+        &self,
+        text_bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.files.workers().run(text_bytes, work).await
+    }
+
+    /// Writes a JSON record with the encryption of the file at `source`. It never overwrites an
+    /// object, and no table may point to it.
+    pub async fn write_record(
+        &self,
+        bucket: &BucketHandle,
+        location: Location,
+        text: Bytes,
+        source: String,
+    ) -> Result<(), Error> {
+        let file = NewFile {
+            location,
+            text,
+            is_compressed: false,
+            sources: Some(vec![source]),
+            exemption: Exemption::Bookkeeping,
+        };
+        self.files.write(bucket, &file, &bucket.owner).await.map(drop)
     }
 
     /// Returns the configured namespace separator, which is accepted in addition to `0x1F`.

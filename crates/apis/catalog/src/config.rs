@@ -39,7 +39,7 @@ pub(crate) async fn get_config(req: CatalogRequest) -> Result<Response, Error> {
 }
 
 /// Returns the default client properties for reaching the S3 API.
-pub(crate) fn defaults(req: &CatalogRequest, view: &ControlView) -> Value {
+pub fn defaults(req: &CatalogRequest, view: &ControlView) -> Value {
     object!({
         "s3.endpoint": req.caller.endpoint(view),
         "s3.path-style-access": "true",
@@ -55,7 +55,7 @@ fn warehouse_name(text: &str) -> &str {
 }
 
 /// Handles the routes of the specification that this server neither implements nor advertises.
-pub(crate) async fn not_implemented(_: CatalogRequest) -> Result<Response, Error> {
+pub async fn not_implemented(_: CatalogRequest) -> Result<Response, Error> {
     let message = "this endpoint is not supported: GET /v1/config lists the supported ones";
     Err(Error::new(Kind::NotImplemented, message))
 }

@@ -1,4 +1,5 @@
-//! The interface for crates that build on the catalog. `lakeport-table-maintenance` is its user.
+//! The interface for crates that build on the catalog. `lakeport-table-maintenance` and
+//! `lakeport-sharing-iceberg` use it.
 //!
 //! | To | Use |
 //! | --- | --- |
@@ -9,7 +10,7 @@
 //! | read manifests and keep records in a table's location | [`Site`] |
 //! | decide whether a file may be deleted | [`Needed`], [`Folders`], [`OtherTables`], [`Borrowed`] and [`CatalogApi::arrivals`]: all must agree |
 //! | keep commits off files that are about to be deleted | write a [`Mark`] first, and implement [`RemovalCheck`] |
-//! | run the catalog's own periodic cleanup | [`finish_purges`], [`delayed_purges`], [`ConvertedCleanup`] |
+//! | run the catalog's own periodic cleanup | [`finish_purges`], [`delayed_purges`] |
 //!
 //! Writing metadata files and moving a table's pointer stay private, so an extension can't bypass
 //! commit validation.
@@ -25,7 +26,7 @@ pub use crate::router::Mounts;
 pub use crate::tables::answer::{empty, json};
 
 // Warehouses and tables.
-pub use crate::api::{CatalogApi, Warehouse, id_of};
+pub use crate::api::{CatalogApi, RetainedFiles, Warehouse, id_of};
 pub use crate::change::decide;
 pub use crate::files::Loaded;
 pub use crate::tables::validated::{file_of, location_of};
@@ -41,6 +42,5 @@ pub use crate::table_files::{
 };
 
 // Periodic cleanup.
-pub use crate::shares::ConvertedCleanup;
-pub use crate::shares::published::Published;
+pub use crate::published::Published;
 pub use crate::tables::{Delay, DelayedPurge, delayed_purges, finish_purges};

@@ -6,7 +6,8 @@
 //! depends on whether the outcome is certain (see [`error`]). Table maintenance is in the crate
 //! `lakeport-table-maintenance`, which builds on [`extension`].
 //!
-//! Recipients of a share find its tables in a separate, read-only catalog ([`shares`]).
+//! Recipients of a share find its tables in a separate, read-only catalog. That is the crate
+//! `lakeport-sharing-iceberg`, which builds on [`protocol`].
 //!
 //! **Invariants:** A 4xx means that nothing was changed. A pointer moves only to a durable file,
 //! and only from the state that the commit was validated against. No path that a commit adds leads
@@ -33,11 +34,12 @@ mod namespaces;
 mod observe;
 mod owned_locations;
 mod page;
+pub mod protocol;
+mod published;
 mod request;
 mod rights;
 mod router;
 mod routes;
-mod shares;
 mod signing;
 mod table_files;
 mod tables;
@@ -48,6 +50,5 @@ mod warehouses;
 pub use api::{CatalogApi, Settings};
 pub use commit_locks::{CommitLockService, Neighbours};
 pub use files::MetadataReader;
-pub use router::BASE;
+pub use router::{BASE, SHARES_BASE};
 pub use routes::routes;
-pub use shares::SHARES_BASE;

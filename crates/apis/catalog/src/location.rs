@@ -15,7 +15,7 @@ const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
 const FILE_NAME_BYTES_MAX: usize = 128;
 
 /// Returns the key of `path` verbatim, if the path is in `bucket`.
-pub(crate) fn key_in<'a>(bucket: &str, path: &'a str) -> Option<&'a str> {
+pub fn key_in<'a>(bucket: &str, path: &'a str) -> Option<&'a str> {
     let rest = SCHEMES.iter().find_map(|s| path.strip_prefix(s))?;
     rest.strip_prefix(bucket)?.strip_prefix('/')
 }
@@ -60,7 +60,7 @@ impl Location {
         Ok(Self { bucket: bucket.to_owned(), key: key.to_owned() })
     }
 
-    pub(crate) fn new(bucket: &str, key: &str) -> Result<Self, Error> {
+    pub fn new(bucket: &str, key: &str) -> Result<Self, Error> {
         Self::parse(&format!("s3://{bucket}/{key}"))
     }
 
@@ -84,7 +84,7 @@ impl Location {
         self.bucket == outer.bucket && rest.is_some_and(|r| r.is_empty() || r.starts_with('/'))
     }
 
-    pub(crate) fn join(&self, rest: &str) -> Result<Self, Error> {
+    pub fn join(&self, rest: &str) -> Result<Self, Error> {
         Self::new(&self.bucket, &format!("{}/{rest}", self.key))
     }
 

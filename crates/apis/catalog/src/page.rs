@@ -23,11 +23,10 @@ const TOKEN_BYTES_MAX: usize = 8_192;
 
 /// Reads up to a number of items after a name. Each item comes with its name, which is the cursor
 /// for the next read.
-pub(crate) type Items =
-    Box<dyn Fn(Option<&str>, usize) -> Result<Vec<(String, Value)>, ReadError> + Send>;
+pub type Items = Box<dyn Fn(Option<&str>, usize) -> Result<Vec<(String, Value)>, ReadError> + Send>;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Page {
+pub struct Page {
     /// `None` requests the whole list.
     size: Option<usize>,
     after: Option<String>,
@@ -37,11 +36,7 @@ pub(crate) struct Page {
 impl Page {
     /// Parses `pageToken` and `pageSize`. `scope` identifies the list, so that the token of another
     /// list is rejected.
-    pub(crate) fn parse(
-        token: Option<&str>,
-        size: Option<&str>,
-        scope: String,
-    ) -> Result<Self, Error> {
+    pub fn parse(token: Option<&str>, size: Option<&str>, scope: String) -> Result<Self, Error> {
         let size = match size {
             None => PAGE_MAX,
             Some(text) => match text.parse::<u64>() {
@@ -57,7 +52,7 @@ impl Page {
     }
 
     /// Builds the response, with the items under `field` and the next page token.
-    pub(crate) fn answer(self, field: &'static str, items: Items) -> Result<Response, Error> {
+    pub fn answer(self, field: &'static str, items: Items) -> Result<Response, Error> {
         let head = Bytes::from(format!("{{\"{field}\":["));
         let body = match self.size {
             Some(size) => {

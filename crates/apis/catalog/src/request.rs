@@ -18,7 +18,7 @@ pub struct CatalogRequest {
     pub api: Arc<CatalogApi>,
     pub caller: Caller,
     /// The endpoints that `GET /config` advertises.
-    pub(crate) endpoints: Arc<[String]>,
+    pub endpoints: Arc<[String]>,
     /// The IAM action of the route.
     pub action: Action,
     /// The idempotency key, if the client sent one with a mutating request.
@@ -37,7 +37,7 @@ pub(crate) struct Served {
 }
 
 impl CatalogRequest {
-    pub(crate) fn client_has(&self, quirk: Quirk) -> bool {
+    pub fn client_has(&self, quirk: Quirk) -> bool {
         Client::of(self.header("user-agent").unwrap_or_default()).has(quirk)
     }
 
@@ -124,7 +124,7 @@ impl CatalogRequest {
         }
     }
 
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }

@@ -23,6 +23,9 @@ use tracing::Instrument;
 /// The base path of the warehouse catalog. Clients are configured with it, without `/v1`.
 pub const BASE: &str = "/_iceberg";
 
+/// The base path of the catalog of shares. Profiles contain it, without `/v1`.
+pub const SHARES_BASE: &str = "/_iceberg-sharing";
+
 /// After this time the client is told that the outcome is unknown, while the change continues. Load
 /// balancers time out after a minute, and some clients treat a broken connection as a definite
 /// failure.
@@ -36,12 +39,12 @@ const ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The base path, authentication and body limit of a set of routes.
 #[derive(Clone, Copy)]
-pub(crate) struct Mount {
-    pub(crate) base: &'static str,
+pub struct Mount {
+    pub base: &'static str,
     /// What replaces `{prefix}` in the paths of the specification.
-    pub(crate) prefix: &'static str,
-    pub(crate) proof: Proof,
-    pub(crate) body_max: usize,
+    pub prefix: &'static str,
+    pub proof: Proof,
+    pub body_max: usize,
 }
 
 type Working = BoxFuture<'static, Result<Response, Error>>;
@@ -57,7 +60,7 @@ pub struct Mounts {
 }
 
 impl Mounts {
-    pub(crate) fn new(api: &CatalogApi, mount: Mount) -> Self {
+    pub fn new(api: &CatalogApi, mount: Mount) -> Self {
         Self {
             mount,
             routes: Routes::new(Arc::clone(&api.gateway), mount.proof, unauthenticated)
@@ -68,7 +71,7 @@ impl Mounts {
 
     /// Adds and advertises a route of the specification. `path` is written as it is there.
     #[must_use]
-    pub(crate) fn declared<W, F>(
+    pub fn declared<W, F>(
         mut self,
         method: Method,
         path: &str,
@@ -141,7 +144,7 @@ impl Mounts {
 
     /// Builds the router, with the unauthenticated routes in `others` and fallbacks for unknown
     /// paths and methods.
-    pub(crate) fn finish(self, api: &Arc<CatalogApi>, others: Router) -> Router {
+    pub fn finish(self, api: &Arc<CatalogApi>, others: Router) -> Router {
         let Mount { base, body_max, .. } = self.mount;
         let served = Served { api: Arc::clone(api), endpoints: self.endpoints.into(), body_max };
         let router = self.routes.with_state(served);

@@ -9,7 +9,6 @@ use crate::namespaces::{
     update_properties,
 };
 use crate::router::{BASE, Mount, Mounts};
-use crate::shares;
 use crate::signing::sign;
 use crate::tables::undrop::{list_dropped, release_dropped, undrop_table};
 use crate::tables::{
@@ -33,7 +32,7 @@ use std::sync::Arc;
 const CATALOG: Mount =
     Mount { base: BASE, prefix: "{prefix}", proof: Proof::Tables, body_max: REQUEST_BYTES_MAX };
 
-/// Builds the routes of the warehouse catalog and of the catalog that recipients read shares from.
+/// Builds the routes of the warehouse catalog.
 ///
 /// `extend` adds routes under [`BASE`]. They share the authentication, limits, error format and
 /// metrics of the others.
@@ -41,13 +40,12 @@ pub fn routes(api: &Arc<CatalogApi>, extend: impl FnOnce(Mounts) -> Mounts) -> R
     let mounts = Mounts::new(api, CATALOG);
     let mounts = views(tables(namespaces(mounts)));
     let tokens = tokens::route(Arc::clone(&api.gateway));
-    let warehouses = unsupported(extend(extensions(mounts))).finish(api, tokens);
-    warehouses.merge(shares::routes(api))
+    unsupported(extend(extensions(mounts))).finish(api, tokens)
 }
 
-pub(crate) const NAMESPACES: &str = "/{prefix}/namespaces";
-pub(crate) const NAMESPACE: &str = "/{prefix}/namespaces/{namespace}";
-pub(crate) const PROPERTIES: &str = "/{prefix}/namespaces/{namespace}/properties";
+pub const NAMESPACES: &str = "/{prefix}/namespaces";
+pub const NAMESPACE: &str = "/{prefix}/namespaces/{namespace}";
+pub const PROPERTIES: &str = "/{prefix}/namespaces/{namespace}/properties";
 
 #[rustfmt::skip]
 fn namespaces(mounts: Mounts) -> Mounts {
@@ -60,15 +58,15 @@ fn namespaces(mounts: Mounts) -> Mounts {
         .declared(M::POST, PROPERTIES, A::UpdateNamespaceProperties, "update_properties", update_properties)
 }
 
-pub(crate) const TABLES: &str = "/{prefix}/namespaces/{namespace}/tables";
-pub(crate) const TABLE: &str = "/{prefix}/namespaces/{namespace}/tables/{table}";
-pub(crate) const CREDENTIALS: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/credentials";
+pub const TABLES: &str = "/{prefix}/namespaces/{namespace}/tables";
+pub const TABLE: &str = "/{prefix}/namespaces/{namespace}/tables/{table}";
+pub const CREDENTIALS: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/credentials";
 const SIGN: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/sign";
-pub(crate) const METRICS: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/metrics";
-pub(crate) const UNREGISTER: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/unregister";
-pub(crate) const REGISTER: &str = "/{prefix}/namespaces/{namespace}/register";
-pub(crate) const RENAME_TABLE: &str = "/{prefix}/tables/rename";
-pub(crate) const TRANSACTION: &str = "/{prefix}/transactions/commit";
+pub const METRICS: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/metrics";
+pub const UNREGISTER: &str = "/{prefix}/namespaces/{namespace}/tables/{table}/unregister";
+pub const REGISTER: &str = "/{prefix}/namespaces/{namespace}/register";
+pub const RENAME_TABLE: &str = "/{prefix}/tables/rename";
+pub const TRANSACTION: &str = "/{prefix}/transactions/commit";
 
 #[rustfmt::skip]
 fn tables(mounts: Mounts) -> Mounts {
@@ -88,10 +86,10 @@ fn tables(mounts: Mounts) -> Mounts {
         .declared(M::POST, TRANSACTION, A::UpdateTable, "commit_transaction", commit_transaction)
 }
 
-pub(crate) const VIEWS: &str = "/{prefix}/namespaces/{namespace}/views";
-pub(crate) const VIEW: &str = "/{prefix}/namespaces/{namespace}/views/{view}";
-pub(crate) const REGISTER_VIEW: &str = "/{prefix}/namespaces/{namespace}/register-view";
-pub(crate) const RENAME_VIEW: &str = "/{prefix}/views/rename";
+pub const VIEWS: &str = "/{prefix}/namespaces/{namespace}/views";
+pub const VIEW: &str = "/{prefix}/namespaces/{namespace}/views/{view}";
+pub const REGISTER_VIEW: &str = "/{prefix}/namespaces/{namespace}/register-view";
+pub const RENAME_VIEW: &str = "/{prefix}/views/rename";
 
 #[rustfmt::skip]
 fn views(mounts: Mounts) -> Mounts {
@@ -143,7 +141,7 @@ fn extensions(mounts: Mounts) -> Mounts {
 
 /// Adds the routes that the catalog of shares does not implement. These include remote signing,
 /// because recipients always get credentials.
-pub(crate) fn missing(mounts: Mounts) -> Mounts {
+pub fn missing(mounts: Mounts) -> Mounts {
     unsupported(mounts).on(M::POST, SIGN, A::GetTableData, "other", not_implemented)
 }
 

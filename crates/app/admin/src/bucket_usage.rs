@@ -106,7 +106,9 @@ async fn of_share(
     crate::share_access::authorize_on_share(&caller, &name).await?;
     let share = crate::shares::find(&admin.control(Freshness::Linearizable).await?, &name)?;
     let retained = admin
-        .rewriter
+        .sharing
+        .history
+        .retention
         .retained_bytes(Some(share.id))
         .await
         .map_err(|error| AdminError::unavailable(error.to_string()))?;

@@ -157,9 +157,13 @@ async fn create_erasure(
     let warning = if only_deleted { None } else { what_stays(&admin, &name, &row).await? };
     let mut erasure = erase(&admin, row.clone()).await?;
     erasure.warnings.extend(warning);
-    admin.rewriter.erase_copies_under(&row.bucket, &row.prefix).await.map_err(|error| {
-        AdminError::unavailable(format!("rewritten copies of shared tables may remain: {error}"))
-    })?;
+    admin.sharing.history.erasure.erase_copies_under(&row.bucket, &row.prefix).await.map_err(
+        |error| {
+            AdminError::unavailable(format!(
+                "rewritten copies of shared tables may remain: {error}"
+            ))
+        },
+    )?;
     Ok(Json(erasure))
 }
 

@@ -20,7 +20,7 @@ use lakeport_lifecycle::Lifecycle;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_object::Engine;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::TableReader;
 use lakeport_types::{DriveId, NodeId};
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ pub struct AdminSettings {
     /// Finds the tables of shared namespaces and prefixes.
     pub discovery: Arc<ShareDiscovery>,
     /// Reads rows for previews.
-    pub rewriter: Arc<Rewriter>,
+    pub sharing: Arc<Pipeline>,
     /// Lists buckets in search of tables.
     pub engine: Engine,
     /// `VARIABLE=VALUE` of the environment, by the name of the setting that it overrides.

@@ -11,11 +11,11 @@ use lakeport_metadata::control::{
 };
 use lakeport_proto::control::NewTable;
 use lakeport_restrictions::bound_table;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{
-    At, CatalogTable, Error, Head, IcebergState, Readability, TableReader, TableRef, TableReport,
-    TableSnapshot,
+    At, Error, Head, IcebergState, Readability, TableReader, TableRef, TableReport, TableSnapshot,
 };
+use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -96,14 +96,14 @@ impl Source {
 
     /// The table behind a shared one.
     pub(crate) async fn of_shared(
-        rewriter: &Arc<Rewriter>,
+        sharing: &Arc<Pipeline>,
         view: &ControlView,
         shared: &SharedTable,
     ) -> Result<Self, AdminError> {
         let schema = shared.schema.clone();
         let name = shared.name.clone();
         let table = shared.source.clone();
-        let retained = rewriter.retained_head(view, shared).await.map_err(of_storage)?;
+        let retained = sharing.validator.retained_head(view, shared).await.map_err(of_storage)?;
         let (TableSource::Uniform(source), Some(head)) = (&table, &retained) else {
             return Ok(Self { retained, ..Self::find(view, &schema, &name, table)? });
         };
@@ -119,17 +119,18 @@ impl Source {
     /// the columns and filters of `options`, and binds them to the table's schema unless they are bound already.
     pub(crate) async fn check(
         &self,
-        rewriter: &Arc<Rewriter>,
+        sharing: &Arc<Pipeline>,
         share: &str,
         options: &mut TableOptions,
     ) -> Result<TableCheckView, AdminError> {
-        let checked = rewriter.check_at(&self.table, options, self.retained.as_ref()).await;
+        let checked =
+            sharing.validator.check_at(&self.table, options, self.retained.as_ref()).await;
         let (binding, mut report) = match checked {
             Ok(checked) => checked,
             Err(error) => (String::new(), self.for_iceberg_clients(&error, options)?),
         };
         options.schema_binding = binding;
-        let recorded = rewriter.record_numbering(&self.table, options).await;
+        let recorded = sharing.history.numbering.record_numbering(&self.table, options).await;
         recorded.map_err(|error| self.unreadable(&error))?;
         let names = [share, self.schema.as_str(), self.name.as_str()];
         report.warnings.extend(name_warning(&names));
@@ -192,7 +193,7 @@ impl Source {
     /// Records which Delta table is at the path that `options` follow, so that its successor can be told from it.
     pub(crate) async fn identify(
         &self,
-        rewriter: &Arc<Rewriter>,
+        sharing: &Arc<Pipeline>,
         options: &mut TableOptions,
     ) -> Result<(), AdminError> {
         if !options.by_name || self.state.is_some() {
@@ -201,7 +202,7 @@ impl Source {
         let id = match bound_table(&options.schema_binding) {
             Some(id) => id,
             None => {
-                let found = rewriter.identify(&self.table, options).await;
+                let found = sharing.validator.identify(&self.table, options).await;
                 found.map_err(|error| self.unreadable(&error))?.0
             }
         };

@@ -152,7 +152,8 @@ async fn preview(
     let given = body.parse()?;
     let (source, options) = readable(&admin, &caller, &given).await?;
     let absent = given.options.absent_columns.as_deref().unwrap_or_default();
-    let preview = admin.rewriter.preview(&source.table, options, absent, None, PREVIEW_ROWS);
+    let preview =
+        admin.sharing.previews.preview(&source.table, options, absent, None, PREVIEW_ROWS);
     let preview = preview.await.map_err(|error| source.unreadable(&error))?;
     Ok(Json(preview_view(preview)))
 }
@@ -172,7 +173,8 @@ async fn preview_as(
     let recipient = crate::recipients::find(&admin.control(Freshness::Linearizable).await?, &name)?;
     let attributes = Attributes { properties: recipient.properties, ..Attributes::default() };
     match admin
-        .rewriter
+        .sharing
+        .previews
         .preview(&source.table, options, absent, Some(&attributes), PREVIEW_ROWS)
         .await
     {
@@ -185,7 +187,7 @@ async fn preview_as(
     }
 }
 
-pub(crate) fn preview_view(preview: lakeport_share_rewrite::Preview) -> TablePreview {
+pub(crate) fn preview_view(preview: lakeport_sharing_pipeline::Preview) -> TablePreview {
     TablePreview {
         types: preview.types,
         version: preview.version,

@@ -12,10 +12,11 @@ use lakeport_heal::Duties;
 use lakeport_metadata::Plane;
 use lakeport_object::{BucketHandle, Engine};
 use lakeport_s3::{CatalogTables, Protected};
-use lakeport_share_rewrite::Rewriter;
-use lakeport_sharing::SharingApi;
+use lakeport_sharing_delta::SharingApi;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_maintenance::{MaintainedCatalog, Maintenance};
-use lakeport_table_read::{EngineTableStore, TableReader};
+use lakeport_table_read::TableReader;
+use lakeport_table_store::EngineTableStore;
 use lakeport_types::NodeId;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -28,16 +29,16 @@ pub(crate) fn table_reader(
     TableReader::new(store, budgets.of_tables(), Handle::current())
 }
 
-pub(crate) fn sharing(
+pub(crate) fn delta_sharing(
     gateway: Arc<Gateway>,
-    tables: Arc<Rewriter>,
+    sharing: Arc<Pipeline>,
     engine: Engine,
     node: NodeId,
 ) -> Router {
-    let settings = lakeport_sharing::Settings::new(node);
+    let settings = lakeport_sharing_delta::Settings::new(node);
     let oauth = gateway.recipient_oauth_routes();
-    let api = SharingApi::new(gateway, tables, engine, settings);
-    lakeport_sharing::routes(&api).merge(oauth)
+    let api = SharingApi::new(gateway, sharing, engine, settings);
+    lakeport_sharing_delta::routes(&api).merge(oauth)
 }
 
 /// The routes of the Iceberg REST catalog, of warehouses and of shares, and who looks after its tables. Other nodes
@@ -45,7 +46,7 @@ pub(crate) fn sharing(
 pub(crate) fn catalog(
     gateway: &Arc<Gateway>,
     engine: &Engine,
-    tables: &Arc<Rewriter>,
+    sharing: &Arc<Pipeline>,
     duties: Arc<dyn Duties>,
     links: Option<&Links>,
     node: &Arc<ClusterNode>,
@@ -53,7 +54,7 @@ pub(crate) fn catalog(
 ) -> (Maintenance, Router, Arc<CatalogApi>) {
     let settings = lakeport_catalog::Settings { cache_bytes: budgets.catalog_cache_bytes as u64 };
     let gateway = Arc::clone(gateway);
-    let tables = Arc::clone(tables);
+    let reader = Arc::clone(&sharing.reader);
     let neighbours = links.map(|links| {
         let member = Arc::clone(node);
         Neighbours {
@@ -62,7 +63,7 @@ pub(crate) fn catalog(
             leader: Box::new(move || member.leader(Plane::Control)),
         }
     });
-    let catalog = MaintainedCatalog::new(gateway, engine.clone(), tables, settings, neighbours);
+    let catalog = MaintainedCatalog::new(gateway, engine.clone(), reader, settings, neighbours);
     if let Some(links) = links {
         let turns = Arc::new(catalog.api().commit_lock_service());
         links.services.add(CommitLockService::NAME, turns);
@@ -71,7 +72,8 @@ pub(crate) fn catalog(
     }
     let maintenance = catalog.scheduler(move || duties.tends_cluster());
     let api = Arc::clone(catalog.api());
-    (maintenance, catalog.routes(), api)
+    let shares = lakeport_sharing_iceberg::routes(&api, Arc::clone(sharing));
+    (maintenance, catalog.routes().merge(shares), api)
 }
 
 /// Connects the delete protection of the S3 API to the catalog.

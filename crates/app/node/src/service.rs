@@ -40,7 +40,7 @@ use lakeport_object::Engine;
 use lakeport_replication::Replication;
 use lakeport_s3::{S3Api, S3Settings};
 use lakeport_shard::{ClusterShards, DriveStatus, LocalShards, ShardService, ShardStore};
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_maintenance::Maintenance;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ pub(crate) struct Service {
     replication: Arc<Replication>,
     kms: (Arc<Kms>, Engine),
     budgets: Budgets,
-    rewriter: Arc<Rewriter>,
+    sharing: Arc<Pipeline>,
     space: Space,
     audit: (Audit, TableAccess),
     copy_dirs: Vec<lakeport_object::LocalCopyDrive>,
@@ -164,23 +164,24 @@ impl Service {
         let budgets = setup.budgets;
         let tables =
             super::apis::table_reader(&engine, &budgets).context("starting the table engine")?;
-        let rewriter = Rewriter::new(
+        let sharing = Pipeline::new(
             Arc::clone(&tables),
             engine.clone(),
             Arc::clone(&gateway),
             budgets.rewrites(),
         );
-        rewriter.retain_promised_files();
+        sharing.history.retain_promised_files();
         if let Some(links) = &links {
             serve_peers(links, &store, &replacer, &health, &healer, build.clone());
-            rewriter.join(store.node.node(), &links.peers, &links.services);
+            sharing.join(store.node.node(), &links.peers, &links.services);
         }
         let metrics = crate::metrics::metrics(&health, &engine, &duties, Arc::clone(setup.clock));
         let console = Console::new(Arc::clone(&gateway), setup.args.console.settings(api_port));
         let node = store.node.node();
         let gate = Arc::clone(&gateway);
-        let vectors = rewriter.virtual_files();
-        let sharing = super::apis::sharing(gate, Arc::clone(&rewriter), engine.clone(), node);
+        let vectors = sharing.downloads.virtual_files();
+        let delta_sharing =
+            super::apis::delta_sharing(gate, Arc::clone(&sharing), engine.clone(), node);
         let audit = super::audit::audit(setup, &store, &gateway, links.as_deref());
         let auto_rebuild = Arc::new(AutoRebuild {
             node: Arc::clone(&store.node),
@@ -192,7 +193,7 @@ impl Service {
         });
         let discovery = ShareDiscovery::new(
             Arc::clone(&gateway),
-            Arc::clone(&rewriter),
+            Arc::clone(&sharing),
             engine.clone(),
             Arc::new(audit.clone()),
         );
@@ -200,7 +201,7 @@ impl Service {
         let (maintenance, catalog, catalog_api) = super::apis::catalog(
             &gateway,
             &engine,
-            &rewriter,
+            &sharing,
             led,
             links.as_deref(),
             &store.node,
@@ -229,7 +230,7 @@ impl Service {
         replication.restore_tables_with(catalog_api);
         let space = Space {
             engine: engine.clone(),
-            rewriter: Arc::clone(&rewriter),
+            sharing: Arc::clone(&sharing),
             metadata: store.node.client(),
             node: Arc::clone(&store.node),
             kv: Arc::clone(&store.kv),
@@ -253,7 +254,7 @@ impl Service {
             tables: Arc::clone(&tables),
             health: Arc::clone(&health) as Arc<dyn lakeport_gateway::Health>,
             discovery: Arc::clone(&discovery),
-            rewriter: Arc::clone(&rewriter),
+            sharing: Arc::clone(&sharing),
             engine: engine.clone(),
             overrides: overrides(),
             healer: healer.clone(),
@@ -271,7 +272,7 @@ impl Service {
         let s3_settings = s3_settings(setup, hosts.clone());
         let s3 = S3Api::new(engine.clone(), Arc::clone(&gateway), tables, guarded, s3_settings);
         let apis = Apis {
-            routes: sharing
+            routes: delta_sharing
                 .merge(lakeport_gateway::stream_probe(Arc::clone(&gateway)))
                 .merge(catalog)
                 .merge(admin)
@@ -306,7 +307,7 @@ impl Service {
             kms,
             budgets,
             space,
-            rewriter,
+            sharing,
             audit: (audit, audit_table),
             copy_dirs: crate::local_copies::directories(&setup.args.local_copies_dir)?,
             apis,
@@ -373,10 +374,7 @@ impl Service {
             is_leader.clone(),
         );
         self.space.start(&mut jobs);
-        self.rewriter.start_releasing(&mut jobs, is_leader.clone());
-        self.rewriter.start(&mut jobs, is_leader);
-        self.rewriter.start_preparing(&mut jobs, self.store.node.node());
-        self.rewriter.start_prefilling(&mut jobs, self.store.node.node());
+        self.sharing.start_jobs(&mut jobs, self.store.node.node(), is_leader);
         crate::local_copies::start(&mut jobs, &self.kms.1, &self.store, self.copy_dirs);
         let Budgets { cpus, memory_bytes, .. } = self.budgets;
         self.gateway.start_admission(

@@ -6,16 +6,20 @@
 //! a version that the store needs is missing, no other is created or taken into use, so that restoring the key file or
 //! Vault from a backup loses nothing.
 
+mod derived;
 mod error;
 mod inventory;
 mod key_file;
+mod sse;
 #[cfg(test)]
 mod tests;
 mod vault;
 
+pub use derived::{EncryptionConflict, EncryptionTarget, SourceEncryption};
 pub use error::Error;
 pub use inventory::{Inventory, Ledger, LedgerFuture, Needed, Presence, Uses, Version};
 pub use key_file::{KeyFile, Peers};
+pub use sse::{CustomerKey, OTHER_THAN_TABLE_KEY, Sse};
 pub use vault::{AppRole, Credential, Vault, VaultSettings};
 
 use lakeport_types::Secret;

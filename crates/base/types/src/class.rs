@@ -63,3 +63,7 @@ impl ErrorClass {
 pub trait HasClass: std::error::Error {
     fn class(&self) -> ErrorClass;
 }
+
+/// Marks the error of a failed read of the store's own state. A crate that does not depend on that state converts such
+/// errors by this trait, so that `?` works in the crates that use both.
+pub trait UnreadableState: std::error::Error {}

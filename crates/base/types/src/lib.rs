@@ -7,11 +7,13 @@
 
 mod causes;
 mod class;
+pub mod delta_log;
 mod duration;
 mod geometry;
 mod ids;
 mod names;
 mod range;
+mod read_view;
 mod secret;
 mod size;
 mod time;
@@ -19,7 +21,7 @@ mod write_id;
 mod zone;
 
 pub use causes::{causes, error_chain, root_cause};
-pub use class::{ErrorClass, HasClass};
+pub use class::{ErrorClass, HasClass, UnreadableState};
 pub use duration::{ParseDurationError, parse_duration};
 pub use geometry::{BLOCK_BYTES, Geometry};
 pub use ids::{
@@ -27,6 +29,7 @@ pub use ids::{
 };
 pub use names::{BucketName, MAX_KEY_BYTES, NameError, ObjectKey};
 pub use range::ByteRange;
+pub use read_view::ReadView;
 pub use secret::Secret;
 pub use size::{ParseSizeError, format_size, parse_size};
 pub use time::TimestampMs;

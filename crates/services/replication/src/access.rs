@@ -5,10 +5,10 @@ use crate::rows::PAGE_BYTES;
 use crate::sender::{Link, changed_keys};
 use crate::wire::{Call, RowKeys, Subject, Withheld};
 use bytes::Bytes;
-use lakeport_access_model::intersect::{Narrowed, describe};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::tag;
 use lakeport_proto::control::Lane;
+use lakeport_sharing_policy::access::intersect::{Narrowed, describe};
 use prost::Message;
 use std::collections::BTreeMap;
 

@@ -150,8 +150,8 @@ from_class!(
     lakeport_object::BodyError
 );
 
-impl From<lakeport_access_model::intersect::Error> for Error {
-    fn from(error: lakeport_access_model::intersect::Error) -> Self {
+impl From<lakeport_sharing_policy::access::intersect::Error> for Error {
+    fn from(error: lakeport_sharing_policy::access::intersect::Error) -> Self {
         error.downcast().map_or_else(Self::failed, |own| *own)
     }
 }

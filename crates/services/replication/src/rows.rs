@@ -5,13 +5,13 @@ use crate::config::ReplicaConfig;
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use bytes::Bytes;
-use lakeport_access_model::intersect::{self, State};
 use lakeport_gateway::{Sealer, access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::{
     Owner, SecretRow, lane_of, owner_of, shift_bucket_ids,
 };
 use lakeport_proto::control::{Counters, Lane, ReplicatedRow, Sealed};
+use lakeport_sharing_policy::access::intersect::{self, State};
 
 /// Rows of one message, and so of one command, which may have 1 MiB.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;

@@ -8,9 +8,8 @@ use lakeport_env::Clock;
 use lakeport_jobs::{Failure, Round, catch_panic};
 use lakeport_metadata::control::{ControlView, ReadError, TableSource};
 use lakeport_metadata::{ClockGuard, Freshness};
-use lakeport_table_read::{
-    At, EngineTableStore, Error, LocalFile, SourceEncryption, StoreError, TableRef,
-};
+use lakeport_table_read::{At, Error, LocalFile, SourceEncryption, StoreError, TableRef};
+use lakeport_table_store::EngineTableStore;
 use lakeport_table_write::{DeltaMaintenance, GuardedClock, ScheduledRun};
 use lakeport_types::TimestampMs;
 use std::collections::HashMap;

@@ -7,13 +7,14 @@ use crate::work::Work;
 use crate::{cluster_time, exemption};
 use futures::future::BoxFuture;
 use lakeport_catalog::extension::{
-    CatalogApi, ConvertedCleanup, Error, Site, Warehouse, finish_purges, location_of, tables_of,
+    CatalogApi, Error, Site, Warehouse, finish_purges, location_of, tables_of,
 };
 use lakeport_jobs::{Failure, JobSet, catch_panic};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, is_future};
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Job;
+use lakeport_sharing_iceberg::ConvertedCleanup;
 use lakeport_table_write::RewriteMode;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use axum::Router;
 use lakeport_catalog::{CatalogApi, Neighbours, Settings};
 use lakeport_gateway::Gateway;
 use lakeport_object::Engine;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_table_read::TableReader;
 use std::sync::Arc;
 
 /// A catalog with table maintenance. They are built together, because the catalog's commits, the
@@ -23,12 +23,12 @@ impl MaintainedCatalog {
     pub fn new(
         gateway: Arc<Gateway>,
         engine: Engine,
-        rewriter: Arc<Rewriter>,
+        reader: Arc<TableReader>,
         settings: Settings,
         neighbours: Option<Neighbours>,
     ) -> Self {
         let board = Arc::new(Board::new(neighbours.as_ref()));
-        let api = CatalogApi::new(gateway, engine, rewriter, settings, neighbours, board.clone());
+        let api = CatalogApi::new(gateway, engine, reader, settings, neighbours, board.clone());
         Self { api, board }
     }
 

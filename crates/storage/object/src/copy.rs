@@ -11,12 +11,11 @@ use crate::object_info::{ObjectInfo, version_id};
 use crate::object_meta::{ObjectMeta, from_headers, from_tags};
 use crate::put::{Committed, PutRequest, RetryToken, STANDARD, committed, new_nonce};
 use crate::ranges::Via;
-use crate::retained::ReadView;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use lakeport_checksum::s3::Algorithm;
 use lakeport_proto::index::{self, command};
-use lakeport_types::{HasClass, ObjectKey, TimestampMs};
+use lakeport_types::{HasClass, ObjectKey, ReadView, TimestampMs};
 
 #[derive(Clone, Debug)]
 pub struct CopySource<'a> {

@@ -20,7 +20,6 @@ mod congestion;
 mod copy;
 mod crc;
 mod delete;
-mod derived;
 mod digest;
 mod encryption;
 mod engine;
@@ -64,18 +63,18 @@ pub use checks::{BodyChecks, LateChecks, LateValues};
 pub use conditions::{EtagSet, ReadConditions};
 pub use copy::{Copied, CopyMetadata, CopyRequest, CopySource};
 pub use delete::{DeleteItem, DeleteRequest, DeletedObject};
-pub use derived::{EncryptionConflict, EncryptionTarget, SourceEncryption};
 pub use encryption::{CustomerKey, Rewrapped, Sse, check_customer_key};
 pub use engine::{Deps, Engine};
 pub use error::{DeleteMarker, Error, PartsProblem};
 pub use get::{GetAnswer, GetRequest, HeadAnswer, ObjectBody, PartInfo, RangeSpec, ReadAhead};
 pub use heal_notes::{Finding, HealNote, HealNotes};
-pub use lakeport_kms::Error as KmsError;
+pub use lakeport_kms::{EncryptionConflict, EncryptionTarget, Error as KmsError, SourceEncryption};
 pub use lakeport_proto::index::{
     BucketUsage, Encryption, EncryptionMode, Exemption, Expiration, LegalHold, LockConfiguration,
     ObjectLock, Precondition, Retained, RetentionMode, Tag,
 };
 pub use lakeport_shard::QueueDelay;
+pub use lakeport_types::ReadView;
 pub use list::{ListObjects, ListVersions, ObjectsPage, VersionsPage};
 pub use local_copies::{
     LocalCopyDrive, LocalCopySweep, stream_with_local_copies, with_local_copies,
@@ -91,7 +90,7 @@ pub use ranges::{RangeSelector, query_by_key};
 pub use recovery::{RECOVERY_WINDOW_MAX, RecoveryWindow, TableSearch, folders_of, has_delta_log};
 pub use replica::{ArrivedBody, StoredBody};
 pub use restore::{PastObject, RestoreRequest};
-pub use retained::{ReadView, RetainPolicy, RetainedName, RetainedPage};
+pub use retained::{RetainPolicy, RetainedName, RetainedPage};
 pub use server_writes::{ServerWriteError, WritePolicy};
 pub use settings::Settings;
 pub use spool::Spool;

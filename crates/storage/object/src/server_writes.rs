@@ -1,11 +1,11 @@
 //! The encryption of what the server itself writes into a user's bucket: that of the inputs, as the bucket's policy allows.
 
 use crate::bucket::BucketHandle;
-use crate::derived::{EncryptionTarget, SourceEncryption};
 use crate::encryption::Sse;
 use crate::engine::Engine;
 use crate::error::Error;
 use futures::future::BoxFuture;
+use lakeport_kms::{EncryptionTarget, SourceEncryption};
 use std::sync::{Arc, Weak};
 
 /// The policies of buckets. The gateway has them, and is above the engine.

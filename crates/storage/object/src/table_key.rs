@@ -1,14 +1,28 @@
 //! The KMS key of a table or warehouse, which every new object there gets, whoever writes it.
 
 use crate::bucket::BucketHandle;
-use crate::derived::name_of;
 use crate::encryption::Sse;
 use crate::engine::Engine;
 use crate::error::Error;
-use lakeport_kms::DEFAULT_KEY;
+use futures::future::BoxFuture;
+use lakeport_kms::{DEFAULT_KEY, EncryptionTarget, OTHER_THAN_TABLE_KEY};
 use lakeport_metadata::{Freshness, MetadataError};
 
 impl Engine {
+    /// Returns the encryption settings that apply to a new object at `key`.
+    pub fn encryption_target<'a>(
+        &'a self,
+        bucket: &'a BucketHandle,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<EncryptionTarget, Error>> {
+        Box::pin(async move {
+            Ok(EncryptionTarget {
+                required_key: self.required_key(bucket, key).await?,
+                default: self.effective_sse(bucket, None).await?,
+            })
+        })
+    }
+
     /// The key of the table that owns this location, or else of the warehouse.
     pub(crate) async fn required_key(
         &self,
@@ -33,16 +47,9 @@ impl Engine {
         match wanted {
             None => Ok(Some(Sse::Kms(required))),
             Some(Sse::Kms(id)) if id.is_empty() => Ok(Some(Sse::Kms(required))),
-            Some(Sse::Kms(id)) if name_of(id) == required => Ok(wanted.cloned()),
+            Some(sse) if sse.kms_key_name() == Some(&required) => Ok(wanted.cloned()),
             Some(Sse::S3) if required == DEFAULT_KEY => Ok(Some(Sse::S3)),
-            Some(_) => Err(Error::OTHER_THAN_TABLE_KEY),
+            Some(_) => Err(Error::InvalidRequest { what: OTHER_THAN_TABLE_KEY }),
         }
     }
-}
-
-impl Error {
-    /// For a write that asks for another encryption than the key of its table or warehouse.
-    pub const OTHER_THAN_TABLE_KEY: Self = Self::InvalidRequest {
-        what: "the table or warehouse has its own KMS key: send no encryption headers, or name the key that `lakeport table encrypt info` shows",
-    };
 }

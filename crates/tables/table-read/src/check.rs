@@ -9,7 +9,7 @@ use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
-use lakeport_object::SourceEncryption;
+use lakeport_kms::SourceEncryption;
 use parquet::file::metadata::ParquetMetaDataReader;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 use crate::store::StoreError;
-use lakeport_types::{ErrorClass, HasClass};
+use lakeport_types::{ErrorClass, HasClass, UnreadableState};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -113,6 +113,12 @@ pub enum Error {
 impl Error {
     pub fn invalid_metadata(what: String) -> Self {
         Self::InvalidMetadata { what }
+    }
+}
+
+impl<E: UnreadableState> From<E> for Error {
+    fn from(error: E) -> Self {
+        Self::Internal { what: format!("the catalog can't be read: {error}") }
     }
 }
 

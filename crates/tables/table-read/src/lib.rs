@@ -33,6 +33,7 @@ mod index;
 mod kernel;
 mod limits;
 mod listing;
+mod location_remedy;
 mod log_files;
 pub mod low_level;
 pub mod matching;
@@ -60,12 +61,15 @@ pub use features::Feature;
 pub use file_stream::FileStream;
 pub use geospatial::GeoType;
 pub use iceberg::{
-    CatalogTable, GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,
+    GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,
 };
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
-pub use lakeport_object::{EncryptionConflict, EncryptionTarget, SourceEncryption, Sse};
+pub use lakeport_kms::{
+    EncryptionConflict, EncryptionTarget, OTHER_THAN_TABLE_KEY, SourceEncryption, Sse,
+};
 pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
+pub use location_remedy::location_remedy;
 pub use log_files::{commit_name, commit_path};
 pub use predicate::{Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns};
 pub use published::{Head, PublishedFiles};
@@ -74,9 +78,8 @@ pub use retained::{EarlierVersions, IcebergFiles, LogLife};
 pub use schema::{Column, ColumnMapping, TableSchema};
 pub use snapshot::{TableMetadata, TableProtocol, TableSnapshot};
 pub use store::{
-    Body, Content, DELETE_KEYS_MAX, EngineTableStore, KeyContent, ListFrom, ListPage, LocalFile,
-    LocalReader, MemoryTableStore, OTHER_THAN_TABLE_KEY, ObjectFacts, Payload, ReadOnlyStore,
-    StoreError, TableStore, WriteMode,
+    Body, Content, DELETE_KEYS_MAX, KeyContent, ListFrom, ListPage, LocalFile, LocalReader,
+    MemoryTableStore, ObjectFacts, Payload, ReadOnlyStore, StoreError, TableStore, WriteMode,
 };
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorLocation, needs_view, rewrites_files};

@@ -19,7 +19,7 @@ pub(crate) const SUSPEND_AFTER: Duration = Duration::from_secs(2);
 pub(crate) const SCAN_DEADLINE: Duration = Duration::from_secs(3600);
 /// Commits that one query of changes goes through. All are looked at before the first line is sent, at about a
 /// millisecond each, and Spark waits for an answer for little more than five minutes.
-pub(crate) const COMMITS_MAX: u64 = 100_000;
+pub const COMMITS_MAX: u64 = 100_000;
 /// Longest look at them.
 pub(crate) const COMMITS_DEADLINE: Duration = Duration::from_secs(300);
 /// Commits among them that may replace the schema or the properties: the log is listed again for each.

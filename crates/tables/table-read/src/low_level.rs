@@ -27,9 +27,11 @@ pub use crate::kernel::{
     Cancel, CheckpointError, CheckpointFile, FileShape, NeededFiles, RemovedFile,
 };
 pub use crate::kernel::{VectorContent, ViewFile, ViewVector};
+pub use crate::limits::COMMITS_MAX;
 pub use crate::log_files::LogEntry;
 pub use crate::predicate::{ColumnRef, Comparison, Literal, LiteralType, Predicate, parse_filter};
 pub use crate::predicate::{Kind as ValueKind, Value as ParsedValue};
+pub use crate::retained::{ANCHOR_SPACINGS, SURVIVOR_DISTANCE_MAX, SURVIVOR_SPACING};
 pub use crate::snapshot::Log;
 pub use crate::timestamps::{
     NANOS_PER_MICRO, Precision, is_int96, may_have_nanos, precision, read_as_micros,

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use futures::future::BoxFuture;
-use lakeport_metadata::control::TableOptions;
+use lakeport_proto::control::TableOptions;
 use lakeport_types::{ErrorClass, HasClass};
 
 impl TableReader {

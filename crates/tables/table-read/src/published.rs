@@ -13,9 +13,8 @@ use crate::store::{ObjectFacts, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
-use lakeport_object::ReadView;
 use lakeport_proto::control::{DeltaVersionRow, PublishedVersion};
-use lakeport_types::TimestampMs;
+use lakeport_types::{ReadView, TimestampMs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +28,7 @@ pub struct Head {
     /// Whether it is that of an Iceberg branch or tag. Versions are then snapshots, and the catalog's numbers don't apply.
     pub is_reference: bool,
     /// Versions of an Iceberg table that the catalog may not have.
-    pub(crate) states: BTreeMap<u64, DeltaVersionRow>,
+    pub states: BTreeMap<u64, DeltaVersionRow>,
     /// Of a Delta table: the id in this version's metadata.
     pub table_id: String,
     /// Of a Delta table: which of the logs that its folder has had.

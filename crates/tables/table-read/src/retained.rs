@@ -16,9 +16,8 @@ use crate::store::{ObjectFacts, StoreError};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{ManifestFile, ManifestReader, Snapshot, TableMetadata};
-use lakeport_object::ReadView;
 use lakeport_proto::control::DeltaVersionRow;
-use lakeport_types::TimestampMs;
+use lakeport_types::{ReadView, TimestampMs};
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use uuid::Uuid;
@@ -32,13 +31,13 @@ const PROMISED_FILES_MAX: usize = 14_000_000;
 /// The *anchors* of a version are the next multiples of these numbers. Each metadata file repeats all unexpired snapshots, so
 /// retaining one for each commit of a streaming writer would take far more space than its data. Only the file of the farthest
 /// anchor that has a version's snapshots is retained. Readers rely on that, so no number may be removed.
-pub(crate) const ANCHOR_SPACINGS: [u64; 4] = [4096, 512, 64, 8];
+pub const ANCHOR_SPACINGS: [u64; 4] = [4096, 512, 64, 8];
 
 /// A version may be promised when its own file and its anchors' have left the metadata log and are deleted. It is then looked
 /// for in the first surviving file of every so many versions, which is fewer than the 100 of a default log.
-pub(crate) const SURVIVOR_SPACING: u64 = 64;
+pub const SURVIVOR_SPACING: u64 = 64;
 /// How many versions later that file may be: more than the catalog keeps of a table without promises.
-pub(crate) const SURVIVOR_DISTANCE_MAX: u64 = 16_384;
+pub const SURVIVOR_DISTANCE_MAX: u64 = 16_384;
 
 /// Reads an earlier metadata file of a table, unless it is lost.
 type ReadEarlier<'a> = &'a dyn Fn(&str) -> Result<Option<TableMetadata>, Error>;
@@ -78,17 +77,17 @@ impl LogLife {
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct EarlierVersions {
     /// In ascending order.
-    pub(crate) versions: Vec<(u64, DeltaVersionRow)>,
+    pub versions: Vec<(u64, DeltaVersionRow)>,
     /// Some later metadata files, since a version's own may have been deleted before it was promised.
-    pub(crate) later_files: Vec<String>,
+    pub later_files: Vec<String>,
     /// The metadata files of their [anchors](ANCHOR_SPACINGS) and possible [survivors](SURVIVOR_SPACING), by version.
-    pub(crate) anchors: BTreeMap<u64, String>,
+    pub anchors: BTreeMap<u64, String>,
     /// From this version on, each may be pinned. A pin needs its own file, because the catalog may forget its anchors.
-    pub(crate) first_pinnable: Option<u64>,
+    pub first_pinnable: Option<u64>,
     /// If set, only these versions keep all their files.
-    pub(crate) snapshots: Option<Vec<u64>>,
+    pub snapshots: Option<Vec<u64>>,
     /// Files that were deleted by then are not read.
-    pub(crate) deleted_after: TimestampMs,
+    pub deleted_after: TimestampMs,
 }
 
 impl EarlierVersions {
@@ -409,7 +408,7 @@ impl TableReader {
         })
     }
 
-    /// The metadata of a [`crate::CatalogTable::promised_state`].
+    /// The metadata of a state that has all promised versions.
     pub fn promised_metadata(
         &self,
         state: IcebergState,
@@ -439,7 +438,7 @@ impl TableReader {
         Box::pin(self.pool.run(SURVEY_DEADLINE, read))
     }
 
-    /// The files of a [`crate::CatalogTable::promised_state`].
+    /// The files of a state that has all promised versions.
     pub fn promised_iceberg_files(
         &self,
         state: IcebergState,

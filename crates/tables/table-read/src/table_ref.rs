@@ -3,8 +3,9 @@ use crate::iceberg::VirtualVector;
 use crate::kernel::DeletionVector;
 use crate::limits::VECTOR_BYTES_MAX;
 use delta_kernel::actions::deletion_vector::{DeletionVectorDescriptor, DeletionVectorStorageType};
-use lakeport_metadata::control::{Restrictions, TableOptions};
-use lakeport_object::ReadView;
+use lakeport_proto::control::TableOptions;
+use lakeport_restrictions::Restrictions;
+use lakeport_types::ReadView;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use url::Url;
@@ -72,7 +73,7 @@ impl TableRef {
 
     /// A shared table whose own files recipients get. Fails with [`Error::InvalidView`] if the
     /// options [need a view](needs_view). This crate enforces none of them, so such a table is
-    /// opened through `lakeport-share-rewrite`.
+    /// opened through the sharing crates.
     pub fn of_shared(bucket: &str, prefix: &str, options: &TableOptions) -> Result<Self, Error> {
         if needs_view(options) {
             let what = "it is shared with a column list, a filter or rewritten files, which this read does not enforce";

@@ -47,7 +47,7 @@ pub(crate) fn is_preserved(feature: &str) -> bool {
 }
 
 /// The properties that name the hidden columns for row ids and row commit versions.
-pub(crate) const ROW_TRACKING_COLUMNS: [&str; 2] = [
+pub const ROW_TRACKING_COLUMNS: [&str; 2] = [
     "delta.rowTracking.materializedRowIdColumnName",
     "delta.rowTracking.materializedRowCommitVersionColumnName",
 ];

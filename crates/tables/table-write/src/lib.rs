@@ -9,7 +9,7 @@
 //! - [`WriteSpec`] says how a table's data files are written, and [`FileWriter`] writes every one of them.
 //! - [`FooterCheck`] finds the data files of earlier releases that older readers reject, for both compactions.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
-//! - [`write_iceberg_metadata`] lets Iceberg engines read a Delta table.
+//! - [`iceberg_schema`] translates the schema of a Delta table to Iceberg, for files and manifests that Iceberg engines read.
 //!
 //! The crate has no HTTP client and prints nothing: callers provide the store, the catalog, the
 //! clock and the output through traits.
@@ -19,7 +19,6 @@
 
 mod conversions;
 mod data_file;
-mod delta_as_iceberg;
 mod delta_commit;
 mod delta_encryption;
 mod delta_features;
@@ -28,6 +27,7 @@ mod file_io;
 mod footer_repair;
 mod iceberg_commit;
 mod iceberg_rewrite;
+pub mod iceberg_schema;
 pub mod import;
 mod redact;
 pub mod restore;
@@ -39,10 +39,7 @@ pub use data_file::{
     PartitionedWriter, PatchWriter, Splice, SpliceCheck, WriteError, WriteSpec, WrittenFile,
     annotated_schema,
 };
-pub use delta_as_iceberg::{
-    AddedManifests, ConvertedFiles, ConvertedTable, CopiedTable, CopyLayout, NameOfFile,
-    ShowOptions, write_iceberg_metadata,
-};
+pub use delta_features::ROW_TRACKING_COLUMNS;
 pub use delta_maintenance::{
     COMMIT_TIME, Checkpointed, Compacted, CompactionPlan, DeltaMaintenance, Garbage, GarbageFile,
     GuardedClock, MaintenanceError, ScheduledRun, SkippedFile,
@@ -61,6 +58,7 @@ pub use iceberg_rewrite::{
     EachBatch, IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten, RowFilter,
     Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
 };
+pub use iceberg_schema::CopyLayout;
 pub use lakeport_table_read::arrays;
 pub use redact::{MetadataFile, RedactError};
 pub use retry::{COMMIT_TRIES, back_off};

@@ -110,7 +110,7 @@ mod tests {
     /// The buckets of whole queries once belonged to a name that nothing recorded.
     #[test]
     fn the_sharing_api_records_under_this_name() {
-        let recorded = include_str!("../../../../apis/sharing/src/observe.rs");
+        let recorded = include_str!("../../../../sharing/delta/src/observe.rs");
         assert!(recorded.contains(&format!("histogram!(\"{QUERY}\"")));
     }
 }

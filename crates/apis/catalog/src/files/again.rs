@@ -5,7 +5,7 @@ const READS_MAX: usize = 8;
 
 /// Runs `read`, which looks up a pointer and reads its file, and retries it if the file is missing.
 /// Between the two steps a commit may have moved the pointer and deleted the previous file.
-pub(crate) async fn again_if_gone<T, F>(read: impl Fn() -> F) -> Result<T, Error>
+pub async fn again_if_gone<T, F>(read: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {

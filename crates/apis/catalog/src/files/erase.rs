@@ -47,7 +47,7 @@ impl Eraser<'_> {
     /// Deletes the versions in a folder whose commit order is in `own`, and returns their number.
     /// An older version becomes current again unless a delete marker hides it. After an error the
     /// outcome of a deletion may be unknown.
-    pub(crate) async fn folder(self, folder: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
+    pub async fn folder(self, folder: &str, own: RangeInclusive<u64>) -> Result<u64, Error> {
         Ok(self.some_of_folder(folder, own, &|_| true).await?.n_deleted)
     }
 

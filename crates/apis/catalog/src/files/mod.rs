@@ -12,7 +12,7 @@ mod name;
 mod reader;
 mod workers;
 
-pub(crate) use again::again_if_gone;
+pub use again::again_if_gone;
 pub use erase::{Eraser, delete_exact_version};
 pub(crate) use name::next_name;
 pub use reader::MetadataReader;
@@ -50,8 +50,14 @@ impl Loaded<TableMetadata> {
         self.json.len()
     }
 
+    /// Returns other metadata that is derived from this, and counts as equally large.
+    #[must_use]
+    pub fn with_metadata(&self, metadata: TableMetadata) -> Self {
+        Self { metadata, json: self.json.clone() }
+    }
+
     /// Wraps table metadata that has not been written to a file.
-    pub(crate) fn of_table(metadata: TableMetadata) -> Self {
+    pub fn of_table(metadata: TableMetadata) -> Self {
         let json = metadata.to_json().into();
         Self { metadata, json }
     }

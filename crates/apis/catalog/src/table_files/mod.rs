@@ -20,11 +20,12 @@ pub(crate) use borrowed::SelfContained;
 pub(crate) use deletion_race::FileStatus;
 pub use deletion_race::{RemovalCheck, Target};
 pub use folders::Folders;
-pub(crate) use needed::{FILES_MAX, name_of};
-pub use needed::{MANIFESTS_MAX, Needed, on_own_thread};
+pub(crate) use needed::FILES_MAX;
+pub use needed::{MANIFESTS_MAX, Needed, name_of, on_own_thread};
 pub use other_tables::OtherTables;
 pub use site::{MARKS, Mark, Site};
-pub(crate) use walk::{fingerprint, if_readable, pick_entries};
+pub(crate) use walk::pick_entries;
+pub use walk::{fingerprint, if_readable};
 
 use crate::error::Error;
 use crate::location::Location;

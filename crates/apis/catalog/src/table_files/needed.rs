@@ -48,7 +48,7 @@ impl Names {
 }
 
 /// Returns the fingerprint of a key, after normalising it.
-pub(crate) fn name_of(key: &str) -> u64 {
+pub fn name_of(key: &str) -> u64 {
     let plain = key.split(['?', '#']).next().unwrap_or_default();
     let mut name: Vec<u8> = percent_decode_str(plain).collect();
     name.dedup_by(|one, before| *one == b'/' && *before == b'/');

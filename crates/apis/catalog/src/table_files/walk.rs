@@ -27,7 +27,7 @@ impl Site<'_> {
     }
 
     /// Reads a manifest, and collects what `pick` returns for its entries.
-    pub(crate) async fn pick_entries<T: Send + 'static>(
+    pub async fn pick_entries<T: Send + 'static>(
         &self,
         manifest: ManifestFile,
         pick: impl Fn(&Entry<'_>) -> Option<T> + Send + 'static,
@@ -61,7 +61,7 @@ pub(crate) async fn pick_entries<T: Send + 'static>(
 
 /// Maps the error for a file that is missing, damaged or encrypted with a key that the server lacks
 /// to `None`. Callers must treat its references as unknown, never as empty.
-pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+pub fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Ok(read) => Ok(Some(read)),
         Err(error) if error.kind == Kind::NotNow => Err(error),
@@ -73,7 +73,7 @@ pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error>
 }
 
 /// Hashes a name to 64 bits, so that millions of names fit in memory.
-pub(crate) fn fingerprint(name: &[u8]) -> u64 {
+pub fn fingerprint(name: &[u8]) -> u64 {
     let hash = blake3::hash(name);
     let start = hash.as_bytes().first_chunk().copied();
     start.map_or(0, u64::from_le_bytes)

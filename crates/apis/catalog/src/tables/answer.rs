@@ -18,13 +18,13 @@ use serde_json::Value;
 /// The header that explains why a client that asked for credentials got none.
 const NO_CREDENTIALS: &str = "lakeport-no-credentials";
 
-pub(crate) struct TableResponse<'a> {
+pub struct TableResponse<'a> {
     /// The URL of the metadata file, which a staged table does not have.
-    pub(crate) file: Option<&'a str>,
+    pub file: Option<&'a str>,
     /// The metadata, possibly reduced to the snapshots that the client asked for.
-    pub(crate) json: &'a [u8],
-    pub(crate) access: Access,
-    pub(crate) tag: Option<String>,
+    pub json: &'a [u8],
+    pub access: Access,
+    pub tag: Option<String>,
 }
 
 impl<'a> TableResponse<'a> {
@@ -41,7 +41,7 @@ impl<'a> TableResponse<'a> {
 
 /// Computes the ETag of a table response from the metadata file, the `snapshots` parameter and the
 /// credentials (see [`crate::access::etag_suffix`]).
-pub(crate) fn tag(file: &str, snapshots: &str, suffix: &str) -> String {
+pub fn tag(file: &str, snapshots: &str, suffix: &str) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in [file, snapshots, suffix] {
         hasher.update(&(part.len() as u64).to_be_bytes());
@@ -51,7 +51,7 @@ pub(crate) fn tag(file: &str, snapshots: &str, suffix: &str) -> String {
 }
 
 /// Builds the response to a load, a creation or a commit.
-pub(crate) fn table(table: &TableResponse<'_>) -> Response {
+pub fn table(table: &TableResponse<'_>) -> Response {
     let mut response = object(table.file, table.json, &table.access.fields());
     let tag = table.tag.as_deref().map(HeaderValue::from_str);
     if let Some(Ok(tag)) = tag {

@@ -3,7 +3,7 @@
 use crate::api::{CatalogApi, Warehouse};
 use crate::change::{Changed, OnceKey, Plan, Request};
 use crate::error::{Error, Kind};
-use crate::shares::published::Published;
+use crate::published::Published;
 use crate::tables::validated::{Validated, file_of};
 use crate::tables::{Commits, Step};
 use async_trait::async_trait;

@@ -52,7 +52,7 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
 }
 
 /// Parses the `snapshots` parameter: `all`, or `refs` for those that branches and tags point to.
-pub(crate) fn wanted_snapshots(req: &CatalogRequest) -> Result<&'static str, Error> {
+pub fn wanted_snapshots(req: &CatalogRequest) -> Result<&'static str, Error> {
     match req.query("snapshots") {
         None | Some("" | "all") => Ok("all"),
         Some("refs") => Ok("refs"),
@@ -61,7 +61,7 @@ pub(crate) fn wanted_snapshots(req: &CatalogRequest) -> Result<&'static str, Err
 }
 
 /// Returns a 304 response if the client already has the response with this ETag.
-pub(crate) fn unchanged(req: &CatalogRequest, tag: &str) -> Option<Response> {
+pub fn unchanged(req: &CatalogRequest, tag: &str) -> Option<Response> {
     let known = req.header("if-none-match")?;
     if !names(known, tag) {
         return None;

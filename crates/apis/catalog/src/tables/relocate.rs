@@ -14,10 +14,11 @@ use lakeport_gateway::NewLocations;
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::limits::TABLE_LOCATIONS_MAX;
-use lakeport_metadata::control::{ControlView, location_remedy};
+use lakeport_metadata::control::{ControlView, table_path};
 use lakeport_object::ListObjects;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::{EntryRow, StageTable};
+use lakeport_table_read::location_remedy;
 use lakeport_types::ErrorClass;
 use uuid::Uuid;
 
@@ -140,7 +141,7 @@ impl Relocation<'_> {
         };
         let url = to.url();
         let foreign = format!("s3://{}/{foreign}", to.bucket());
-        let remedy = location_remedy(self.row, &format!("{url}/file"));
+        let remedy = location_remedy(&table_path(self.row), &format!("{url}/file"));
         Err(Error::invalid(format!(
             "Cannot set location to {url}: it is not empty ({foreign}). Choose an empty folder; the table's existing files \
              stay where they are and need not be copied. To let the table read files in that folder, {remedy}"

@@ -10,7 +10,7 @@ use http::StatusCode;
 use lakeport_iam::Action as A;
 
 /// The size limit of a report, which fits a filter over thousands of values.
-pub(crate) const REPORT_BYTES_MAX: usize = 1024 * 1024;
+pub const REPORT_BYTES_MAX: usize = 1024 * 1024;
 
 /// `POST …/tables/{table}/metrics`
 pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Error> {
@@ -21,7 +21,7 @@ pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Erro
 }
 
 /// The request must already be authorised.
-pub(crate) fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
+pub fn count_report(req: &CatalogRequest) -> Result<Response, Error> {
     if req.body.len() > REPORT_BYTES_MAX {
         return Err(Error::invalid("a metrics report is limited to 1 MiB"));
     }

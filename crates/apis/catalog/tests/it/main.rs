@@ -18,8 +18,6 @@ mod relocation;
 mod repeats;
 mod rights;
 mod room;
-mod shared_delta;
-mod shares;
 mod signing;
 mod staging;
 #[allow(dead_code, reason = "shared with the tests of maintenance")]

@@ -1,7 +1,7 @@
 //! A catalog, its clients, and what they send.
 //!
-//! The tests of `lakeport-table-maintenance` include this file too, with `engine.rs` and `lossy.rs`. Each test binary has its
-//! own `wiring` module.
+//! The tests of `lakeport-table-maintenance` and `lakeport-sharing-iceberg` include this file too,
+//! with `engine.rs` and `lossy.rs`. Each test binary has its own `wiring` module.
 
 use crate::lossy::Lossy;
 use crate::wiring::{Catalog, build};
@@ -25,7 +25,8 @@ use lakeport_proto::control::{
     Position, PutAccessKey, PutPolicy, PutUser, Sealed, UserRow, command, outcome,
 };
 use lakeport_shard::testing::MemShards;
-use lakeport_table_read::{EngineTableStore, TableReader};
+use lakeport_table_read::TableReader;
+use lakeport_table_store::EngineTableStore;
 use lakeport_types::{BucketName, DriveId, NodeId, ObjectKey, RequestId, Secret};
 use serde_json::{Value, json};
 use std::sync::{Arc, LazyLock};

@@ -30,9 +30,7 @@ pub(crate) fn build(
     reader: Arc<TableReader>,
 ) -> (Catalog, Router) {
     let removal = Arc::new(NoRemoval);
-    let rewriter =
-        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway), 2);
-    let api = CatalogApi::new(gateway, engine, rewriter, Settings::default(), None, removal);
+    let api = CatalogApi::new(gateway, engine, reader, Settings::default(), None, removal);
     let router = routes(&api, |mounts| mounts);
     (api, router)
 }

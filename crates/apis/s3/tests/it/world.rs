@@ -64,7 +64,7 @@ impl World {
             random: Arc::clone(&random),
         };
         let engine = Engine::new(lakeport_object::Settings::default(), deps);
-        let store = Arc::new(lakeport_table_read::EngineTableStore::new(engine.clone()));
+        let store = Arc::new(lakeport_table_store::EngineTableStore::new(engine.clone()));
         let settings = lakeport_table_read::Settings { threads: 1, ..Default::default() };
         let tables =
             lakeport_table_read::TableReader::new(store, settings, table_runtime()).unwrap();

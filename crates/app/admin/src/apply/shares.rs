@@ -8,8 +8,6 @@ use crate::shares::edit::Edit;
 use crate::shares::terms::{Terms, base_of, folder_url, parse_folder, refuse_empty};
 use crate::shares::view::table_view;
 use crate::shares::{rule, source};
-use lakeport_access_model::sources::recorded_name;
-use lakeport_access_model::withheld::withheld_names;
 use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
     TableRef, TableView, VolumeConfig,
@@ -18,6 +16,8 @@ use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{OwnOptions, SchemaSource, Share, SharedTable, fold_name};
+use lakeport_sharing_policy::access::sources::recorded_name;
+use lakeport_sharing_policy::access::withheld::withheld_names;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -3,12 +3,12 @@
 use super::edit::Edit;
 use super::source::{self, name_in};
 use crate::error::AdminError;
-use lakeport_access_model::sources;
-use lakeport_access_model::withheld::withheld_names;
 use lakeport_admin_api::{Alteration, ShareChange, TableOptionsView};
 use lakeport_diagnostics::{Code, shell_word};
 use lakeport_metadata::control::{SchemaSource, SharedTable, fold_name};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
+use lakeport_sharing_policy::access::sources;
+use lakeport_sharing_policy::access::withheld::withheld_names;
 use lakeport_types::ErrorClass;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;

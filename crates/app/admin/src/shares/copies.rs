@@ -22,7 +22,7 @@ pub(super) async fn erase(
     let view = admin.control(Freshness::Linearizable).await?;
     let name = format!("{schema}.{table}");
     let found = find_table(&view, &find(&view, &share)?, &schema, &table)?;
-    let erased = admin.rewriter.erase_copies(&found.source).await;
+    let erased = admin.sharing.history.erasure.erase_copies(&found.source).await;
     let erased = erased.map_err(|error| {
         AdminError::unavailable(format!("copies of '{name}' may remain: {error}"))
     })?;
@@ -32,7 +32,7 @@ pub(super) async fn erase(
         erased_bytes: erased.bytes,
         ..ErasedCopies::default()
     };
-    if admin.rewriter.serves_deleted_rows(&view, &found).await != Ok(false) {
+    if admin.sharing.history.retention.serves_deleted_rows(&view, &found).await != Ok(false) {
         done.warnings.push("recipients may still read deleted rows, in earlier versions or behind deletion vectors: to erase these too, run `lakeport table erase-deleted` on the table".to_owned());
     }
     if view.is_read_only() {
@@ -45,10 +45,12 @@ pub(super) async fn erase(
         }
         TableSource::Delta { .. } => None,
     };
-    let locations = lakeport_share_rewrite::locations_of(&view, &found);
+    let locations = lakeport_sharing_history::locations_of(&view, &found);
     for (bucket, folder) in locations.map_err(|error| AdminError::unavailable(error.to_string()))? {
         admin
-            .rewriter
+            .sharing
+            .history
+            .retention
             .withhold_earlier_bounds(&bucket, &folder)
             .await
             .map_err(|error| AdminError::unavailable(error.to_string()))?;

@@ -14,9 +14,6 @@ use crate::access::Difference;
 use crate::error::AdminError;
 use crate::table_check::Source;
 use bytes::Bytes;
-use lakeport_access_model::lineage;
-use lakeport_access_model::sources::{CANDIDATES_MAX, entries};
-use lakeport_access_model::withheld::{Candidate, Rows, Withheld};
 use lakeport_catalog::MetadataReader;
 use lakeport_gateway::Gateway;
 use lakeport_gateway::audit::{Api, AuditLog, Changes, Event};
@@ -34,7 +31,10 @@ use lakeport_proto::control::{
 };
 use lakeport_restrictions::{bound_table, own};
 use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
+use lakeport_sharing_policy::access::lineage;
+use lakeport_sharing_policy::access::sources::{CANDIDATES_MAX, entries};
+use lakeport_sharing_policy::access::withheld::{Candidate, Rows, Withheld};
 use lakeport_table_read::Error as TableError;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 use prost::Message;
@@ -69,7 +69,7 @@ const AUDIT_PRINCIPAL: &str = "lakeport:discovery";
 /// Finds the tables of shared namespaces and prefixes.
 pub struct ShareDiscovery {
     gateway: Arc<Gateway>,
-    rewriter: Arc<Rewriter>,
+    sharing: Arc<Pipeline>,
     engine: Engine,
     audit: Arc<dyn AuditLog>,
     pub(super) metadata: MetadataReader,
@@ -91,12 +91,12 @@ impl ShareDiscovery {
     /// It does nothing until it is run or asked.
     pub fn new(
         gateway: Arc<Gateway>,
-        rewriter: Arc<Rewriter>,
+        sharing: Arc<Pipeline>,
         engine: Engine,
         audit: Arc<dyn AuditLog>,
     ) -> Arc<Self> {
         let metadata = MetadataReader::new(engine.clone());
-        Arc::new(Self { gateway, rewriter, engine, audit, metadata })
+        Arc::new(Self { gateway, sharing, engine, audit, metadata })
     }
 
     /// Starts the jobs that poll all sources and shared views whenever `is_leader` holds.
@@ -345,11 +345,11 @@ impl ShareDiscovery {
             &round.share.rule.clone().unwrap_or_default(),
         )?;
         let table = Source::find(round.view, round.schema, name, table)?;
-        let rewriter = &self.rewriter;
+        let sharing = &self.sharing;
         let options = &mut terms.options;
         // Only its log tells that a Delta table is a copy of a restricted one.
         if is_delta(round.source) && round.withheld.has_ids() {
-            let found = rewriter.identify(&table.table, options).await;
+            let found = sharing.validator.identify(&table.table, options).await;
             let (id, _) = found.map_err(|error| table.unreadable(&error))?;
             if let Some(reason) =
                 round.withheld.reason(Candidate { name, id: Some(&id), ..Candidate::default() })
@@ -362,7 +362,8 @@ impl ShareDiscovery {
             predecessor.filter(|old| old.start_version > 0 || old.options.start_was_current)
         {
             // The number of a version means nothing in another table.
-            let (id, latest) = rewriter
+            let (id, latest) = sharing
+                .validator
                 .identify(&table.table, options)
                 .await
                 .map_err(|error| table.unreadable(&error))?;
@@ -371,7 +372,7 @@ impl ShareDiscovery {
             options.start_was_current = true;
         }
         self.bind(round, &table, options, former).await?;
-        table.identify(rewriter, options).await?;
+        table.identify(sharing, options).await?;
         let id = match &table.table {
             TableSource::Uniform(source) => source.uuid.map(|uuid| uuid.to_string()),
             TableSource::Delta { .. } => {
@@ -396,19 +397,20 @@ impl ShareDiscovery {
         options: &mut TableOptions,
         former: &BTreeMap<String, String>,
     ) -> Result<(), AdminError> {
-        let rewriter = &self.rewriter;
+        let sharing = &self.sharing;
         let absent = super::rule::absent_columns(options).to_vec();
         if !former.is_empty()
-            && let Ok((id, _)) = rewriter.identify(&table.table, options).await
+            && let Ok((id, _)) = sharing.validator.identify(&table.table, options).await
             && let Some(earlier) = former.get(&id)
             && let Ok(bound) =
-                rewriter.bind(&table.table, options, None, earlier, None, &absent).await
+                sharing.validator.bind(&table.table, options, None, earlier, None, &absent).await
         {
             // A table that returns may have dropped a masked column.
             options.schema_binding = bound;
         }
         if options.inherited.is_some() && options.schema_binding.is_empty() {
-            let bound = rewriter.bind(&table.table, options, None, "", None, &absent).await;
+            let bound =
+                sharing.validator.bind(&table.table, options, None, "", None, &absent).await;
             options.schema_binding = bound.map_err(|error| match error {
                 TableError::InvalidView { what } if round.share.rule.is_some() => {
                     let cause = what.split(". ").next().unwrap_or_default();
@@ -417,9 +419,10 @@ impl ShareDiscovery {
                 error => table.unreadable(&error),
             })?;
         }
-        table.check(rewriter, "", options).await?;
+        table.check(sharing, "", options).await?;
         if let Some(earlier) = bound_table(&options.schema_binding).and_then(|id| former.get(&id)) {
-            let carried = rewriter.carry_binding(&table.table, options, None, earlier).await;
+            let carried =
+                sharing.validator.carry_binding(&table.table, options, None, earlier).await;
             options.schema_binding = carried.map_err(|error| match error {
                 TableError::InvalidView { .. } => AdminError::invalid(
                     "a listed or filtered column was renamed, replaced or given another type since it was last shared: \

@@ -22,7 +22,6 @@ use crate::share_access::{
     may_list, may_read_allowed, may_read_folder, may_read_successors, may_read_table, may_write,
 };
 use crate::table_check::{Source, new_row, requested};
-use lakeport_access_model::sources::current;
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
 use lakeport_diagnostics::shell_word;
 use lakeport_gateway::Caller;
@@ -37,6 +36,7 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
 };
+use lakeport_sharing_policy::access::sources::current;
 use prost::Message;
 use rebinding::Addressed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -267,7 +267,7 @@ impl<'a> Edit<'a> {
             // What the restriction of the table that it replaces has kept from being discovered stays withheld.
             terms.options.lineage = Some(lineage::inherited(self.view, &old)?);
         }
-        source.identify(&self.admin.rewriter, &mut terms.options).await?;
+        source.identify(&self.admin.sharing, &mut terms.options).await?;
         if let Some(old) = self.view.table(self.id, schema, name)?
             && options.start_version.is_none()
         {
@@ -355,7 +355,7 @@ impl<'a> Edit<'a> {
             return;
         }
         let absent = terms.view().absent_columns.unwrap_or_default();
-        let first = self.admin.rewriter.preview(table, options.clone(), &absent, None, 1);
+        let first = self.admin.sharing.previews.preview(table, options.clone(), &absent, None, 1);
         if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
             && first.is_complete
         {
@@ -399,7 +399,7 @@ impl<'a> Edit<'a> {
         self.authorize(&name, &followed, &old, &new).await?;
         let find = || Source::find(self.view, &table.schema, &table.name, table.source.clone());
         if new.options.by_name && !old.options.by_name && is_delta(&table.source) {
-            find()?.identify(&self.admin.rewriter, &mut new.options).await?;
+            find()?.identify(&self.admin.sharing, &mut new.options).await?;
             if change.start_version.is_none() {
                 self.end_streams_if_other(table, &table.source, &mut new);
             }
@@ -418,7 +418,7 @@ impl<'a> Edit<'a> {
         if !is_read {
             return Ok((new, None));
         }
-        let source = Source::of_shared(&self.admin.rewriter, self.view, table).await?;
+        let source = Source::of_shared(&self.admin.sharing, self.view, table).await?;
         let is_closed = self.stays_closed(&name, &source, &old, &mut new, requested, requested_for);
         if is_closed.await? {
             return Ok((new, None));

@@ -3,7 +3,7 @@
 use crate::error::AdminError;
 use lakeport_metadata::control::limits::TABLES_PER_SHARE_MAX;
 use lakeport_metadata::control::{ControlView, SharedTable, VersionNumbering};
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 const READING_MAX: Duration = Duration::from_secs(3);
 
 pub(super) async fn warnings(
-    rewriter: &Rewriter,
+    sharing: &Pipeline,
     view: &ControlView,
     share: Uuid,
 ) -> Result<Vec<String>, AdminError> {
@@ -23,7 +23,7 @@ pub(super) async fn warnings(
     let mut warnings = Vec::new();
     for table in &tables {
         if view.lost_bucket(table)?.is_none() {
-            match timeout_at(deadline, rewriter.history_warning(table)).await {
+            match timeout_at(deadline, sharing.history.numbering.history_warning(table)).await {
                 Ok(warning) => warnings.extend(warning),
                 Err(_) => break,
             }

@@ -28,7 +28,6 @@ use axum::Json;
 use axum::extract::{Path, State};
 use edit::{Edit, Report};
 use http::StatusCode;
-use lakeport_access_model::lineage;
 use lakeport_admin_api::{self as api, ShareChange, ShareList, ShareView};
 use lakeport_diagnostics::Code;
 use lakeport_gateway::{Caller, Resource};
@@ -36,6 +35,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Share, SharedTable, ViewState, fold_name};
 use lakeport_proto::control::{RemoveShare, command};
 use lakeport_settings::SHARING_DEFAULT_HISTORY;
+use lakeport_sharing_policy::access::lineage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -124,14 +124,15 @@ async fn get(
     let (view, share) = admin.settled_share(&name).await?;
     let mut response = share_view(&view, &share)?;
     response.warnings = exposure::warnings(&view, share.id, &mut response.diagnostics)?;
-    let of_history = history::warnings(&admin.rewriter, &view, share.id).await?;
+    let of_history = history::warnings(&admin.sharing, &view, share.id).await?;
     response.warnings.extend(of_history);
     response.warnings.extend(owner::warning(&caller, &view, &share).await?);
     preview::warn_of_missing_properties(&caller, &view, &share, &mut response).await?;
     admin.describe_published(&view, &share, &mut response).await?;
     iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
-    mark_closed(&admin.rewriter, &view, &share, &mut response).await?;
-    response.copying = view::copying(&view, &share, admin.rewriter.copy_progress(&view).await)?;
+    mark_closed(&admin.sharing, &view, &share, &mut response).await?;
+    response.copying =
+        view::copying(&view, &share, admin.sharing.copier.copy_progress(&view).await)?;
     view::add_diagnostics(&mut response);
     Ok(Json(response))
 }

@@ -53,8 +53,8 @@ pub(super) async fn preview(
     }
     let attributes = attributes_of(&caller, &view, &share, request).await?;
     let read = async {
-        let table = admin.rewriter.resolve(&view, share.id, table, &attributes).await?;
-        admin.rewriter.preview_as(&table, n_rows).await
+        let table = admin.sharing.tables.resolve(&view, share.id, table, &attributes).await?;
+        admin.sharing.previews.preview_as(&table, n_rows).await
     };
     let rows = read.await.map_err(|error| match error {
         TableError::Parameter { name, problem } => {

@@ -17,7 +17,8 @@ use lakeport_metadata::control::{
     ControlView, Publishing, Share, SharedTable, TableSource, basis_revision,
 };
 use lakeport_proto::control::{Publish, PublishedVersion, UpdateShare, command};
-use lakeport_table_read::{CatalogTable, Error as TableError};
+use lakeport_table_read::Error as TableError;
+use lakeport_table_store::CatalogTable;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -142,7 +143,8 @@ impl Admin {
                 continue;
             }
             if table.restrictions().withholds_columns_or_rows()
-                && let Err(error) = self.rewriter.check(&table.source, &table.options).await
+                && let Err(error) =
+                    self.sharing.validator.check(&table.source, &table.options).await
             {
                 // A successor that this command would add has no options of its own to repair.
                 let now = self.control(Freshness::Linearizable).await?;
@@ -161,8 +163,12 @@ impl Admin {
                 return Err(refuse(error));
             }
             if let TableSource::Delta { .. } = table.source {
-                let (table_id, version) =
-                    self.rewriter.identify(&table.source, &table.options).await.map_err(refuse)?;
+                let (table_id, version) = self
+                    .sharing
+                    .validator
+                    .identify(&table.source, &table.options)
+                    .await
+                    .map_err(refuse)?;
                 let published =
                     PublishedVersion { version, table_id, ..PublishedVersion::default() };
                 publish.delta.insert(table.id.simple().to_string(), published);
@@ -171,8 +177,13 @@ impl Admin {
         }
         // After the versions, so that each bound is above their files.
         for (bucket, tables) in buckets {
-            let files_order =
-                self.rewriter.order_to_pin(view, &bucket).await.map_err(of_storage)?;
+            let files_order = self
+                .sharing
+                .history
+                .retention
+                .order_to_pin(view, &bucket)
+                .await
+                .map_err(of_storage)?;
             for table in tables.iter().filter(|_| files_order.is_some()) {
                 let key = table.id.simple().to_string();
                 if let Some(pin) = publish.delta.get_mut(&key) {
@@ -205,7 +216,7 @@ impl Admin {
             return Some(why.to_owned());
         }
         if let Err(error @ TableError::InvalidView { .. }) =
-            self.rewriter.check_published(view, table).await
+            self.sharing.validator.check_published(view, table).await
         {
             return Some(format!("recipients can't read the published version: {error}"));
         }
@@ -235,7 +246,9 @@ impl Admin {
         let mut published = Vec::new();
         for table in view.tables(share.id, None, usize::MAX)? {
             let name = format!("{}.{}", table.schema, table.name);
-            let why = match timeout_at(deadline, self.rewriter.head(view, &table)).await {
+            let why = match timeout_at(deadline, self.sharing.history.versions.head(view, &table))
+                .await
+            {
                 Ok(Ok(head)) => {
                     published.extend(head.map(|head| (name, head.version, table)));
                     continue;

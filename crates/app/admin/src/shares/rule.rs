@@ -8,7 +8,7 @@ use lakeport_metadata::control::{
     ControlView, OwnOptions, Restrictions, ShareRule, SharedTable, TableOptions,
 };
 use lakeport_restrictions::Conflict;
-use lakeport_share_rewrite::parameters;
+use lakeport_sharing_policy::parameters;
 use lakeport_table_read::low_level::{LiteralType, parse_filter};
 use std::collections::BTreeSet;
 use uuid::Uuid;

@@ -2,11 +2,11 @@
 
 use super::terms::{Terms, parse_folder, refuse_empty};
 use crate::error::AdminError;
-pub(crate) use lakeport_access_model::sources::{
-    is_delta, is_excluded, key_prefix, name_in, source_location,
-};
 use lakeport_admin_api::{NamespaceRef, SourceView, TableOptionsView};
 use lakeport_metadata::control::{ControlView, OwnOptions, SchemaSource};
+pub(crate) use lakeport_sharing_policy::access::sources::{
+    is_delta, is_excluded, key_prefix, name_in, source_location,
+};
 use uuid::Uuid;
 
 /// Exclusions of one source. Each discovered name is compared with all of them.

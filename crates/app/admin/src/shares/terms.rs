@@ -2,7 +2,6 @@
 
 use super::iceberg_views;
 use crate::error::AdminError;
-pub(crate) use lakeport_access_model::sources::folder_url;
 use lakeport_admin_api::{StartVersion, TableOptionsView};
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{
@@ -12,7 +11,8 @@ use lakeport_proto::control::Names;
 use lakeport_restrictions::own::{self, NO_MASK};
 use lakeport_restrictions::{Conflict, Effective, Mask, combine};
 use lakeport_settings::parse::{duration_or_off, interval_text};
-use lakeport_share_rewrite::Rewriter;
+pub(crate) use lakeport_sharing_policy::access::sources::folder_url;
+use lakeport_sharing_policy::binding;
 use lakeport_types::BucketName;
 use std::collections::BTreeSet;
 
@@ -283,7 +283,7 @@ impl Terms {
     /// History, and the other options that are in use.
     pub(crate) fn view(&self) -> TableOptionsView {
         let options = &self.options;
-        let mut absent = Rewriter::absent_columns(&options.schema_binding);
+        let mut absent = binding::absent_columns(&options.schema_binding);
         absent.extend(options.own.iter().flat_map(|own| own.absent_columns.clone()));
         absent.retain(|n| options.masks.contains_key(n) || options.excluded_columns.contains(n));
         TableOptionsView {

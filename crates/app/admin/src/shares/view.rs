@@ -11,8 +11,8 @@ use lakeport_admin_api::{
 };
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
-use lakeport_share_rewrite::CopyProgress;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_files::CopyProgress;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::Error as TableError;
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
@@ -177,7 +177,7 @@ pub(super) fn some_of(names: &[String]) -> String {
 
 /// Marks the tables whose published or latest schema no longer fits their columns or filters.
 pub(super) async fn mark_closed(
-    rewriter: &Arc<Rewriter>,
+    sharing: &Arc<Pipeline>,
     view: &ControlView,
     share: &Share,
     response: &mut ShareView,
@@ -196,12 +196,12 @@ pub(super) async fn mark_closed(
             let check = async {
                 if table.is_held_back()
                     && let Err(error @ TableError::InvalidView { .. }) =
-                        rewriter.check_published(view, &table).await
+                        sharing.validator.check_published(view, &table).await
                 {
                     return Err(error);
                 }
-                let retained = rewriter.retained_head(view, &table).await?;
-                rewriter.check_at(&table.source, &table.options, retained.as_ref()).await
+                let retained = sharing.validator.retained_head(view, &table).await?;
+                sharing.validator.check_at(&table.source, &table.options, retained.as_ref()).await
             };
             match tokio::time::timeout_at(deadline, check).await {
                 Ok(Err(error)) if error.class() == ErrorClass::InvalidInput => {

@@ -17,7 +17,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_object::{BucketHandle, ListUploads, ListVersions, ObjectInfo};
 use lakeport_proto::control::ErasureRow;
-use lakeport_share_rewrite::locations_of;
+use lakeport_sharing_history::locations_of;
 use lakeport_table_read::{At, TableRef};
 use std::collections::BTreeSet;
 
@@ -122,7 +122,7 @@ impl Run<'_> {
                 }
             }
             (None, Some(name)) => {
-                let found = view.shared_entry(&lakeport_access_model::lineage::named(
+                let found = view.shared_entry(&lakeport_sharing_policy::access::lineage::named(
                     bucket,
                     &spec.namespace,
                     name,
@@ -171,7 +171,7 @@ impl Run<'_> {
         is_delta: bool,
         held_back: &str,
     ) -> Result<(), AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         let prefix = folder.key("");
         if !self.is_dry {
             Box::pin(self.redact_all(folder, is_delta)).await?;
@@ -180,9 +180,24 @@ impl Run<'_> {
         self.abort_uploads(&prefix).await?;
         let mut is_held = !held_back.is_empty();
         if !self.is_dry {
-            rewriter.withhold_earlier_bounds(&folder.bucket, &prefix).await.map_err(unavailable)?;
-            rewriter.release_unpublished(&self.bucket, &prefix).await.map_err(unavailable)?;
-            rewriter.erase_copies_under(&folder.bucket, &prefix).await.map_err(unavailable)?;
+            sharing
+                .history
+                .retention
+                .withhold_earlier_bounds(&folder.bucket, &prefix)
+                .await
+                .map_err(unavailable)?;
+            sharing
+                .history
+                .retention
+                .release_unpublished(&self.bucket, &prefix)
+                .await
+                .map_err(unavailable)?;
+            sharing
+                .history
+                .erasure
+                .erase_copies_under(&folder.bucket, &prefix)
+                .await
+                .map_err(unavailable)?;
             is_held = is_held && self.retains_rows(&prefix, is_delta).await?;
         }
         self.done.left.extend(is_held.then(|| {

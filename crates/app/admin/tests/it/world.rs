@@ -26,7 +26,7 @@ use lakeport_proto::control::{
     Position, command, outcome,
 };
 use lakeport_shard::testing::MemShards;
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{MemoryTableStore, TableReader};
 use lakeport_types::{DriveId, Geometry, NodeId, RequestId, Secret, TimestampMs};
 use serde_json::{Value, json};
@@ -192,7 +192,7 @@ impl World {
         );
         let index_voters = Arc::new(std::sync::Mutex::new(vec![1, 2, 3]));
         let tables = TableReader::new(Arc::new(orders()), threads, Handle::current()).unwrap();
-        let rewriter = Rewriter::new(Arc::clone(&tables), engine.clone(), Arc::clone(&gateway), 2);
+        let sharing = Pipeline::new(Arc::clone(&tables), engine.clone(), Arc::clone(&gateway), 2);
         let audit = lakeport_audit::Audit::new(lakeport_audit::Deps {
             gateway: Arc::clone(&gateway),
             node: NodeId(1),
@@ -215,12 +215,12 @@ impl World {
                 worker: lakeport_lifecycle::Worker::default(),
             }),
             audit: audit.clone(),
-            rewriter: Arc::clone(&rewriter),
+            sharing: Arc::clone(&sharing),
             engine: engine.clone(),
             overrides: std::collections::BTreeMap::new(),
             discovery: lakeport_admin::ShareDiscovery::new(
                 Arc::clone(&gateway),
-                Arc::clone(&rewriter),
+                Arc::clone(&sharing),
                 engine.clone(),
                 Arc::new(audit),
             ),

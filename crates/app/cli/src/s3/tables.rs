@@ -63,7 +63,7 @@ impl RemoteTables {
         let s3 = self.s3.encrypting(sse.as_ref());
         let written = write(s3.map_err(|error| self.unavailable(error))?).await;
         let is_implied = |error: &ClientError| match status_of(error) {
-            Some(400) => error.to_string().contains(&OTHER_THAN_TABLE_KEY.to_string()),
+            Some(400) => error.to_string().contains(OTHER_THAN_TABLE_KEY),
             Some(403) => target.is_implied(sse.as_ref()),
             _ => false,
         };

@@ -144,7 +144,7 @@ impl Space {
             watch.due_since = Some(due_since);
             return Ok(());
         }
-        let published = self.rewriter.retained_bytes(None).await?.published;
+        let published = self.sharing.history.retention.retained_bytes(None).await?.published;
         self.give_way(needed(published)).await
     }
 
@@ -186,7 +186,7 @@ impl Space {
     /// The objects of streams and windows. One that both hold has two rows, and counts twice.
     async fn releasable(&self, map: &ClusterMap) -> Result<Retained, Failure> {
         let retained = self.engine.retained_total().await?;
-        let published = self.rewriter.retained_bytes(None).await?.published;
+        let published = self.sharing.history.retention.retained_bytes(None).await?.published;
         let bytes = retained.bytes.saturating_sub(published);
         let mut held = Retained { bytes, objects: scaled(retained.objects, bytes, retained.bytes) };
         for group in map.index_groups.keys() {
@@ -231,7 +231,7 @@ impl Space {
             return Ok(0);
         }
         let before = self.only_in_windows().await?;
-        let released = self.rewriter.give_way(bytes).await?;
+        let released = self.sharing.history.retention.give_way(bytes).await?;
         if released.files > 0 {
             tracing::warn!(
                 files = released.files,

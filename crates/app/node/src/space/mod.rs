@@ -16,7 +16,7 @@ use lakeport_kv::MirroredKv;
 use lakeport_metadata::{MetadataClient, Plane};
 use lakeport_object::Engine;
 use lakeport_rpc::{Peers, Router, Services};
-use lakeport_share_rewrite::Rewriter;
+use lakeport_sharing_pipeline::Pipeline;
 use std::sync::Arc;
 
 /// Rows of one table that an index group reads for a measurement.
@@ -25,7 +25,7 @@ const SAMPLED_ROWS: u32 = 10_000;
 #[derive(Clone)]
 pub(crate) struct Space {
     pub(crate) engine: Engine,
-    pub(crate) rewriter: Arc<Rewriter>,
+    pub(crate) sharing: Arc<Pipeline>,
     pub(crate) metadata: Arc<dyn MetadataClient>,
     pub(crate) node: Arc<ClusterNode>,
     pub(crate) kv: Arc<MirroredKv>,

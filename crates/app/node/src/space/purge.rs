@@ -78,7 +78,7 @@ impl Space {
     ) -> Result<(), Failure> {
         // A standby rewrites files for its own recipients.
         for row in rows.iter().filter(|row| is_standby && row.purge.is_none()) {
-            self.rewriter.erase_copies_under(&row.bucket, &row.prefix).await?;
+            self.sharing.history.erasure.erase_copies_under(&row.bucket, &row.prefix).await?;
         }
         let groups = self.engine.space_of_groups(1).await?;
         let now_ms = groups.iter().map(|group| group.last_stamp_ms).max().unwrap_or(0).max(1);

@@ -116,7 +116,7 @@ impl Space {
         let asked: Vec<_> = members.map(|node| self.of_node(node.id)).collect();
         let nodes = join_all(asked).await;
         let cached = self.cached_bytes().await?;
-        let published = self.rewriter.retained_bytes(None).await?.published;
+        let published = self.sharing.history.retention.retained_bytes(None).await?.published;
         let groups = self.engine.space_of_groups(SAMPLED_ROWS).await?;
         let on_nodes = |of: fn(&NodeSpace) -> u64| nodes.iter().flatten().map(of).sum::<u64>();
         let in_groups = |of: fn(&GroupSpace) -> u64| groups.iter().map(of).sum::<u64>();

@@ -16,7 +16,6 @@ mod keys;
 mod ldap;
 mod level;
 pub mod limits;
-mod location_remedy;
 mod locations;
 mod machine;
 mod model;
@@ -45,7 +44,6 @@ pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
 pub use level::{FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS, UNDROP_FROM_WINDOW};
-pub use location_remedy::{location_remedy, location_remedy_for, table_path};
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
 pub use model::{
@@ -62,7 +60,7 @@ pub use names::{
 pub use offline::OfflineControl;
 pub use read_error::ReadError;
 pub use restore::{ClusterRows, RESTORE_SETTING};
-pub use table_locations::{AddedLocation, LocationKind, TableLocations};
+pub use table_locations::{AddedLocation, LocationKind, TableLocations, table_path};
 pub use view::Scratch;
 pub use view::{
     ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, ViewState,

@@ -1,6 +1,6 @@
 use crate::client::{MetadataError, Plane};
 use crate::machine::ApplyError;
-use lakeport_types::{ErrorClass, HasClass};
+use lakeport_types::{ErrorClass, HasClass, UnreadableState};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -18,6 +18,8 @@ impl HasClass for ReadError {
         }
     }
 }
+
+impl UnreadableState for ReadError {}
 
 impl From<ReadError> for ApplyError {
     fn from(e: ReadError) -> Self {

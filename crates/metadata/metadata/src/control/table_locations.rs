@@ -158,6 +158,13 @@ impl AddedLocation {
     }
 }
 
+/// A table as the command line names it after the alias: `WAREHOUSE/NAMESPACE/TABLE`.
+pub fn table_path(entry: &EntryRow) -> String {
+    let locations = TableLocations::of(entry);
+    let namespace = entry.levels.join(".");
+    format!("{}/{namespace}/{}", locations.bucket(), entry.name)
+}
+
 pub(crate) fn split_uri(uri: &str) -> Option<(&str, &str)> {
     let rest = SCHEMES.iter().find_map(|scheme| uri.strip_prefix(scheme))?;
     Some(rest.split_once('/').unwrap_or((rest, "")))

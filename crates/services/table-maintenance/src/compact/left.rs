@@ -1,8 +1,7 @@
 //! Collects the files that compaction could not rewrite, and reports them in the run's status.
 
 use lakeport_catalog::extension::{Error, Kind};
-use lakeport_metadata::control::location_remedy_for;
-use lakeport_table_read::Error as TableError;
+use lakeport_table_read::{Error as TableError, location_remedy};
 use lakeport_table_write::{SkipReason, Skipped, SurveyedFile};
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::{BTreeMap, HashMap};
@@ -74,7 +73,7 @@ impl LeftFiles {
     }
 
     fn outside(&self, uri: &str) -> String {
-        let remedy = location_remedy_for(&self.table, uri);
+        let remedy = location_remedy(&self.table, uri);
         format!("it is outside the table's locations; {remedy}")
     }
 

@@ -29,7 +29,8 @@ use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{TableLocations, table_path};
 use lakeport_proto::control::EntryRow;
 use lakeport_settings::maintenance::Number;
-use lakeport_table_read::{EngineTableStore, TableRef};
+use lakeport_table_read::TableRef;
+use lakeport_table_store::EngineTableStore;
 use lakeport_table_write::{
     FileIo, Folder, FooterCheck, RewriteMode, RewriteOptions, Rewritten, Selection, Survey,
     SurveyedFile, rewrite_files, survey_files,

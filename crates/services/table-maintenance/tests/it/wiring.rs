@@ -15,9 +15,7 @@ pub(crate) fn build(
     engine: Engine,
     reader: Arc<TableReader>,
 ) -> (Catalog, Router) {
-    let rewriter =
-        lakeport_share_rewrite::Rewriter::new(reader, engine.clone(), Arc::clone(&gateway), 2);
-    let catalog = MaintainedCatalog::new(gateway, engine, rewriter, Settings::default(), None);
+    let catalog = MaintainedCatalog::new(gateway, engine, reader, Settings::default(), None);
     let router = catalog.routes();
     (catalog, router)
 }

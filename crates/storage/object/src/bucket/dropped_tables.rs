@@ -9,17 +9,16 @@
 use super::{BucketHandle, SettingsChange};
 use crate::body::body_of;
 use crate::delete::{DeleteItem, DeleteRequest};
-use crate::derived::SourceEncryption;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::list::ListObjects;
 use crate::put::PutRequest;
-use crate::retained::ReadView;
 use futures::future::BoxFuture;
+use lakeport_kms::SourceEncryption;
 use lakeport_metadata::control::Bucket;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{Exemption, ObjectVersion};
-use lakeport_types::{BucketName, ObjectKey, TimestampMs};
+use lakeport_types::{BucketName, ObjectKey, ReadView, TimestampMs};
 use std::time::Duration;
 
 /// The window of a bucket that would have none but for an undrop period. Users set whole seconds, so it is never theirs.

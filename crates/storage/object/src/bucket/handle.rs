@@ -1,8 +1,7 @@
 use super::settings::{BucketSettings, settings_of};
 use crate::limits::{BUCKET_CACHE, BUCKET_CACHE_AGE};
-use crate::retained::ReadView;
 use lakeport_proto::index;
-use lakeport_types::{BucketId, BucketName, IndexGroupId, TimestampMs};
+use lakeport_types::{BucketId, BucketName, IndexGroupId, ReadView, TimestampMs};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_env::Mutant;
-use lakeport_kms::{DEFAULT_KEY, Error as KmsError, Key, Kms, key_name};
+use lakeport_kms::{CustomerKey, DEFAULT_KEY, Error as KmsError, Key, Kms, Sse, key_name};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{BucketKey, Encryption, EncryptionMode};
@@ -19,38 +19,11 @@ use parking_lot::Mutex;
 /// Bytes of salts and key ids.
 const RANDOM_BYTES: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sse {
-    /// Under the default master key.
-    S3,
-    /// Under the master key with this ID; the default one if it is empty.
-    Kms(String),
-    /// Under the client's key.
-    Customer(CustomerKey),
-}
-
-/// The key of SSE-C. It is never stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CustomerKey(pub Key);
-
-impl Sse {
-    /// The encryption of a record or a bucket; `None` for SSE-C.
-    pub fn of(encryption: &Encryption) -> Option<Self> {
-        match encryption.mode() {
-            EncryptionMode::SseS3 => Some(Self::S3),
-            EncryptionMode::SseKms => Some(Self::Kms(encryption.kms_key_id.clone())),
-            EncryptionMode::SseC | EncryptionMode::Unspecified => None,
-        }
-    }
-}
-
-impl CustomerKey {
-    /// A salt, and a MAC of it.
-    fn check(&self, salt: &[u8]) -> Vec<u8> {
-        let key = hmac::Key::new(HMAC_SHA256, self.0.expose());
-        let tag = hmac::sign(&key, &[b"lakeport key check 1", salt].concat());
-        [salt, &tag.as_ref()[..RANDOM_BYTES]].concat()
-    }
+/// Returns the salt followed by its MAC under the customer's key.
+fn key_check(key: &CustomerKey, salt: &[u8]) -> Vec<u8> {
+    let key = hmac::Key::new(HMAC_SHA256, key.0.expose());
+    let tag = hmac::sign(&key, &[b"lakeport key check 1", salt].concat());
+    [salt, &tag.as_ref()[..RANDOM_BYTES]].concat()
 }
 
 /// Checks that a customer key is given exactly if the object has SSE-C, and that it is the right one.
@@ -63,7 +36,7 @@ pub fn check_customer_key(
         (None, None) => return Ok(()),
         (Some(check), Some(key)) => {
             let salt = check.get(..RANDOM_BYTES).unwrap_or_default();
-            match verify_slices_are_equal(&key.check(salt), check) {
+            match verify_slices_are_equal(&key_check(key, salt), check) {
                 Ok(()) => return Ok(()),
                 Err(_) => "the SSE-C key is not the one that the object was encrypted with",
             }
@@ -166,7 +139,7 @@ impl Engine {
         match &sse {
             Sse::Customer(customer) => {
                 record.set_mode(EncryptionMode::SseC);
-                record.key_check = customer.check(&self.new_salt()).into();
+                record.key_check = key_check(customer, &self.new_salt()).into();
                 return Ok(WriteKey { record, key: customer.0.clone() });
             }
             Sse::S3 => record.set_mode(EncryptionMode::SseS3),

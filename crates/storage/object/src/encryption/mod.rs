@@ -10,5 +10,6 @@ mod rewrap;
 
 pub(crate) use blocks::{Decryptor, Encryptor, Span};
 pub(crate) use keys::DefaultCache;
-pub use keys::{CustomerKey, Sse, check_customer_key};
+pub use keys::check_customer_key;
+pub use lakeport_kms::{CustomerKey, Sse};
 pub use rewrap::Rewrapped;

@@ -10,7 +10,7 @@ use crate::schema::TableSchema;
 use crate::snapshot::{Log, TableMetadata, TableProtocol, TableSnapshot};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
-use lakeport_object::ReadView;
+use lakeport_types::ReadView;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -8,7 +8,6 @@
 //!
 //! Everything here runs on the threads that also run the kernel of Delta, and may wait.
 
-mod catalog;
 mod changed_deletes;
 mod changes;
 mod columns;
@@ -36,7 +35,6 @@ mod stats;
 mod translate;
 mod virtual_vector;
 
-pub use catalog::CatalogTable;
 pub(crate) use changes::IcebergChanges;
 pub use changes::UndoContext;
 pub(crate) use file_schema::{Digest, digest};

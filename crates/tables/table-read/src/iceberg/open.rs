@@ -16,7 +16,7 @@ use crate::table_ref::TableRef;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use lakeport_object::ReadView;
+use lakeport_types::ReadView;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{ColumnType, Entry, ManifestFile, TableMetadata, read_manifest_list};
-use lakeport_object::ReadView;
+use lakeport_types::ReadView;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use uuid::Uuid;

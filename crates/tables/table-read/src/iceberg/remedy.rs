@@ -1,8 +1,8 @@
 //! Refusals and warnings, with the command that the table's owner can run against them.
 
 use crate::error::Error;
+use crate::location_remedy::location_remedy;
 use lakeport_diagnostics::{Code, shell_word};
-use lakeport_metadata::control::location_remedy_for;
 
 #[derive(Default)]
 pub(super) struct Remedies {
@@ -39,7 +39,7 @@ impl Remedies {
         let Error::OutsidePath { path } = error else {
             return error;
         };
-        let remedy = location_remedy_for(&self.table, &path);
+        let remedy = location_remedy(&self.table, &path);
         Error::Inaccessible {
             what: format!("file '{path}' is outside the table's locations; {remedy}"),
         }

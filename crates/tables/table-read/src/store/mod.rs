@@ -1,13 +1,11 @@
-//! The object store of tables: this node's engine, memory for tests, and an S3 client in `lakeport-cli`.
+//! The object store of tables: memory for tests, a node's engine in `lakeport-table-store`, and an S3 client in `lakeport-cli`.
 
 mod content;
-mod engine;
 mod local_file;
 mod memory;
 mod payload;
 
 pub use content::Content;
-pub use engine::EngineTableStore;
 pub use local_file::{LocalFile, LocalReader};
 pub use memory::MemoryTableStore;
 pub use payload::Payload;
@@ -17,19 +15,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
-use lakeport_object::{EncryptionConflict, EncryptionTarget, ReadView, SourceEncryption};
+use lakeport_kms::{EncryptionConflict, EncryptionTarget, SourceEncryption};
 pub use lakeport_proto::index::Content as KeyContent;
 use lakeport_proto::index::LogRevision;
-use lakeport_types::{ErrorClass, HasClass, TimestampMs};
+use lakeport_types::{ErrorClass, HasClass, ReadView, TimestampMs};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Most keys of one [`TableStore::delete_all`], as in S3.
 pub const DELETE_KEYS_MAX: usize = 1_000;
-
-/// How the store refuses another encryption than the key of a table or warehouse.
-pub const OTHER_THAN_TABLE_KEY: lakeport_object::Error =
-    lakeport_object::Error::OTHER_THAN_TABLE_KEY;
 
 /// Objects whose encryption is looked up at a time.
 const HEADS_AT_ONCE: usize = 16;
@@ -50,7 +44,7 @@ pub struct ObjectFacts {
 
 impl ObjectFacts {
     /// The only content that its key is known to have held.
-    fn content(&self, crc64nvme: Option<u64>) -> KeyContent {
+    pub fn content(&self, crc64nvme: Option<u64>) -> KeyContent {
         let since_order = self.identity;
         let since_ms = self.modified.0;
         KeyContent { since_order, since_ms, size: Some(self.size), crc64nvme }
@@ -378,7 +372,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    fn unavailable(error: impl ToString) -> Self {
+    pub fn unavailable(error: impl ToString) -> Self {
         let what = error.to_string();
         Self::Unavailable { what }
     }

@@ -3,7 +3,7 @@
 use super::{Body, StoreError};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_object::SourceEncryption;
+use lakeport_kms::SourceEncryption;
 
 /// The bytes of a new object. If they end with an error, no object is created.
 pub struct Payload {

@@ -1,9 +1,8 @@
-//! Tables in memory that are compacted, vacuumed and converted.
+//! Tables in memory that are compacted and vacuumed.
 #![allow(clippy::unwrap_used, reason = "helpers of a test binary")]
 
 mod catalog;
 mod commits;
-mod delta_as_iceberg;
 mod delta_maintenance;
 mod faulty;
 mod iceberg_rewrite;

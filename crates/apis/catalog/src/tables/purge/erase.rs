@@ -7,7 +7,7 @@
 use super::delay::Blockers;
 use super::{Purge, PurgedLocation};
 use crate::api::{CatalogApi, Warehouse};
-use crate::error::{Error, Kind};
+use crate::error::Error;
 use crate::files::Eraser;
 use crate::location::{Location, key_in};
 use crate::table_files::{
@@ -108,12 +108,10 @@ pub(super) async fn erase(
         blockers: Mutex::default(),
     };
     let n_deleted = erasure.run(purge.metadata.as_deref(), table).await?;
-    for location in &locations {
-        let released =
-            api.rewriter.release_unpromised(bucket, &format!("{}/", location.key())).await;
-        released.map_err(|error| {
-            Error::new(Kind::NotNow, format!("retained files may remain: {error}"))
-        })?;
+    if let Some(retained) = api.retained_files.get().and_then(std::sync::Weak::upgrade) {
+        for location in &locations {
+            retained.release_unpromised(bucket, &format!("{}/", location.key())).await?;
+        }
     }
     let files = erasure.n_spared.into_inner();
     let location = &purge.location;

@@ -4,15 +4,17 @@ use super::{Candidates, NO_LOG, REMOVALS_MAX, successors, traces_of};
 use crate::error::AdminError;
 use crate::shares::exposure;
 use bytes::Bytes;
-use lakeport_access_model::lineage;
-use lakeport_access_model::sources::{excluded_names, name_in};
-use lakeport_access_model::withheld::{Candidate, Rows, Withheld, is_excluded_or_twin, row_of};
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
     ControlView, SchemaSource, Share, SharedTable, TableOptions, TableSource, fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, SetSchemaSource, SkippedTable, TableName, UpdateShare, command,
+};
+use lakeport_sharing_policy::access::lineage;
+use lakeport_sharing_policy::access::sources::{excluded_names, name_in};
+use lakeport_sharing_policy::access::withheld::{
+    Candidate, Rows, Withheld, is_excluded_or_twin, row_of,
 };
 use lakeport_types::TimestampMs;
 use prost::Message;

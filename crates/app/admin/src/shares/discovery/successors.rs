@@ -7,8 +7,6 @@ use super::{READING_MAX, REMOVALS_MAX, ShareDiscovery, next_rest};
 use crate::error::AdminError;
 use crate::shares::terms::Terms;
 use crate::table_check::new_row;
-use lakeport_access_model::lineage;
-use lakeport_access_model::withheld::{self, Candidate, Rows, Withheld};
 use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
@@ -18,6 +16,8 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::{
     AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
 };
+use lakeport_sharing_policy::access::lineage;
+use lakeport_sharing_policy::access::withheld::{self, Candidate, Rows, Withheld};
 use lakeport_table_read::{Error as TableError, Head};
 use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
@@ -344,7 +344,8 @@ impl ShareDiscovery {
                 };
                 next.options.lineage.get_or_insert_default().table_id.clone_from(id);
                 retained = self
-                    .rewriter
+                    .sharing
+                    .validator
                     .retained_head(view, &next)
                     .await
                     .map_err(|error| unreadable(table, &error))?;
@@ -378,7 +379,7 @@ impl ShareDiscovery {
             }
             return Ok(view.successor(source)?.map(|entry| Successor::of_entry(source, &entry)));
         }
-        match self.rewriter.identify(&table.source, &table.options).await {
+        match self.sharing.validator.identify(&table.source, &table.options).await {
             Ok((id, _))
                 if !table.options.by_name || lineage::own_id(table).as_ref() == Some(&id) =>
             {
@@ -409,7 +410,8 @@ impl ShareDiscovery {
             // A table that returns is bound as it was before.
             let earlier = lineage::bindings(&lineage.relatives).remove(&id);
             let bound = earlier.as_deref().unwrap_or_default();
-            let carried = self.rewriter.carry_binding(&source, options, retained, bound).await;
+            let carried =
+                self.sharing.validator.carry_binding(&source, options, retained, bound).await;
             match carried {
                 Ok(binding) => options.schema_binding = binding,
                 Err(error) if is_temporary(&error) => return Err(unreadable(table, &error)),

@@ -225,7 +225,8 @@ impl ShareDiscovery {
         if !is_same {
             // The comparison went by names, so it holds only while they mean the same columns.
             let earlier = &table.options.schema_binding;
-            let carried = self.rewriter.carry_binding(&table.source, &new, None, earlier).await;
+            let carried =
+                self.sharing.validator.carry_binding(&table.source, &new, None, earlier).await;
             new.schema_binding = carried.map_err(of_storage)?;
         }
         if new.encoded_len() > TABLE_OPTIONS_BYTES_MAX {

@@ -110,7 +110,8 @@ impl Edit<'_> {
         }
         match self
             .admin
-            .rewriter
+            .sharing
+            .validator
             .carry_binding(&table.source, &others, None, &others.schema_binding)
             .await
         {

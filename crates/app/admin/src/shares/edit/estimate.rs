@@ -5,7 +5,7 @@ use crate::cluster::rebuild::print_duration;
 use crate::shares::view::some_of;
 use lakeport_metadata::control::{ControlView, TableOptions, TableSource};
 use lakeport_settings::SHARING_REWRITE_CACHE;
-use lakeport_share_rewrite::CopyEstimate;
+use lakeport_sharing_pipeline::CopyEstimate;
 use lakeport_table_read::rewrites_files;
 use lakeport_types::format_size;
 use std::time::Duration;
@@ -39,7 +39,8 @@ impl Edit<'_> {
         let began = Instant::now();
         let n_before = copies.estimate.n_files;
         let left = ESTIMATING_MAX.saturating_sub(copies.spent);
-        let count = self.admin.rewriter.estimate_copies(table, options, &mut copies.estimate);
+        let count =
+            self.admin.sharing.validator.estimate_copies(table, options, &mut copies.estimate);
         let counted = timeout(left, count).await;
         copies.is_incomplete |= !matches!(counted, Ok(Ok(())));
         copies.spent += began.elapsed();

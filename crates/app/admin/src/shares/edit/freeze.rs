@@ -4,7 +4,8 @@ use super::Edit;
 use crate::error::{AdminError, of_storage};
 use lakeport_metadata::control::{Publishing, SharedTable, TableSource};
 use lakeport_proto::control::PublishedVersion;
-use lakeport_table_read::{CatalogTable, Error as TableError};
+use lakeport_table_read::Error as TableError;
+use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass};
 
 impl Edit<'_> {
@@ -41,7 +42,9 @@ impl Edit<'_> {
             if pin.is_reference {
                 pin.files_order = self
                     .admin
-                    .rewriter
+                    .sharing
+                    .history
+                    .retention
                     .order_to_pin(self.view, table.source.bucket())
                     .await
                     .map_err(of_storage)?;
@@ -53,8 +56,8 @@ impl Edit<'_> {
     }
 
     async fn pin_of(&self, table: &SharedTable) -> Result<Option<PublishedVersion>, TableError> {
-        let rewriter = &self.admin.rewriter;
-        let Some(head) = rewriter.head(self.view, table).await? else {
+        let sharing = &self.admin.sharing;
+        let Some(head) = sharing.history.versions.head(self.view, table).await? else {
             return Ok(None);
         };
         let mut pin = head.pin();
@@ -64,7 +67,7 @@ impl Edit<'_> {
             };
             pin.state = Some(found.with_head(Some(&head)).row_to_pin(head.version)?);
         } else if pin.table_id.is_empty() {
-            pin.table_id = rewriter.identify(&table.source, &table.options).await?.0;
+            pin.table_id = sharing.validator.identify(&table.source, &table.options).await?.0;
         }
         Ok(Some(pin))
     }

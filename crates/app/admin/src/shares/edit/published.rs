@@ -19,7 +19,7 @@ impl Edit<'_> {
         change: &TableOptionsView,
         terms: &mut Terms,
     ) -> Result<TableCheckView, AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         let held = self.held_back(source, old, terms).await?;
         // A branch or tag has other version numbers, and no start version.
         let numbered = held.as_ref().filter(|(table, _)| !table.serves_reference());
@@ -28,7 +28,8 @@ impl Edit<'_> {
         let absent = &[absent, rule::absent_columns(&terms.options)].concat();
         if terms.options.schema_binding.is_empty() {
             let earlier = old.map_or("", |old| old.options.schema_binding.as_str());
-            let bound = rewriter
+            let bound = sharing
+                .validator
                 .bind(
                     &source.table,
                     &terms.options,
@@ -41,7 +42,7 @@ impl Edit<'_> {
             terms.options.schema_binding =
                 bound.map_err(|error| explain_rule(source.unreadable(&error), terms))?;
         }
-        let check = source.check(rewriter, &self.name, &mut terms.options).await?;
+        let check = source.check(sharing, &self.name, &mut terms.options).await?;
         let about = format!("table '{}'", check.table);
         let latest = published.unwrap_or(check.version);
         match change.start_version {
@@ -72,16 +73,16 @@ impl Edit<'_> {
         old: Option<&SharedTable>,
         terms: &Terms,
     ) -> Result<(), AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         let new = SharedTable { options: terms.options.clone(), ..held };
-        let error = match rewriter.check_published(self.view, &new).await {
+        let error = match sharing.validator.check_published(self.view, &new).await {
             Err(error @ TableError::InvalidView { .. }) => error,
             _ => return Ok(()),
         };
         if let Some(old) = old
             && (self.is_implicit(old)
-                || rewriter.check(&old.source, &old.options).await.is_err()
-                || rewriter.check_published(self.view, old).await.is_err())
+                || sharing.validator.check(&old.source, &old.options).await.is_err()
+                || sharing.validator.check_published(self.view, old).await.is_err())
         {
             return Ok(());
         }
@@ -96,13 +97,13 @@ impl Edit<'_> {
         &self,
         after: &ControlView,
     ) -> Result<(), AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         let before = self.view.tables(self.id, None, usize::MAX)?;
         for new in after.tables(self.id, None, usize::MAX)? {
             if let Err(error @ TableError::InvalidView { .. }) =
-                rewriter.check_published(after, &new).await
+                sharing.validator.check_published(after, &new).await
                 && let Some(old) = before.iter().find(|old| old.id == new.id)
-                && rewriter.check_published(self.view, old).await.is_ok()
+                && sharing.validator.check_published(self.view, old).await.is_ok()
             {
                 let text = error.to_string();
                 let why = text.split(". To open it").next().unwrap_or_default();
@@ -146,7 +147,7 @@ impl Edit<'_> {
         let mut found = Vec::new();
         for publishing in modes {
             let table = SharedTable { publishing, ..table.clone() };
-            match self.admin.rewriter.head(self.view, &table).await {
+            match self.admin.sharing.history.versions.head(self.view, &table).await {
                 Ok(Some(head)) => found.push((table, head.version)),
                 Ok(None) => return Ok(None),
                 Err(TableError::NotPublished { .. }) => {}

@@ -46,7 +46,7 @@ impl Edit<'_> {
         source: &Source,
         terms: &Terms,
     ) -> Result<Option<AdminError>, AdminError> {
-        match source.check(&self.admin.rewriter, &self.name, &mut terms.options.clone()).await {
+        match source.check(&self.admin.sharing, &self.name, &mut terms.options.clone()).await {
             Err(error) if error.class() == ErrorClass::InvalidInput => Ok(Some(error)),
             other => other.map(|_| None),
         }
@@ -63,7 +63,7 @@ impl Edit<'_> {
         change: &TableOptionsView,
         addressed: Addressed,
     ) -> Result<bool, AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         let binding = &old.options.schema_binding;
         if binding.is_empty() || (addressed == Addressed::Itself && !sets_filters(change)) {
             return Ok(false);
@@ -89,7 +89,7 @@ impl Edit<'_> {
         }
         if kept.is_empty() {
             // It opens if the columns that have changed are no longer named.
-            let carried = rewriter.carry_binding(
+            let carried = sharing.validator.carry_binding(
                 &source.table,
                 &new.options,
                 source.retained.as_ref(),

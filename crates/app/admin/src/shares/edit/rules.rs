@@ -15,7 +15,7 @@ use lakeport_metadata::control::{
     ControlView, OwnOptions, Publishing, Restrictions, ShareRule, basis_absent, fold_name,
 };
 use lakeport_proto::control::{PutSealedSecret, UpdateShare, command};
-use lakeport_share_rewrite::{has_hash_mask, parameters};
+use lakeport_sharing_policy::{has_hash_mask, parameters};
 use lakeport_types::{ErrorClass, HasClass};
 
 /// Adds the remedy for a table that a column of its share's rule does not fit, or for a view.
@@ -160,16 +160,18 @@ impl Edit<'_> {
 
     /// Records the latest version that recipients have of each table before the mode changes.
     async fn record_visible(&mut self) -> Result<(), AdminError> {
-        let rewriter = &self.admin.rewriter;
+        let sharing = &self.admin.sharing;
         for table in self.view.tables(self.id, None, usize::MAX)? {
             if self.view.lost_bucket(&table)?.is_some() {
                 continue;
             }
-            let version = match rewriter.head(self.view, &table).await {
+            let version = match sharing.history.versions.head(self.view, &table).await {
                 Ok(Some(head)) => Ok(head.version),
-                Ok(None) => {
-                    rewriter.identify(&table.source, &table.options).await.map(|found| found.1)
-                }
+                Ok(None) => sharing
+                    .validator
+                    .identify(&table.source, &table.options)
+                    .await
+                    .map(|found| found.1),
                 Err(error) => Err(error),
             };
             let key = table.id.simple().to_string();

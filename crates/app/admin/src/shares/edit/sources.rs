@@ -7,12 +7,12 @@ use crate::share_access::{may_read_source, may_write};
 use crate::shares::source::{self, is_excluded, name_in, source_location};
 use crate::shares::terms::{Terms, sets_filters};
 use crate::shares::view::some_of;
-use lakeport_access_model::lineage::withholds_more;
-use lakeport_access_model::sources;
-use lakeport_access_model::withheld::rebuilt;
 use lakeport_admin_api::TableOptionsView;
 use lakeport_metadata::control::{OwnOptions, SchemaSource, SharedTable, fold_name};
 use lakeport_proto::control::SetSchemaSource;
+use lakeport_sharing_policy::access::lineage::withholds_more;
+use lakeport_sharing_policy::access::sources;
+use lakeport_sharing_policy::access::withheld::rebuilt;
 use lakeport_types::{ErrorClass, HasClass};
 use std::collections::BTreeSet;
 

@@ -2,16 +2,16 @@
 
 use super::Edit;
 use crate::error::AdminError;
-use lakeport_access_model::lineage::{self, is_same_table};
-use lakeport_access_model::sources::{
-    self, is_excluded, is_in_reach, recorded_name, source_location,
-};
-use lakeport_access_model::withheld::{Rows, restricts_more, row_of};
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
     ControlView, SchemaSource, SharedTable, TableSource, WithheldTable, fold_name,
 };
 use lakeport_proto::control::WithheldRow;
+use lakeport_sharing_policy::access::lineage::{self, is_same_table};
+use lakeport_sharing_policy::access::sources::{
+    self, is_excluded, is_in_reach, recorded_name, source_location,
+};
+use lakeport_sharing_policy::access::withheld::{Rows, restricts_more, row_of};
 use prost::Message;
 
 type Sources = [(String, SchemaSource)];

@@ -146,7 +146,7 @@ pub(crate) fn list_omitted(
             continue;
         };
         let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
-        let max = lakeport_access_model::sources::CANDIDATES_MAX;
+        let max = lakeport_sharing_policy::access::sources::CANDIDATES_MAX;
         let mut views = control.entries(id, &source.namespace, EntryKind::EntryView, None, max)?;
         if shared.is_none() && !views.is_empty() {
             let tables = control.tables(share, None, usize::MAX)?.into_iter();

@@ -243,6 +243,20 @@ impl SharedTable {
         self.history || matches!(self.publishing, Publishing::Delayed(_))
     }
 
+    /// Returns the Iceberg table behind this one, and then the successor that waits for its delay.
+    pub fn iceberg_sources(&self) -> Vec<IcebergSource> {
+        let TableSource::Uniform(source) = &self.source else {
+            return Vec::new();
+        };
+        let pending = self.options.lineage.as_ref().and_then(|lineage| lineage.pending.as_ref());
+        let successor = pending.and_then(|pending| {
+            let uuid = Some(pending.table_id.parse().ok()?);
+            let shared_revision = pending.created_revision;
+            Some(IcebergSource { uuid, shared_revision, ..source.clone() })
+        });
+        [source.clone()].into_iter().chain(successor).collect()
+    }
+
     /// The revision whose data a standby must have before it serves the table.
     pub fn data_revision(&self) -> u64 {
         let published = self.published.as_ref().map_or(0, |p| p.revision);

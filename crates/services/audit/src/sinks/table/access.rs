@@ -8,7 +8,7 @@ use lakeport_iceberg_format::{METADATA_BYTES_MAX, TableMetadata};
 use lakeport_object::Engine;
 use lakeport_settings::audit::AuditTable;
 use lakeport_settings::maintenance::Job;
-use lakeport_table_read::EngineTableStore;
+use lakeport_table_store::EngineTableStore;
 use lakeport_table_write::FileIo;
 use serde_json::{Value, json};
 use std::sync::Arc;

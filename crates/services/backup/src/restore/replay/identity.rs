@@ -2,7 +2,6 @@
 
 use super::{Step, Subject, Work, digest_of, earlier_end, except};
 use crate::manifest::print_time;
-use lakeport_access_model::intersect::stand_in_name;
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_iam::statements::{Statements, intersect};
 use lakeport_metadata::ApplyError;
@@ -13,6 +12,7 @@ use lakeport_proto::control::{
     IdentityProviderRow, LdapAccount, PutAccessKey, PutBucketAccess, PutGroup, PutIdentityProvider,
     PutPolicy, PutSealedSecret, PutUser, UserRow,
 };
+use lakeport_sharing_policy::access::intersect::stand_in_name;
 
 /// Adds the statements that a policy or a group has in the backup, and has had later.
 fn add_statements(

@@ -4,11 +4,11 @@ use super::{Work, digest_of};
 use crate::manifest::print_time;
 use crate::restore::journal::Entry;
 use bytes::Bytes;
-use lakeport_access_model::intersect::{self, Overlay, State, describe, narrow};
 use lakeport_admin_api::{Access, AccessChange, AccessObject as Object};
 use lakeport_metadata::ApplyError;
 use lakeport_metadata::control::replicated::{lane_of, tag};
 use lakeport_metadata::control::{ControlView, LDAP_CONFIG, ldap_dn, ldap_name};
+use lakeport_sharing_policy::access::intersect::{self, Overlay, State, describe, narrow};
 use prost::Message;
 use uuid::Uuid;
 

@@ -4,11 +4,6 @@
 
 use super::sharing::{has_other_source, locate, table_name, update};
 use super::{Step, Subject, Work, except};
-use lakeport_access_model::lineage::{self, is_same_table};
-use lakeport_access_model::sources::{
-    self, is_excluded, is_in_reach, recorded_name, source_location,
-};
-use lakeport_access_model::withheld::{Rows, row_of};
 use lakeport_admin_api::{Access, AccessObject as Object};
 use lakeport_metadata::control::{
     Aspect, ControlView, IcebergSource, Restrictions, SchemaSource, Share, SharedTable,
@@ -17,6 +12,11 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{AlterTable, SetSchemaSource, UpdateShare};
 use lakeport_restrictions::own;
+use lakeport_sharing_policy::access::lineage::{self, is_same_table};
+use lakeport_sharing_policy::access::sources::{
+    self, is_excluded, is_in_reach, recorded_name, source_location,
+};
+use lakeport_sharing_policy::access::withheld::{Rows, row_of};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

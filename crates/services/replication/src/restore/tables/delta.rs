@@ -10,9 +10,10 @@ use bytes::Bytes;
 use futures::FutureExt;
 use lakeport_object::ListObjects;
 use lakeport_table_read::{
-    DELETE_KEYS_MAX, EngineTableStore, Error as TableError, MemoryTableStore, Payload, Settings,
-    TableReader, TableRef, TableStore, WriteMode, commit_name,
+    DELETE_KEYS_MAX, Error as TableError, MemoryTableStore, Payload, Settings, TableReader,
+    TableRef, TableStore, WriteMode, commit_name,
 };
+use lakeport_table_store::EngineTableStore;
 use lakeport_table_write::restore::{DeltaState, Failure, Rollback, Step};
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use std::collections::BTreeMap;

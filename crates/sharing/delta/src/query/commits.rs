@@ -1,0 +1,216 @@
+//! Finds the commits that a client asks for, and what it is told of them before their files.
+
+use super::changes_request::ChangesRequest;
+use super::pin::Pin;
+use crate::capabilities::{Capabilities, Format};
+use crate::error::Error;
+use crate::gate::{check_announced_features, protocol_for};
+use crate::ndjson::{StateLines, TableFacts};
+use crate::query::answer::choose_for;
+use crate::query::read::{Head, Read};
+use lakeport_sharing_files::ChangesView;
+use lakeport_sharing_history::Reading;
+use lakeport_sharing_pipeline::SourceTable;
+use lakeport_table_read::{At, ChangesOf, Error as TableError, Feature, TableSnapshot};
+
+impl Read<'_> {
+    pub(in crate::query) async fn open_changes(
+        &self,
+        changes: &ChangesRequest,
+    ) -> Result<(SourceTable, Pin), Error> {
+        let (latest, versions) = self.bounds(changes).await?;
+        self.check_first_commit(changes, &latest, versions.0).await?;
+        let pin = self.pin(&latest, self.api.pin(&latest), Some(versions));
+        Ok((self.subject(latest, &pin).await?, pin))
+    }
+
+    /// The table now, and the first and last version that are asked for, as far as there are any.
+    pub(in crate::query) async fn bounds(
+        &self,
+        request: &ChangesRequest,
+    ) -> Result<(SourceTable, (u64, u64)), Error> {
+        let api = self.api;
+        let table = &self.found.table;
+        api.check_same_table(self.found, request.start).await?;
+        // In this order: what is found for a time is never behind the last version.
+        let start = match request.start {
+            At::Version(version) => Some(version),
+            At::Timestamp(time) => {
+                match api.pipeline.history.publications.published_from(table, time).await {
+                    Err(error @ TableError::NoSuchTimestamp { .. }) => {
+                        return self.nothing_yet(error).await;
+                    }
+                    found => Some(found.map_err(|error| self.found.explain(error))?),
+                }
+            }
+            At::Latest => None,
+        };
+        let latest = api.open(table, At::Latest).await?;
+        self.found.check_numbering(&latest).await?;
+        let start = start.unwrap_or(latest.version());
+        let end = match request.end {
+            At::Version(version) => version,
+            At::Timestamp(_) => api.open(table, request.end).await?.version(),
+            At::Latest => latest.version(),
+        };
+        self.found.check_start(start)?;
+        let known = match request.start {
+            At::Timestamp(time) => Some(self.last_known(time, start).await?),
+            At::Version(_) | At::Latest => start.checked_sub(1),
+        };
+        self.check_known(&latest, start, known).await?;
+        if start > latest.version() {
+            let version = start;
+            let latest = latest.version();
+            return self.nothing_yet(TableError::NoSuchVersion { version, latest }).await;
+        }
+        if end < start {
+            return Err(Error::parameter(format!(
+                "the ending version, {end}, is less than the starting version, {start}"
+            )));
+        }
+        let end = end.min(latest.version());
+        Ok((latest, (start, end)))
+    }
+
+    /// The highest version that a recipient may have read by a time after which `next` was published first. A fork loses
+    /// publications too, so that can be any version, unless `next` was published before the fork.
+    async fn last_known(&self, time: i64, next: u64) -> Result<u64, Error> {
+        let Reading { view, table, .. } = self.found.for_history();
+        let common_ms = view.share_history().unwrap_or_default().common_ms.cast_signed();
+        if time > common_ms {
+            return Ok(u64::MAX);
+        }
+        match self.api.pipeline.history.publications.published_from(table, common_ms).await {
+            Ok(first) if first <= next => Ok(u64::MAX),
+            Ok(_) | Err(TableError::NoSuchTimestamp { .. }) => Ok(next),
+            Err(error) => Err(self.found.explain(error)),
+        }
+    }
+
+    /// Refuses changes from a version on if the last one that the recipient knows may have had other content.
+    async fn check_known(
+        &self,
+        latest: &SourceTable,
+        first: u64,
+        known: Option<u64>,
+    ) -> Result<(), Error> {
+        let checked = self.api.pipeline.history.epochs.check_known(
+            self.found.for_history(),
+            latest.table_id(),
+            first,
+            known,
+        );
+        checked.await.map_err(|error| self.found.explain(error))
+    }
+
+    /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
+    async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
+        let Reading { view, table, reader } = self.found.for_history();
+        let latest = self.api.latest_version(table).await?;
+        // After a fork, a client that asks by time may hold commits that no longer exist.
+        if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
+            let source = self.api.open(table, At::Latest).await?;
+            self.check_known(&source, latest + 1, Some(latest + 1)).await?;
+        }
+        self.api.pipeline.history.reads.promise_changes(view, table, reader, latest).await?;
+        Err(refusal.into())
+    }
+
+    /// Refuses the changes of the first shared version if it removed rows: these belong to the version before it.
+    pub(in crate::query) async fn check_first_commit(
+        &self,
+        request: &ChangesRequest,
+        latest: &SourceTable,
+        start: u64,
+    ) -> Result<(), Error> {
+        if start == 0 || start != self.found.table.start_version {
+            return Ok(());
+        }
+        let changes = latest.changes_earlier_rows(start, request.wanted, self.client);
+        if changes.await.map_err(|error| self.found.explain(error))? {
+            return Err(Error::parameter(format!(
+                "You can only query table changes since version {}: version {start} changed rows \
+                 of a version that is not shared. Read version {start} as a snapshot instead.",
+                start + 1
+            )));
+        }
+        Ok(())
+    }
+
+    pub(in crate::query) async fn head_of_changes(
+        &self,
+        request: &ChangesRequest,
+        capabilities: &Capabilities,
+        commits: &SourceTable,
+        start: u64,
+    ) -> Result<Head, Error> {
+        let version = if request.with_metadata { start } else { commits.version() };
+        let view = commits.view(Some(ChangesView {
+            wanted: request.wanted,
+            with_metadata: request.with_metadata,
+            client: self.client,
+        }));
+        let view = view.await.map_err(|error| self.found.explain(error))?;
+        let (protocol, needed) = view.requirements();
+        let head = view.snapshot();
+        if request.wanted == ChangesOf::Rows {
+            check_column_names(head)?;
+        }
+        let format = format_of(capabilities, request.wanted, needed.clone(), head)?;
+        check_announced_features(capabilities, &view, needed.contains(&Feature::DeletionVectors))?;
+        let state = StateLines::of(format, &self.found.table);
+        let mut lines = Vec::new();
+        if request.with_protocols {
+            state.protocol(&mut lines, &head.protocol, Some(version));
+        } else {
+            // The only one that the client gets: without a later upgrade in it, deletion vectors would be ignored.
+            let protocol = protocol_for(capabilities, &protocol, &needed);
+            state.protocol(&mut lines, &protocol, None);
+        }
+        let facts = TableFacts::of_version(Some(version));
+        state.metadata(&mut lines, &head.metadata, facts)?;
+        Ok(Head {
+            has_changed_vectors: needed.contains(&Feature::DeletionVectors),
+            view,
+            format,
+            facts,
+            lines,
+        })
+    }
+}
+
+/// Refuses the feed of a table that has a column of the feed's own, which clients would overwrite. Delta forbids these
+/// names in a table with a feed, but every Iceberg table has one.
+fn check_column_names(head: &TableSnapshot) -> Result<(), Error> {
+    const RESERVED: [&str; 3] = ["_change_type", "_commit_version", "_commit_timestamp"];
+    let schema: serde_json::Value =
+        serde_json::from_str(&head.metadata.schema_string).unwrap_or_default();
+    let fields = schema["fields"].as_array().into_iter().flatten();
+    let names = fields
+        .flat_map(|field| [&field["name"], &field["metadata"]["delta.columnMapping.physicalName"]]);
+    let is_reserved =
+        |name: &&str| RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name));
+    match names.filter_map(serde_json::Value::as_str).find(is_reserved) {
+        Some(name) => Err(Error::unsupported(format!(
+            "the table has no change data feed, because the feed reserves the name of its column '{name}'; ask its \
+             provider to leave that column out with --columns, or to rename it and share the table with --rewrite on"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The format for a response that uses these features.
+fn format_of(
+    capabilities: &Capabilities,
+    wanted: ChangesOf,
+    mut needed: Vec<Feature>,
+    head: &TableSnapshot,
+) -> Result<Format, Error> {
+    // The Python client reads this type in a feed, but lists it for snapshots only. A client that does not know it
+    // fails on the protocol and the schema, and reads no wrong value.
+    if wanted == ChangesOf::Rows && !capabilities.parquet {
+        needed.retain(|feature| *feature != Feature::TimestampNtz);
+    }
+    choose_for(capabilities, &needed, &head.possible_features())
+}

@@ -1,0 +1,35 @@
+//! Remembers what a node has found out about source files, so that each is read once.
+
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+
+/// Files of which a node remembers whether they are plain, with about 100 bytes each.
+const FOOTERS_REMEMBERED: usize = 200_000;
+
+/// Files of which a node remembers whether they have surplus. A query of more files under a partition filter reads their footers each time.
+const CHECKS_REMEMBERED: usize = 2_000_000;
+
+/// The sum of the keyed hashes of rows, which depends neither on their order nor on their files.
+pub(crate) type Digest = u128;
+
+/// The results of checks, by a hash of the file and of the question.
+pub(crate) struct Checks {
+    /// Whether files are plain. Also has the files that can't be spliced, under the ids of that form.
+    pub(crate) plain_files: Cache<blake3::Hash, bool>,
+    /// Whether files hold values that none of their rows has, and whether all their rows pass a condition.
+    pub(crate) verdicts: Cache<blake3::Hash, bool>,
+    pub(crate) absent_columns: Cache<blake3::Hash, Arc<[String]>>,
+    /// The digests of the rows of copies, by the copies' ids.
+    pub(crate) digests: Cache<String, Digest>,
+}
+
+impl Checks {
+    pub(crate) fn new() -> Self {
+        Self {
+            plain_files: Cache::new(FOOTERS_REMEMBERED),
+            verdicts: Cache::new(CHECKS_REMEMBERED),
+            absent_columns: Cache::new(FOOTERS_REMEMBERED),
+            digests: Cache::new(FOOTERS_REMEMBERED),
+        }
+    }
+}

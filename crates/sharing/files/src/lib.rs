@@ -1,0 +1,74 @@
+//! The second stage of sharing: which bytes a recipient gets for each source file.
+//!
+//! A [`Plan`] adds the form of the files to a version's policy. A [`Mapping`] then lists each source file as it is, leaves it out,
+//! serves parts of it under a generated footer (`spliced`, `patched`), or replaces it by a copy (`job`, `copier`). Copies are objects
+//! of a hidden bucket (`cache`), named by a keyed hash of all that determines their bytes. Copies that are wanted together (`passes`)
+//! come of one reading of their source (`split`) and share objects (`packs`). While the cache can't be written, each node makes
+//! them in memory (`in_memory`).
+//!
+//! **Invariants:** the paths, sizes and statistics of a generated file are made only of what it shares. The same input gives the
+//! same bytes.
+
+mod cache;
+mod changes;
+mod checks;
+mod columns;
+mod context;
+mod copier;
+mod decision;
+mod delegate;
+mod entry;
+mod erasure;
+mod eviction;
+mod file_plan;
+mod hints;
+mod in_memory;
+mod job;
+mod layouts;
+mod located;
+mod mapping;
+mod output;
+mod packs;
+mod parts;
+mod passes;
+mod patched;
+mod placeholder;
+mod plan;
+mod progress;
+mod resources;
+mod rewrite;
+mod schema_changes;
+mod source_file;
+mod splice;
+mod spliced;
+mod split;
+mod surplus;
+mod unchanged;
+mod unstored;
+mod urls;
+mod workers;
+
+pub use cache::{Cache, ENTRIES, FILES, Usage, folder_of, gone, name_of, unavailable};
+pub use changes::ChangesView;
+pub use context::{Context, Found, state_for_plan};
+pub use copier::{Copier, REPORT};
+pub use delegate::{Cluster, CopyRequest, REWRITE, holders};
+pub use entry::{Entry, FORMAT, Packed, Patched, SourceObject, Written};
+pub use erasure::Erased;
+pub use job::Job;
+pub use layouts::Layouts;
+pub use mapping::{KnownPartitions, Mapped, Mapping, Partition};
+pub use output::Selection;
+pub use packs::read_packed;
+pub use parts::Opening;
+pub use passes::{COPIES_PER_PASS, POOL_BYTES_PER_REWRITE};
+pub use patched::parse_layout;
+pub use placeholder::{PLACEHOLDER_PREFIX, Placeholder};
+pub use plan::{Constants, Plan};
+pub use progress::{CopyProgress, Progress, Running};
+pub use resources::Resources;
+pub use source_file::{Decision, SourceFile, Vector};
+pub use split::{Encoded, Memory, split};
+pub use unstored::Unstored;
+pub use urls::unseal_entry;
+pub use workers::Workers;

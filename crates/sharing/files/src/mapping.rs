@@ -1,0 +1,383 @@
+//! Maps each file of the source to what recipients get for it: itself, a splice, a copy, or nothing.
+
+use crate::changes::{ChangesView, Pairs, survey};
+use crate::context::Context;
+use crate::copier::Copier;
+use crate::job::Job;
+use crate::plan::Plan;
+use crate::progress::Progress;
+use crate::source_file::SourceFile;
+use crate::unchanged::Unchanged;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use lakeport_sharing_policy::{binding, internal};
+use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
+use lakeport_table_read::{
+    ChangesOf, Commits, DeletionVector, Error, FileAction, FileBatch, FileRow, StoreError,
+    TableSnapshot, Totals,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The listed size of a file that is gone. Spark would skip an empty one without an error.
+const LOST_FILE_BYTES: u64 = 1_024;
+
+/// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
+const COUNTED_MAX: Totals = Totals { n_files: 64, bytes: 32 << 20 };
+
+/// A file for recipients.
+#[derive(Default)]
+pub struct Mapped {
+    pub file: ViewFile,
+    /// A digest of the file's bytes, unless it is the source file.
+    pub content: Option<String>,
+}
+
+/// The values of a file's partition columns, by physical name.
+pub type Partition = [(String, Option<String>)];
+
+/// Tells whether a recipient has rows in a partition of the table's latest version. An erased file may be listed with such a
+/// partition, although nobody can tell any more whether the file had rows for the recipient.
+pub trait KnownPartitions: Send + Sync {
+    fn contains<'a>(&'a self, partition: &'a Partition) -> BoxFuture<'a, Result<bool, Error>>;
+}
+
+/// The view of a table whose recipients don't get it as it is.
+pub struct Mapping {
+    copier: Arc<Copier>,
+    pub context: Arc<Context>,
+    pub source: Arc<TableSnapshot>,
+    pub snapshot: Arc<TableSnapshot>,
+    pub head: Arc<Plan>,
+    /// The plans of changes that are read with the schema of their own version.
+    plans: BTreeMap<u64, Arc<Plan>>,
+    pairs: Pairs,
+    unchanged: Unchanged,
+    /// Whether the client reads the rows of removed files.
+    pub reads_removed: bool,
+    known_partitions: Option<Box<dyn KnownPartitions>>,
+    progress: Arc<Progress>,
+}
+
+impl Mapping {
+    /// Plans a version, or a range of commits. `source` is the snapshot whose metadata begins the response.
+    pub async fn open(
+        copier: &Arc<Copier>,
+        context: Arc<Context>,
+        source: &Arc<TableSnapshot>,
+        changes: Option<(&Arc<Commits>, ChangesView)>,
+        known_partitions: Option<Box<dyn KnownPartitions>>,
+    ) -> Result<Arc<Self>, Error> {
+        let mut head = context.plan(source).await?;
+        let mut plans = BTreeMap::new();
+        let mut pairs = Pairs::default();
+        let mut uses_vectors = false;
+        match changes {
+            Some((commits, request)) => {
+                (plans, pairs) = survey(&context, commits, request, &mut head).await?;
+            }
+            None if head.is_plain => {}
+            None => uses_vectors = context.reader.uses_deletion_vectors(source).await?,
+        }
+        let mut protocol = head.protocol(&source.protocol);
+        let options = &context.options;
+        // A later version may add a column whose type needs a feature.
+        for plan in plans.values().filter(|plan| plan.is_plain) {
+            protocol = protocol.union(&plan.protocol(&source.protocol));
+        }
+        let snapshot = source.as_view(protocol, head.metadata(options)?, uses_vectors)?;
+        let mut mapping = Self {
+            copier: Arc::clone(copier),
+            progress: copier.running.begin(
+                options.table_id.filter(|_| head.is_plain),
+                options.is_for_iceberg,
+                source,
+            ),
+            unchanged: Unchanged::default(),
+            reads_removed: changes.is_none_or(|(_, request)| request.wanted == ChangesOf::Rows),
+            source: Arc::clone(source),
+            snapshot: Arc::new(snapshot),
+            head: Arc::new(head),
+            context,
+            plans,
+            pairs,
+            known_partitions,
+        };
+        if let Some((commits, request)) =
+            changes.filter(|_| mapping.head.is_plain && !mapping.head.conditions.is_empty())
+        {
+            let candidate =
+                |version, action, row: &FileRow<'_>| mapping.candidate(version, Some(action), row);
+            mapping.unchanged =
+                Unchanged::survey(&mapping.context, commits, request.client, &candidate).await?;
+        }
+        Ok(Arc::new(mapping))
+    }
+
+    /// Returns the plan with which the files of a version are read.
+    pub fn plan_of(&self, version: u64) -> &Arc<Plan> {
+        let found = self.plans.range(..=version).next_back();
+        found.map_or(&self.head, |(_, plan)| plan)
+    }
+
+    /// The source file, unless it is known to have no row for recipients, and whether all of its rows pass the filters.
+    fn candidate(
+        &self,
+        version: u64,
+        action: Option<FileAction>,
+        row: &FileRow<'_>,
+    ) -> Result<Option<(SourceFile, bool)>, Error> {
+        let plan = self.plan_of(version);
+        let mut file = SourceFile::of(row, action);
+        // A missing partition value would be taken for null, and could pass a filter.
+        let is_removed = action == Some(FileAction::Remove);
+        if is_removed && plan.iceberg.is_none() && !plan.has_partitions_of(&file) {
+            return Err(Error::Unsupported {
+                what: format!(
+                    "version {version} changes the partition columns, or does not record the partitions of removed \
+                     files; request changes from a later version"
+                ),
+            });
+        }
+        match self.pairs.opposite(version, action, row.path()) {
+            Some(None) => return Ok(None),
+            Some(Some(vector)) => file.only = Some(vector.clone()),
+            None => {}
+        }
+        if !plan.is_plain {
+            return Ok(plan.decide_unread(&file)?.then_some((file, true)));
+        }
+        Ok(plan.all_pass(&file, row)?.map(|all_pass| (file, all_pass)))
+    }
+
+    /// A file of the table with its own vector, but without the vectors of other files that share an object with it.
+    fn as_it_is(&self, file: SourceFile, row: &FileRow<'_>) -> Result<ViewFile, Error> {
+        file.locate(&self.context.table)?;
+        let of_vector = |vector: DeletionVector<'_>| {
+            let content = match self.context.table.own_record(&vector)? {
+                Some(location) => VectorContent::Virtual(location),
+                None => VectorContent::Inline(vector.path_or_inline.to_owned()),
+            };
+            Ok::<_, Error>(ViewVector {
+                content,
+                size: vector.size_in_bytes.max(0).unsigned_abs().into(),
+                cardinality: vector.cardinality.max(0).unsigned_abs(),
+            })
+        };
+        Ok(ViewFile {
+            vector: row.deletion_vector().map(of_vector).transpose()?,
+            path: file.path,
+            size: row.size(),
+            modified: row.modification_time(),
+            stats: row.stats().unwrap_or_default().to_owned(),
+            partition_values: file.partition_values,
+        })
+    }
+
+    /// The table's own file, or a copy of it without surplus, which takes the same deletion vector.
+    async fn with_stored_schema(
+        &self,
+        plan: &Arc<Plan>,
+        file: SourceFile,
+        row: &FileRow<'_>,
+    ) -> Result<Mapped, Error> {
+        let has_surplus = match self.context.has_surplus(plan, &file, None).await {
+            // Streams list removed files that a vacuum has deleted.
+            Err(Error::Store(StoreError::NotFound { .. })) => false,
+            checked => checked?,
+        };
+        let whole = has_surplus.then(|| SourceFile { deleted: None, ..file.clone() });
+        let mut mapped = Mapped { file: self.as_it_is(file, row)?, ..Mapped::default() };
+        if let Some(whole) = whole {
+            Box::pin(self.list_copy(plan, whole, None, &mut mapped)).await?;
+            if row.stats().is_none() {
+                mapped.file.stats.clear();
+            }
+        }
+        Ok(mapped)
+    }
+
+    /// Makes `mapped` describe the copy of a file. Returns `false` if no row is left. A file that comes with its
+    /// statistics in the log is spliced instead, if it can be.
+    async fn list_copy(
+        &self,
+        plan: &Arc<Plan>,
+        file: SourceFile,
+        to_splice: Option<&str>,
+        mapped: &mut Mapped,
+    ) -> Result<bool, Error> {
+        let job = Job::new(&self.context, plan, file).await?;
+        let spliced = match to_splice {
+            Some(stats) => Box::pin(job.spliced(stats)).await?,
+            None => None,
+        };
+        let (id, entry, is_stored) = match spliced {
+            Some(spliced) => spliced,
+            None => self
+                .copier
+                .entry(&job)
+                .await
+                .map(|(entry, is_stored)| (job.id.clone(), entry, is_stored))?,
+        };
+        let name = self.context.url_name(&id, &entry, is_stored)?;
+        mapped.file.path = ViewFile::rewritten_path(&name);
+        (mapped.file.size, mapped.file.stats) = (entry.served_size(), entry.stats);
+        mapped.content = Some(entry.etag);
+        Ok(entry.size > 0)
+    }
+
+    async fn file(
+        self: Arc<Self>,
+        version: u64,
+        action: Option<FileAction>,
+        batch: Arc<FileBatch>,
+        at: usize,
+        is_for_stream: bool,
+    ) -> Result<Option<Mapped>, Error> {
+        let plan = self.plan_of(version);
+        let row = batch.row(at);
+        let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
+            return Ok(None);
+        };
+        if !plan.is_plain {
+            return self.with_stored_schema(plan, file, &row).await.map(Some);
+        }
+        if self.unchanged.contains(&self.context, plan, version, action, &file).await? {
+            return Ok(None);
+        }
+        let value = |field| file.partition_value(field).map(str::to_owned);
+        let partitions = plan.listed_partitions();
+        let listed = ViewFile {
+            modified: row.modification_time(),
+            partition_values: partitions
+                .map(|f| (plan.projection.shared_name(&f.name), value(f)))
+                .collect(),
+            ..ViewFile::default()
+        };
+        let mut mapped = Mapped { file: listed, ..Mapped::default() };
+        let has_rows = async {
+            let mut file = file.clone();
+            let all_pass = Box::pin(self.context.decide(plan, &mut file, &row)).await?;
+            if all_pass
+                && let Some(found) = self.context.plain_object(plan, &file).await?
+                && !self.context.has_surplus(plan, &file, Some(found)).await?
+            {
+                mapped.file.path.clone_from(&file.path);
+                mapped.file.size = row.size();
+                row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
+                return Ok(true);
+            }
+            let to_splice = all_pass.then(|| row.stats().unwrap_or_default());
+            self.list_copy(plan, file, to_splice, &mut mapped).await
+        };
+        let has_rows = match has_rows.await {
+            Err(Error::Store(StoreError::NotFound { key })) => {
+                if self.reads_removed || action != Some(FileAction::Remove) {
+                    // A stream lists its last batch again at each start, and reads none of it, so it gets a URL that
+                    // fails. The partition of a file that may have no rows for the recipient must not be revealed.
+                    let may_reveal = !all_pass && !mapped.file.partition_values.is_empty();
+                    if !is_for_stream || may_reveal && !self.knows_partition(&file).await? {
+                        tracing::warn!(
+                            version,
+                            key,
+                            "a data file of a shared table was deleted, usually by a vacuum"
+                        );
+                        return Err(Error::FilesDeleted { version });
+                    }
+                    mapped.file.size = LOST_FILE_BYTES;
+                } else if !all_pass {
+                    mapped.file.partition_values.iter_mut().for_each(|(_, value)| *value = None);
+                }
+                // Of a removed file, a stream only has to learn that there was one.
+                let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
+                mapped.file.path = ViewFile::rewritten_path(&name);
+                mapped.content = Some(String::new());
+                true
+            }
+            found => found?,
+        };
+        if matches!(action, Some(FileAction::Remove | FileAction::Cdc)) {
+            mapped.file.stats.clear();
+        }
+        Ok(has_rows.then_some(mapped))
+    }
+
+    async fn knows_partition(&self, file: &SourceFile) -> Result<bool, Error> {
+        match &self.known_partitions {
+            Some(known) => known.contains(&file.partition_values).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Maps the files of a batch, in their order. A file without rows for the recipient becomes `None`.
+    pub async fn files(
+        self: Arc<Self>,
+        version: u64,
+        action: Option<FileAction>,
+        batch: FileBatch,
+        is_for_stream: bool,
+    ) -> Result<Vec<Option<Mapped>>, Error> {
+        let n_files = batch.len();
+        let batch = Arc::new(batch);
+        let at_once = self.context.resources.workers.files_at_once();
+        let file = move |at| {
+            let file =
+                Arc::clone(&self).file(version, action, Arc::clone(&batch), at, is_for_stream);
+            let progress = Arc::clone(&self.progress);
+            file.inspect(move |_| progress.count_file()).map_ok(move |file| (at, file)).boxed()
+        };
+        // In any order, so that one large file does not leave the other nodes idle.
+        let files = stream::iter(0..n_files).map(file).buffer_unordered(at_once);
+        // In a task of its own: a client that stops reading must not keep a permit that others wait for.
+        let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<BTreeMap<_, _>>()));
+        Ok(task.await.map_err(internal)??.into_values().collect())
+    }
+
+    /// Returns the totals for recipients, or [`Totals::UNKNOWN`] if that would take rewriting a large table.
+    pub async fn count(self: Arc<Self>) -> Result<Totals, Error> {
+        let version = self.source.version;
+        let is_plain = self.head.is_plain;
+        let is_restricted = binding::is_needed(&self.context.options);
+        let mut files = self.context.reader.files(&self.source).await?;
+        let mut totals = Totals::default();
+        let mut small = Some(Vec::new());
+        while let Some(batch) = files.next().await.transpose()? {
+            let mut rows = Vec::new();
+            for (at, row) in batch.rows().enumerate() {
+                if self.candidate(version, None, &row)?.is_some() {
+                    totals.n_files += 1;
+                    totals.bytes = totals.bytes.saturating_add(row.size());
+                    rows.push(at);
+                }
+            }
+            if totals.n_files > COUNTED_MAX.n_files || totals.bytes > COUNTED_MAX.bytes {
+                small = None;
+            }
+            match &mut small {
+                Some(small) if is_plain && !rows.is_empty() => small.push(batch.take(&rows)?),
+                None if is_plain && is_restricted => return Ok(Totals::UNKNOWN),
+                _ => {}
+            }
+            tokio::task::yield_now().await;
+        }
+        let Some(small) = small.filter(|_| is_plain) else {
+            return Ok(totals);
+        };
+        let mut totals = Totals::default();
+        for batch in small {
+            for Mapped { file, .. } in
+                Arc::clone(&self).files(version, None, batch, false).await?.iter().flatten()
+            {
+                totals.n_files += 1;
+                totals.bytes += file.size;
+            }
+        }
+        Ok(totals)
+    }
+
+    /// Whether a commit removed a file and added it again with another deletion vector.
+    pub fn is_pair(&self, version: u64, action: Option<FileAction>, path: &str) -> bool {
+        self.pairs.opposite(version, action, path).is_some()
+    }
+}

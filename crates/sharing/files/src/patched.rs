@@ -1,0 +1,128 @@
+//! Serves a masked file as ranges of its source, and of a patch that has only the columns whose values change.
+//!
+//! To the cache, the patch is the file's copy. Behind its Parquet footer come the generated parts of the served file, and then the
+//! layout of all parts, so a download reads no footer.
+
+use crate::entry::{Patched, Written};
+use crate::located::Located;
+use crate::output;
+use crate::output::{COPIED_BYTES_MIN, Selection};
+use crate::splice::has_mask;
+use lakeport_sharing_policy::internal;
+use lakeport_table_read::Error;
+use lakeport_table_write::{
+    ColumnSource, PATCH_START, ParquetReader, Part, PatchWriter, Splice, SpliceCheck,
+};
+use parquet::basic::Type as Physical;
+use std::io::Write;
+use std::sync::Arc;
+
+/// Bytes of a hashed string.
+const HASH_BYTES: i64 = 64;
+
+pub fn parse_layout(json: &[u8]) -> Result<Arc<[Part]>, Error> {
+    let ranges: Vec<[u64; 2]> = serde_json::from_slice(json).map_err(internal)?;
+    Ok(ranges.into_iter().map(|[start, end]| Part::Stored(start..end)).collect())
+}
+
+/// Completes a patch that has `size` bytes so far.
+fn write_layout(splice: &Splice, mut size: u64, mut sink: impl Write) -> std::io::Result<Patched> {
+    let mut ranges = Vec::new();
+    for part in &splice.parts {
+        ranges.push(match part {
+            Part::Stored(range) => [range.start, range.end],
+            Part::Generated(bytes) => {
+                sink.write_all(bytes)?;
+                size += part.size();
+                [size - part.size(), size].map(|offset| PATCH_START + offset)
+            }
+        });
+    }
+    serde_json::to_writer(&mut sink, &ranges)?;
+    sink.flush()?;
+    Ok(Patched { size: splice.size, layout_start: size })
+}
+
+impl Located<'_> {
+    /// The sources of its columns, if it can be served with a patch.
+    fn patch_sources(
+        &self,
+        reader: &ParquetReader<'_>,
+    ) -> Result<Option<Vec<ColumnSource>>, Error> {
+        let Some(mut columns) =
+            self.column_sources(reader)?.filter(|_| !reader.calendar().is_legacy())
+        else {
+            return Ok(None);
+        };
+        // So one patch serves all clients.
+        let has_int96 =
+            |root| reader.chunks_of(root).any(|chunk| chunk.column_type() == Physical::INT96);
+        for column in &mut columns {
+            if matches!(column, ColumnSource::Stored(root, _) if has_int96(*root)) {
+                *column = ColumnSource::Patch;
+            }
+        }
+        let Some(trial) = self.splice(reader, &columns, None)? else {
+            return Ok(None);
+        };
+        let check = SpliceCheck {
+            decodes: true,
+            is_filtered: self.plan.is_filtered,
+            is_modern: &|_| false,
+        };
+        let fits = columns.iter().any(|column| matches!(column, ColumnSource::Stored(..)))
+            && trial.has_room_for_patch(
+                reader.footer(),
+                self.plan.mask_key.as_ref().map_or(0, |_| HASH_BYTES),
+            )
+            && reader.can_serve(&trial, &check)? == Some(true);
+        Ok(fits.then_some(columns))
+    }
+
+    /// Writes its patch. `None` if it needs a whole copy, and then nothing was written. Blocks.
+    pub(crate) fn write_patch(
+        &self,
+        mut sink: impl Write + Send,
+    ) -> Result<Option<Written>, Error> {
+        let plan = self.plan;
+        let file = self.file;
+        if file.decision.is_none()
+            || !(plan.conditions.is_empty() && file.keeps_rows())
+            || self.object.size < COPIED_BYTES_MIN
+            || !plan.written.iter().any(|at| has_mask(&plan.projection.shapes[*at]))
+        {
+            return Ok(None);
+        }
+        let reader = ParquetReader::open(&self.files, &self.object)?;
+        let Some(columns) = self.patch_sources(&reader)? else {
+            return Ok(None);
+        };
+        let changed = plan
+            .written
+            .iter()
+            .zip(&columns)
+            .filter(|(_, column)| matches!(column, ColumnSource::Patch));
+        let changed = plan.narrowed(&[], changed.map(|(at, _)| *at).collect())?;
+        let source = Located {
+            plan: &changed,
+            file,
+            files: self.files.clone(),
+            object: self.object.clone(),
+        };
+        let schema = output::schema_of(&source)?;
+        let descriptor = changed.descriptor(&schema, &plan.projection.shared_fields())?;
+        let mut writer =
+            PatchWriter::new(reader.footer(), plan.spec.clone(), &schema, &descriptor, &mut sink)?;
+        output::read(&source, &Selection::default(), &mut |rows| Ok(writer.write(rows)?))?;
+        let (footer, size) = writer.finish()?;
+        let splice = self
+            .splice(&reader, &columns, Some(&footer))?
+            .ok_or_else(|| internal("a patch does not fit its source"))?;
+        let patched = Some(write_layout(&splice, size, sink).map_err(internal)?);
+        Ok(Some(Written {
+            stats: output::listed_stats(plan, &splice.stats),
+            patched,
+            ..Written::default()
+        }))
+    }
+}

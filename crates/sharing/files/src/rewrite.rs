@@ -1,0 +1,107 @@
+//! Writes the copy of one source file in the cheapest way: as a patch, from its column chunks, or row by row.
+
+use crate::entry::Written;
+use crate::located::Located;
+use crate::output;
+use crate::output::{COPIED_BYTES_MIN, Selection, begin, encode, listed_stats, schema_of};
+use crate::plan::Plan;
+use bytes::Bytes;
+use lakeport_sharing_policy::convert;
+use lakeport_table_read::Error;
+use lakeport_table_write::{FileStats, ParquetReader};
+use std::io;
+use std::io::{BufWriter, Write};
+use tokio::sync::mpsc;
+
+/// Bytes that are handed to the store at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+struct Pipe(mpsc::Sender<Bytes>);
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = Bytes::copy_from_slice(&bytes[..bytes.len().min(PIECE_BYTES)]);
+        let len = piece.len();
+        let sent = self.0.blocking_send(piece);
+        sent.map(|()| len).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn pipe(sink: &mpsc::Sender<Bytes>) -> BufWriter<Pipe> {
+    BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()))
+}
+
+/// Sends the new file's bytes to `sink`, and describes it apart from their number and ETag. If no row is left, nothing is sent and the result is
+/// `None`. Blocks.
+pub(crate) fn rewrite(
+    source: &Located<'_>,
+    selection: &Selection,
+    sink: &mpsc::Sender<Bytes>,
+) -> Result<Option<Written>, Error> {
+    let write = || {
+        let stats = if !source.plan.is_plain {
+            Some(without_surplus(source, sink)?)
+        } else if let Some(patch) = source.write_patch(pipe(sink))? {
+            return Ok(Some(patch));
+        } else if let Some(stats) = copy_chunks(source, selection, sink)? {
+            Some(listed_stats(source.plan, &stats))
+        } else {
+            encode(source, &mut None, pipe(sink), |each| output::read(source, selection, each))?
+        };
+        Ok(stats.map(|stats| Written { stats, ..Written::default() }))
+    };
+    write().map_err(|error| if sink.is_closed() { Error::Cancelled } else { error })
+}
+
+/// Copies a file without its surplus, for recipients who get the table's own schema and deletion vectors. The bounds in the log may be surplus too.
+fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<String, Error> {
+    let reader = ParquetReader::open(&source.files, &source.object)?;
+    let (_, n_rows) = reader.copy_without_surplus(pipe(sink))?;
+    Ok(serde_json::json!({ "numRecords": n_rows }).to_string())
+}
+
+/// Whether a file of this size only loses columns.
+fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
+    // Also no partition filter: a dictionary may have values of other partitions.
+    let keeps_rows = !plan.is_filtered && selection.deleted.is_empty() && selection.only.is_none();
+    let keeps_values = |at: &usize| {
+        plan.projection.is_whole(*at)
+            && !plan.partitions.contains(at)
+            && !plan.fields[*at].has_variant_or_geo()
+    };
+    plan.is_plain && keeps_rows && size >= COPIED_BYTES_MIN && plan.written.iter().all(keeps_values)
+}
+
+/// Copies the column chunks of a file that only loses columns. `None` if it has to be encoded, and then nothing was sent.
+fn copy_chunks(
+    source: &Located<'_>,
+    selection: &Selection,
+    sink: &mpsc::Sender<Bytes>,
+) -> Result<Option<FileStats>, Error> {
+    let plan = source.plan;
+    if !may_copy_chunks(plan, selection, source.object.size) || source.file.is_change_data {
+        return Ok(None);
+    }
+    let reader = ParquetReader::open(&source.files, &source.object)?;
+    let schema = schema_of(source)?;
+    let roots = convert::locate(plan.written.iter().map(|at| &plan.fields[*at]), reader.columns());
+    let roots: Option<Vec<usize>> = roots.ok().and_then(|roots| roots.into_iter().collect());
+    let descriptor = plan.layout.as_ref().map(|layout| &layout.descriptor);
+    let chunks = roots.and_then(|roots| reader.chunks(&roots, &plan.spec, &schema, descriptor));
+    let is_as_recorded = |n_rows: i64| {
+        source.file.origin.iter().all(|origin| origin.n_records == n_rows.unsigned_abs())
+    };
+    let Some(chunks) = chunks.filter(|chunks| is_as_recorded(chunks.n_rows())) else {
+        return Ok(None);
+    };
+    if plan.withholds_surplus && reader.has_surplus()? {
+        return Ok(None);
+    }
+    let mut writer = begin(source, &schema, pipe(sink))?;
+    reader.calendar().marks_of_copy(false).into_iter().for_each(|mark| writer.add_metadata(mark));
+    reader.copy(chunks, writer).map(Some)
+}

@@ -1,0 +1,295 @@
+//! Finds the published and the promised versions of a Delta table among its live and its retained objects.
+
+use crate::published::delayed_files;
+use futures::future::BoxFuture;
+use lakeport_metadata::control::{ControlView, Promised, Publishing, SharedTable, TableSource};
+use lakeport_object::ReadView;
+use lakeport_proto::control::PublishedVersion;
+use lakeport_sharing_policy::{Rules, delta_table_ref};
+use lakeport_table_read::{
+    At, Error, Head, LogLife, PublishedFiles, TableReader, TableRef, TableSnapshot,
+};
+use lakeport_types::{ErrorClass, HasClass};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Rebuilds of a folder behind which a version is still found: a month of hourly ones. Each costs a request one lookup.
+const REBUILDS_MAX: usize = 1_000;
+
+fn if_available<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if matches!(error.class(), ErrorClass::InvalidInput | ErrorClass::NotFound) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+pub(crate) fn during(table: &TableRef, life: LogLife) -> TableRef {
+    table.with_views(life.view(), life.view())
+}
+
+/// Opens the logs that a Delta table's folder has had.
+pub struct DeltaLogs {
+    pub(crate) reader: Arc<TableReader>,
+}
+
+impl DeltaLogs {
+    /// The logs that a folder has had, the last one first.
+    pub(crate) async fn logs_of(&self, live: &TableRef) -> Result<Vec<LogLife>, Error> {
+        let mut logs: Vec<LogLife> = Vec::new();
+        while logs.len() < REBUILDS_MAX && logs.last().is_none_or(|log| log.from.0 > 0) {
+            logs.push(self.reader.log_before(live, logs.last().copied()).await?);
+        }
+        Ok(logs)
+    }
+
+    /// The published version of a pinned or delayed Delta table. `None` for other tables, and if it is not found: the live
+    /// table then tells why.
+    pub(crate) fn delta_head<'a>(
+        &'a self,
+        view: &'a ControlView,
+        table: &'a SharedTable,
+    ) -> BoxFuture<'a, Result<Option<Arc<Head>>, Error>> {
+        Box::pin(async move {
+            let TableSource::Delta { bucket, location } = &table.source else {
+                return Ok(None);
+            };
+            if !table.is_held_back() {
+                return Ok(None);
+            }
+            let live = delta_table_ref(bucket, location, &table.options);
+            let head = match (&table.publishing, &table.published) {
+                (Publishing::Delayed(delay), _) => {
+                    self.delayed_head(&live, view, table, *delay).await?
+                }
+                (Publishing::Manual, Some(published)) => self.pinned_head(&live, published).await?,
+                _ => None,
+            };
+            Ok(head.map(Arc::new))
+        })
+    }
+
+    async fn pinned_head(
+        &self,
+        live: &TableRef,
+        published: &PublishedVersion,
+    ) -> Result<Option<Head>, Error> {
+        let files = |life| PublishedFiles::of_pin(&live.bucket, published, life);
+        let time = files(LogLife::default()).time.to;
+        let version = published.version;
+        let mut logs = self.logs_of(live).await?;
+        // The table's id decides, because the clocks of nodes differ.
+        logs.sort_by_key(|life| life.from > time);
+        for life in logs {
+            let whole = during(live, life);
+            let mut then = during(live, life.until(time));
+            let mut commit = self.reader.find_commit(&then, version).await?;
+            if let Some(order) = published
+                .files_order
+                .filter(|order| commit.iter().any(|found| found.identity > *order))
+            {
+                // It was written again, by a clock that had been set back.
+                then.log_view = ReadView::UpTo { order, removed_after: life.from };
+                commit = self.reader.find_commit(&then, version).await?;
+            }
+            let is_replaced =
+                commit.is_some() && commit != self.reader.find_commit(&whole, version).await?;
+            // Rules are verified against later versions too, so the whole log is preferred.
+            for log in [whole, then].iter().skip(is_replaced.into()) {
+                let found = if_available(self.reader.open(log, At::Version(version)).await)?;
+                if let Some(found) = found.filter(|found| found.metadata.id == published.table_id) {
+                    return Ok(Some(Head::of_delta(&found, life, files(life))));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn delayed_head(
+        &self,
+        live: &TableRef,
+        view: &ControlView,
+        table: &SharedTable,
+        delay: Duration,
+    ) -> Result<Option<Head>, Error> {
+        let time = view.published_until(table, delay);
+        let due = view.delayed_until(delay);
+        let lineage = table.options.lineage.as_ref().filter(|_| table.options.by_name);
+        let id = lineage.map(|lineage| &lineage.table_id).filter(|id| !id.is_empty());
+        let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| *id == found.metadata.id);
+        let visible = table.timeline.visible_version;
+        for life in self.logs_of(live).await? {
+            let mut found =
+                if_available(self.reader.snapshot_by(&during(live, life), time).await)?.flatten();
+            if let Some(shown) = table.last_shown().filter(|_| time > due)
+                && let Some(early) = found.take_if(|found| found.version > shown)
+            {
+                let waited =
+                    if_available(self.reader.committed_by(&early.table, due).await)?.flatten();
+                found = Some(
+                    self.reader
+                        .open(&early.table, At::Version(waited.unwrap_or(0).max(shown)))
+                        .await?,
+                );
+            }
+            // Commits that their writer has taken back are never published.
+            if life.is_last()
+                && let Some(version) =
+                    found.as_ref().map(|found| found.version).filter(|v| Some(*v) > visible)
+                && let Some(latest) = if_available(self.reader.open(live, At::Latest).await)?
+                && latest.version < version
+            {
+                found = match visible.filter(|visible| *visible >= latest.version) {
+                    Some(visible) => {
+                        Some(self.reader.open(&during(live, life), At::Version(visible)).await?)
+                    }
+                    None => self.reader.snapshot_by(live, time).await?,
+                };
+            }
+            // A commit can give the table another id, and that successor waits until its share has taken it over.
+            if let Some(other) = found.take_if(|found| !is_shared(found))
+                && let Some(visible) = visible.filter(|visible| *visible < other.version)
+            {
+                found = if_available(self.reader.open(&other.table, At::Version(visible)).await)?;
+            }
+            if let Some(found) = found.filter(is_shared) {
+                let commit = self.reader.find_commit(&found.table, found.version).await?;
+                let until = life.until(commit.as_ref().map_or(life.to, |commit| commit.modified));
+                return Ok(Some(Head::of_delta(
+                    &found,
+                    life,
+                    delayed_files(view, table, commit.as_ref(), until)?,
+                )));
+            }
+        }
+        match self.reader.snapshot_by(live, time).await? {
+            Some(found) if !is_shared(&found) => Err(Error::NotPublished {
+                why: "it was replaced, and its successor is not old enough",
+            }),
+            _ => Ok(None),
+        }
+    }
+
+    /// The table that recipients read, with its retained files if it has promises.
+    pub(crate) async fn delta_log(&self, live: TableRef, rules: &Rules) -> Result<TableRef, Error> {
+        if let Some(head) = &rules.head {
+            return Ok(head.locate(live));
+        }
+        if rules.promised.is_empty() {
+            return Ok(live);
+        }
+        let mut whole = during(&live, self.reader.log_before(&live, None).await?);
+        let last = if_available(self.reader.open(&whole, At::Latest).await)?;
+        let latest = self.reader.open(&live, At::Latest).await?;
+        // Commits that their writer has taken back must not return.
+        if last.is_none_or(|last| last.version > latest.version) {
+            whole.log_view = ReadView::Live;
+        }
+        Ok(whole)
+    }
+
+    /// The version from which all are promised.
+    pub async fn first_promised(
+        &self,
+        log: &TableRef,
+        promised: &Promised,
+    ) -> Result<Option<u64>, Error> {
+        let by_time = match promised.from_time {
+            Some(time) => Some(
+                if_available(self.reader.committed_by(log, time).await)?.flatten().unwrap_or(0),
+            ),
+            None => None,
+        };
+        // A stream reads the metadata of the version before its first changes.
+        let by_number = promised.from_version.map(|first| first.saturating_sub(1));
+        Ok(by_time.into_iter().chain(by_number).min())
+    }
+
+    /// The table from which a version and later ones are read. It has retained files only if that version is promised.
+    pub async fn delta_source(
+        &self,
+        live: TableRef,
+        rules: &Rules,
+        version: u64,
+    ) -> Result<TableRef, Error> {
+        let log = self.delta_log(live.clone(), rules).await?;
+        let head = rules.head.as_deref();
+        if head.is_some_and(|head| head.version <= version)
+            || rules.promised.versions.contains(&version)
+        {
+            return Ok(log);
+        }
+        let first = self.first_promised(&log, &rules.promised).await?;
+        if first.is_some_and(|first| first <= version) {
+            // Logs are cleaned up oldest first, so one commit tells whether that happened before the reader's grant.
+            let granted = lakeport_types::TimestampMs(rules.promised.deleted_after_ms);
+            let since = log.with_views(log.log_view.without_removed_by(granted), log.files_view);
+            let is_hidden = granted.0 > 0
+                && self.reader.find_commit(&since, version).await?.is_none()
+                && self.reader.find_commit(&log, version).await?.is_some();
+            return Ok(if is_hidden {
+                live.with_views(ReadView::Live, log.files_view)
+            } else {
+                log
+            });
+        }
+        if let Some(head) = head
+            && self.reader.find_commit(&log, head.version).await?
+                != self.reader.find_commit(&live, head.version).await?
+        {
+            return Err(Error::CleanedUp { version, earliest: first.unwrap_or(head.version) });
+        }
+        Ok(live)
+    }
+
+    pub(crate) async fn open_delta(
+        &self,
+        live: TableRef,
+        rules: &Rules,
+        at: At,
+    ) -> Result<Arc<TableSnapshot>, Error> {
+        let version = match (at, &rules.head) {
+            (At::Latest, None) => return self.reader.open(&live, at).await,
+            (_, None) if rules.promised.is_empty() => return self.reader.open(&live, at).await,
+            (At::Latest, Some(head)) => head.version,
+            (At::Version(version), _) => version,
+            (At::Timestamp(_), _) => {
+                self.reader.open(&self.delta_log(live.clone(), rules).await?, at).await?.version
+            }
+        };
+        let known = match &rules.head {
+            Some(head) => head.past_snapshot(),
+            None => Some(self.reader.open(&live, At::Latest).await?),
+        };
+        match known.filter(|known| known.version == version) {
+            Some(known) => Ok(known),
+            None => {
+                self.reader
+                    .open(&self.delta_source(live, rules, version).await?, At::Version(version))
+                    .await
+            }
+        }
+    }
+
+    /// The first version at or after a time that is live or promised.
+    pub(crate) async fn delta_version_from(
+        &self,
+        live: TableRef,
+        rules: &Rules,
+        time: i64,
+    ) -> Result<u64, Error> {
+        let log = self.delta_log(live.clone(), rules).await?;
+        let found = self.reader.version_from(&log, time).await?;
+        let Some(first) =
+            self.first_promised(&log, &rules.promised).await?.filter(|first| found < *first)
+        else {
+            return Ok(found);
+        };
+        if rules.head.as_ref().is_some_and(|head| !head.life.is_last()) {
+            return Ok(first);
+        }
+        Ok(if_available(self.reader.version_from(&live, time).await)?
+            .map_or(first, |found| found.min(first)))
+    }
+}

@@ -1,0 +1,189 @@
+//! Opens a chain, adds it to a table's metadata, and serves its files.
+
+use super::ancestors::Lineage;
+use super::erased::ERASED;
+use super::links::{self, Append, hash_of};
+use super::state::{Head, PREFIX, SnapshotChain, Source, is_append, state_at};
+use crate::endpoint::Endpoint;
+use crate::errors::is_transient;
+use crate::listings::KEPT;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use lakeport_gateway::Attributes;
+use lakeport_iceberg_format::TableMetadata;
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_proto::control::{AppendSize, PromiseKind, ReaderRow};
+use lakeport_sharing_files::gone;
+use lakeport_sharing_history::{
+    Reader, from_version, has_own_snapshots, has_snapshot_chain, n_links_before_grant,
+};
+use lakeport_sharing_policy::internal;
+use lakeport_table_read::{At, Error};
+use lakeport_types::TimestampMs;
+use serde_json::{Value, json};
+use std::collections::HashSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// How many sizes of appends are recorded. Several streams of one recipient can be at different appends.
+const SIZES_MAX: usize = 32;
+
+/// The snapshots of an Iceberg source.
+pub(crate) struct IcebergHistory {
+    /// The latest metadata, with the promised snapshots.
+    pub(crate) metadata: Arc<TableMetadata>,
+    /// The ids of the snapshots that have not expired.
+    pub(crate) live: HashSet<i64>,
+}
+
+impl SnapshotChain {
+    /// Opens the chain of a table without restrictions. Returns `None` if the table has none.
+    pub(crate) fn of_stored_files<'a>(
+        api: &'a Endpoint,
+        view: &'a ControlView,
+        share: Uuid,
+        recipient: Uuid,
+        table: &'a SharedTable,
+        iceberg: Option<IcebergHistory>,
+        at: At,
+    ) -> BoxFuture<'a, Result<Option<Self>, Error>> {
+        Box::pin(async move {
+            if table.is_filtered() || !has_snapshot_chain(view, table) {
+                return Ok(None);
+            }
+            let pipeline = &api.pipeline;
+            let table =
+                pipeline.tables.resolve(view, share, table.clone(), &Attributes::default()).await?;
+            let (head, source) = if let Some(iceberg) = &iceberg {
+                let state = state_at(pipeline, &table, at).await?;
+                let head = Head { version: state.version, committed_ms: state.timestamp };
+                (head, Source::Iceberg(Arc::clone(&iceberg.metadata)))
+            } else {
+                let snapshot = pipeline.history.versions.published_snapshot(&table, at).await?;
+                (Head::of(&snapshot), Source::Delta(snapshot))
+            };
+            let own = iceberg.filter(|_| has_own_snapshots(view, &table));
+            let reader = Reader::find(view, share, recipient)?;
+            let mut chain = Self::new(&api.listings, view, reader, Arc::new(table), head, source)?;
+            if let Some((chain, own)) = chain.as_mut().zip(own) {
+                chain.identity = hash_of(&json!([chain.identity, "own"]));
+                let lineage = Lineage::open(chain, own.metadata, own.live, head.version).await?;
+                chain.lineage = Some(Arc::new(lineage));
+            }
+            Ok(chain)
+        })
+    }
+
+    /// Adds the chain to the metadata of its version.
+    pub(crate) fn add_to(&self, metadata: &mut Value) {
+        if let Some(lineage) = &self.lineage {
+            lineage.add_to(self, metadata);
+        } else if let Some(first) =
+            self.links().first().filter(|_| self.has_head() && is_append(metadata))
+        {
+            // Clients cache lists by their names, and a list changes when old links are dropped.
+            let name = |id| format!("{}{}.avro", self.list_prefix(id), first.version);
+            let list_of = |append: Append| self.uri(append, &name(append.id));
+            links::add_snapshots(metadata, self.seed(), self.links(), list_of);
+            self.add_sizes(metadata);
+        }
+    }
+
+    /// Adds the chain to the text of a metadata file.
+    pub(crate) fn add_to_file(&self, json: &[u8]) -> Result<Bytes, Error> {
+        let mut metadata = serde_json::from_slice(json).map_err(internal)?;
+        self.add_to(&mut metadata);
+        Ok(metadata.to_string().into())
+    }
+
+    /// Generates a manifest list or a manifest. Only incremental readers ask for these, so the
+    /// chain's versions are promised from now on.
+    pub(crate) fn file<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            if let Some(lineage) = &self.lineage {
+                return lineage.file(self, name).await;
+            }
+            let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-'));
+            let (id, rest) = parts.ok_or_else(|| gone(name))?;
+            let appends = self.appends();
+            let at = appends.iter().position(|append| id.parse() == Ok(append.id));
+            let at = at.ok_or_else(|| gone(name))?;
+            if rest == ERASED {
+                self.pipeline.history.reads.drop_erased_links(&self.table, self.reader).await?;
+                return Err(gone(name));
+            }
+            self.promise(from_version(appends[0].version, PromiseKind::AllFiles)).await?;
+            self.record_stream().await;
+            let first = appends[..=at].iter().rposition(|append| append.after.is_none());
+            let file = match Box::pin(self.record_size(appends[at])).await {
+                Ok(()) => self.generate(&appends[first.unwrap_or(0)..=at], name).await,
+                Err(error) => Err(error),
+            };
+            if name.starts_with(&self.list_prefix(appends[at].id))
+                && file.as_ref().is_err_and(|error| !is_transient(error))
+            {
+                self.drop_lost_links(appends[0]).await?;
+            }
+            file
+        })
+    }
+
+    /// Leaves a chain that a new stream can read, after a manifest list could not be generated. Only the links from before
+    /// the recipient's grant are dropped if there are any, so that streams which have passed them continue.
+    async fn drop_lost_links(&self, first: Append) -> Result<(), Error> {
+        let granted = self.view.granted_ms(self.reader.recipient, self.reader.share)?;
+        let kept = match n_links_before_grant(self.links(), TimestampMs(granted.unwrap_or(0))) {
+            n_lost if n_lost > 0 && !self.precedes_erasure(first) => &self.links()[n_lost..],
+            _ => &[],
+        };
+        self.replace(kept.to_vec()).await.map(drop)
+    }
+
+    /// Whether the chain of a table without restrictions refers to the stored file with this key.
+    pub(crate) fn has_file<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            if let Some(lineage) = &self.lineage {
+                return lineage.has_file(self, key).await;
+            }
+            let hash = blake3::hash(key.as_bytes());
+            for append in self.appends().into_iter().rev() {
+                if self.listing(append, KEPT).await?.own_files.contains(&hash) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+    }
+
+    /// Records how many files an append has. Fails if they were erased before that, since no position in it is known to be its end.
+    async fn record_size(&self, append: Append) -> Result<(), Error> {
+        if !append.has_files || append.is_state || self.size_of(append.id).is_some() {
+            return Ok(());
+        }
+        let manifests = &self.listing(append, KEPT).await?.manifests;
+        if manifests.iter().any(|listed| listed.manifest.path.ends_with(ERASED)) {
+            return Err(Error::FilesDeleted { version: append.version });
+        }
+        let size = AppendSize {
+            snapshot_id: append.id,
+            n_files: manifests.iter().filter_map(|listed| listed.manifest.n_live_files).sum(),
+        };
+        let edit = |row: &mut ReaderRow| {
+            if !row.append_sizes.contains(&size) {
+                row.append_sizes.drain(..row.append_sizes.len().saturating_sub(SIZES_MAX - 1));
+                row.append_sizes.push(size);
+            }
+        };
+        if !self.view.is_read_only()
+            && let Err(error) = self
+                .pipeline
+                .history
+                .reads
+                .update_reader(&self.table, self.reader.of_streams(), edit)
+                .await
+        {
+            tracing::warn!(%error, "failed to record a stream of a shared table");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Manifests in memory, in which one snapshot adds files in a given order. The same input gives the
+//! same bytes.
+
+use super::footer::AT_ONCE;
+use super::hidden::HiddenColumns;
+use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
+use super::table::{ConvertedTable, NameOfFile};
+use super::write::{NewFile, describe};
+use lakeport_iceberg_format::{ListedManifest, ManifestWriter, NewDataFile};
+use lakeport_table_read::low_level::Files;
+use lakeport_table_read::{Error, FileRow, TableSnapshot};
+use lakeport_table_write::iceberg_schema::copy_entry;
+
+pub(crate) struct AddedManifests {
+    table: ConvertedTable,
+    sync: [u8; 16],
+    open: Option<ManifestWriter>,
+    done: Vec<(Vec<u8>, ListedManifest)>,
+}
+
+impl AddedManifests {
+    /// The files have the schema and the partitioning of `snapshot`.
+    pub(crate) fn new(
+        snapshot: &TableSnapshot,
+        snapshot_id: i64,
+        sync: [u8; 16],
+    ) -> Result<Self, Error> {
+        let table = ConvertedTable::with_identity(snapshot, "")?;
+        Ok(Self::of(ConvertedTable { snapshot_id, ..table }, sync))
+    }
+
+    pub(super) fn of(table: ConvertedTable, sync: [u8; 16]) -> Self {
+        Self { table, sync, open: None, done: Vec::new() }
+    }
+
+    /// Adds a copy by its URI, its size and its [metrics](lakeport_table_write::CopyLayout::metrics).
+    pub(crate) fn add_copy(&mut self, path: String, size: u64, metrics: &str) -> Result<(), Error> {
+        self.add(&copy_entry(path, size, metrics)?, &[])
+    }
+
+    /// Adds files of a Delta table. Blocks while their footers are read.
+    pub(crate) fn add_files(
+        &mut self,
+        files: &Files,
+        name_of: &NameOfFile,
+        rows: &[FileRow<'_>],
+    ) -> Result<(), Error> {
+        for rows in rows.chunks(AT_ONCE) {
+            let new = rows.iter().map(|row| {
+                NewFile::of(files, &self.table, name_of, row).map(|file| file.with_stats(row))
+            });
+            let new = new.collect::<Result<Vec<_>, _>>()?;
+            let described = describe(files, &self.table, &new, &mut HiddenColumns::default())?;
+            for (file, (facts, _)) in new.iter().zip(described) {
+                self.add(&facts, &file.partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, file: &NewDataFile, partition: &[u8]) -> Result<(), Error> {
+        let mut writer = self.open.take().map_or_else(|| self.table.manifest(self.sync), Ok)?;
+        writer.add(file, partition, None);
+        if writer.len() >= MANIFEST_BYTES {
+            self.done.push(writer.finish(String::new(), SEQUENCE_NUMBER))
+        } else {
+            self.open = Some(writer);
+        }
+        Ok(())
+    }
+
+    /// A manifest without files.
+    pub(crate) fn empty(&self) -> Result<(Vec<u8>, ListedManifest), Error> {
+        Ok(self.table.manifest(self.sync)?.finish(String::new(), SEQUENCE_NUMBER))
+    }
+
+    /// The size of the manifests that are complete.
+    pub(crate) fn bytes(&self) -> usize {
+        self.done.iter().map(|(bytes, _)| bytes.len()).sum()
+    }
+
+    /// Returns the manifests with their entries for a manifest list, which lack the paths.
+    pub(crate) fn finish(mut self) -> Vec<(Vec<u8>, ListedManifest)> {
+        self.done.extend(self.open.map(|writer| writer.finish(String::new(), SEQUENCE_NUMBER)));
+        self.done
+    }
+}

@@ -1,0 +1,244 @@
+//! Deletes the Iceberg metadata that was generated for Delta tables when no client can still be
+//! reading it.
+
+use super::table::DeltaTable;
+use lakeport_catalog::extension::{CatalogApi, Eraser, Error, Kind, Location};
+use lakeport_gateway::SESSION_TTL;
+use lakeport_metadata::control::{ControlView, TableSource};
+use lakeport_object::{BucketHandle, ListObjects};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use uuid::Uuid;
+
+/// The interval between cleanups. A table of 100,000 files that gets a commit and a reader every
+/// minute accumulates a gigabyte in an hour.
+const EVERY: Duration = Duration::from_hours(1);
+
+/// How long a converted version is kept after a newer one was converted. A client plans queries
+/// with it for as long as its credentials last. The margin covers clock skew and the last query.
+const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
+
+/// The page size for reading control state.
+const ROWS: usize = 1_000;
+
+const PAGE: u32 = 1_000;
+
+/// The periodic cleanup of the generated metadata of all shared Delta tables.
+#[derive(Default)]
+pub struct ConvertedCleanup {
+    next_ms: u64,
+    /// The tables that had generated metadata in the last round, which is deleted when they are no
+    /// longer shared. The set is not persisted, so files can remain in a table's folder if another
+    /// node takes over in between.
+    seen: BTreeSet<DeltaTable>,
+}
+
+/// The stored files of one converted version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Written {
+    /// When the record was written, which completes the conversion.
+    record_ms: Option<u64>,
+    /// When the newest file was written.
+    last_ms: u64,
+}
+
+impl ConvertedCleanup {
+    /// Cleans up all tables, if a round is due.
+    pub async fn round(&mut self, api: &CatalogApi) {
+        let Ok(now_ms) = api.gateway().metadata().clock().now().map(|now| now.0) else {
+            return;
+        };
+        if now_ms < self.next_ms {
+            return;
+        }
+        let shared = match shared_tables(api).await {
+            Ok(shared) => shared,
+            Err(error) => {
+                tracing::warn!(%error, "failed to list shared Delta tables; their generated Iceberg metadata is cleaned up later");
+                return;
+            }
+        };
+        self.next_ms = now_ms.saturating_add(ms(EVERY));
+        let mut seen = BTreeSet::new();
+        for table in shared.union(&self.seen) {
+            let is_left = if shared.contains(table) {
+                delete_superseded(api, table, now_ms).await
+            } else {
+                delete_all(api, table).await.map(|()| false)
+            };
+            let is_left = is_left.unwrap_or_else(|error| {
+                tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");
+                true
+            });
+            if is_left {
+                seen.insert(table.clone());
+            }
+        }
+        self.seen = seen;
+    }
+}
+
+fn ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+async fn shared_tables(api: &CatalogApi) -> Result<BTreeSet<DeltaTable>, Error> {
+    let view = api.view().await?;
+    let mut found = BTreeSet::new();
+    let mut after: Option<String> = None;
+    loop {
+        let shares = view.shares(after.as_deref(), ROWS)?;
+        for share in &shares {
+            add_tables(&view, share.id, &mut found)?;
+        }
+        match shares.last() {
+            Some(last) if shares.len() == ROWS => after = Some(last.name.clone()),
+            _ => return Ok(found),
+        }
+    }
+}
+
+fn add_tables(
+    view: &ControlView,
+    share: Uuid,
+    found: &mut BTreeSet<DeltaTable>,
+) -> Result<(), Error> {
+    let mut after: Option<(String, String)> = None;
+    loop {
+        let behind = after.as_ref().map(|(schema, name)| (&**schema, &**name));
+        let tables = view.tables(share, behind, ROWS)?;
+        let is_end = tables.len() < ROWS;
+        after = tables.last().map(|t| (t.schema.clone(), t.name.clone()));
+        found.extend(tables.into_iter().filter_map(|table| match table.source {
+            TableSource::Delta { bucket, location } => Some(DeltaTable { bucket, location }),
+            TableSource::Uniform(_) => None,
+        }));
+        if is_end {
+            return Ok(());
+        }
+    }
+}
+
+/// Deletes all generated metadata of a table.
+async fn delete_all(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
+    let Some((bucket, location)) = open_folder(api, table).await? else {
+        return Ok(());
+    };
+    let erased = eraser(api, &bucket).folder(location.key(), 0..=u64::MAX);
+    erased.await.map(drop).map_err(|error| file_error(&error, &location))
+}
+
+/// Deletes the generated metadata of superseded versions, and returns whether the table had any
+/// generated metadata.
+async fn delete_superseded(
+    api: &CatalogApi,
+    table: &DeltaTable,
+    now_ms: u64,
+) -> Result<bool, Error> {
+    let Some((bucket, location)) = open_folder(api, table).await? else {
+        return Ok(false);
+    };
+    let written = list(api, &bucket, &location).await?;
+    let eraser = eraser(api, &bucket);
+    for name in old(&written, now_ms) {
+        let folder = format!("{}/{name}", location.key());
+        let record = format!("{folder}.json");
+        // The record is deleted first, so that it never references missing files.
+        let erased = eraser.file(&record, 0..=u64::MAX).await;
+        erased.map_err(|error| file_error(&error, &location))?;
+        let erased = eraser.folder(&folder, 0..=u64::MAX).await;
+        erased.map_err(|error| file_error(&error, &location))?;
+    }
+    Ok(!written.is_empty())
+}
+
+fn eraser<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle) -> Eraser<'a> {
+    Eraser { engine: api.engine(), bucket, owner: &bucket.owner }
+}
+
+fn file_error(error: &lakeport_object::Error, location: &Location) -> Error {
+    Error::of_file(error, &location.url())
+}
+
+/// Returns the bucket and folder of the generated metadata, or `None` if the folder name is invalid
+/// or the bucket was deleted.
+async fn open_folder(
+    api: &CatalogApi,
+    table: &DeltaTable,
+) -> Result<Option<(BucketHandle, Location)>, Error> {
+    let Ok(location) = table.converted_folder() else {
+        return Ok(None);
+    };
+    match table.handle(api).await {
+        Ok(bucket) => Ok(Some((bucket, location))),
+        Err(error) if error.kind == Kind::NoSuchTable => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+async fn list(
+    api: &CatalogApi,
+    bucket: &BucketHandle,
+    location: &Location,
+) -> Result<BTreeMap<String, Written>, Error> {
+    let folder = format!("{}/", location.key());
+    let mut request = ListObjects::new(bucket, folder.clone(), PAGE);
+    let mut found: BTreeMap<String, Written> = BTreeMap::new();
+    loop {
+        let page = api.engine().list_objects(&request).await;
+        let page = page.map_err(|error| file_error(&error, location))?;
+        for object in &page.objects {
+            let inside = object.key.strip_prefix(&folder).unwrap_or_default();
+            let (name, is_record) = match inside.split_once('/') {
+                Some((name, _)) => (name, false),
+                None => (inside.strip_suffix(".json").unwrap_or(inside), true),
+            };
+            let written = found.entry(name.to_owned()).or_default();
+            written.last_ms = written.last_ms.max(object.modified.0);
+            if is_record {
+                written.record_ms = Some(object.modified.0);
+            }
+        }
+        match page.next_after {
+            Some(next) => request.after = next,
+            None => return Ok(found),
+        }
+    }
+}
+
+/// Returns the names of the conversions that no client can still be reading.
+fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
+    let recorded = written.iter().filter_map(|(name, w)| Some((w.record_ms?, name.as_str())));
+    let mut recorded: Vec<(u64, &str)> = recorded.collect();
+    recorded.sort_unstable();
+    // Each conversion was served until the next one was written.
+    let replaced = recorded.windows(2).map(|pair| (pair[1].0, pair[0].1));
+    let unfinished = written.iter().filter(|(_, w)| w.record_ms.is_none());
+    let unfinished = unfinished.map(|(name, w)| (w.last_ms, name.as_str()));
+    let is_past = |(since_ms, _): &(u64, &str)| since_ms.saturating_add(ms(KEPT)) <= now_ms;
+    let old = replaced.chain(unfinished).filter(is_past);
+    old.map(|(_, name)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn superseded_and_unfinished_conversions_expire() {
+        let written = |record_ms: Option<u64>, last_ms: u64| Written { record_ms, last_ms };
+        let all = BTreeMap::from([
+            ("1".to_owned(), written(Some(10), 10)),
+            ("2".to_owned(), written(Some(20), 20)),
+            ("3".to_owned(), written(Some(500), 500)),
+            // This conversion was interrupted.
+            ("4".to_owned(), written(None, 15)),
+        ]);
+        let kept = ms(KEPT);
+        assert_eq!(old(&all, kept + 14), Vec::<&str>::new());
+        assert_eq!(old(&all, kept + 15), ["4"]);
+        assert_eq!(old(&all, kept + 20), ["1", "4"]);
+        // The latest conversion is kept regardless of its age.
+        assert_eq!(old(&all, u64::MAX), ["1", "2", "4"]);
+    }
+}

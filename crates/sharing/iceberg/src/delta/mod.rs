@@ -1,0 +1,22 @@
+//! Serves the Delta tables of a share to Iceberg clients.
+//!
+//! The first load of a version converts it ([`crate::converted::ConvertedTable`]) into a hidden
+//! folder of the table ([`lakeport_gateway::CONVERTED_FOLDER`]). The result is a set of manifests
+//! that reference the existing data files, and a [record] with the Iceberg metadata or the reason
+//! why there is none. All nodes use the stored result, and [`ConvertedCleanup`] deletes it a few
+//! hours after it was superseded. A table that a client would read incorrectly is refused, and must
+//! be read through Delta Sharing. While the folder can't be written, each node converts the table
+//! in memory ([`conversion`]).
+
+mod cleanup;
+mod conversion;
+mod duckdb;
+mod record;
+mod table;
+
+pub use cleanup::ConvertedCleanup;
+pub(crate) use conversion::{
+    Conversion, Conversions, InMemory, generated_version, new_conversions,
+};
+pub(crate) use record::Record;
+pub(crate) use table::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};

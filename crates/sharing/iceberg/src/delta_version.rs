@@ -1,0 +1,348 @@
+//! Finds the served version of a shared Delta table, and loads or creates its conversion.
+
+use crate::converted::{ConversionOptions, ConvertedTable, NameOfFile, write_iceberg_metadata};
+use crate::delta::{
+    Conversion, DeltaTable, InMemory, NOT_NOW, Record, odd_folder, refused, unreadable,
+};
+use crate::endpoint::Endpoint;
+use lakeport_catalog::extension::{Error, Kind, Location};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::SharedTable;
+use lakeport_object::{BucketHandle, ListObjects};
+use lakeport_table_read::{
+    At, Error as TableError, StoreError, TableRef, TableSnapshot, commit_path,
+};
+use lakeport_table_store::EngineTableStore;
+use lakeport_table_write::FileIo;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+/// How long a client waits for a conversion, which is enough for some ten thousand files. A larger
+/// conversion continues in the background, and the client retries.
+const CONVERSION_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// How many versions are searched for an earlier conversion to build on. Each has a record and a
+/// folder, and all must fit into one listing page.
+const EARLIER_VERSIONS: u64 = 400;
+
+const PAGE: u32 = 1_000;
+
+/// The latest or the published version of a shared Delta table.
+pub(crate) struct DeltaVersion {
+    table: DeltaTable,
+    snapshot: Arc<TableSnapshot>,
+    converted: ConvertedTable,
+    location: Location,
+    /// The location of this version's record.
+    file: Location,
+    /// Whether this is the published version of a share that holds commits back. It is converted in
+    /// memory, because stored manifests are deleted after a later version is converted.
+    pub(crate) is_held_back: bool,
+}
+
+async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
+    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+    let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
+    // Manifests that came from another site depend on its sealing key, which may have the same ID
+    // as this one's.
+    if view.is_read_only() || view.site()?.epoch > 0 {
+        let fingerprint = api.gateway.sealer().derive("sealing key fingerprint");
+        return Ok(converted.for_key(&hex::encode(fingerprint.expose())));
+    }
+    Ok(match api.gateway.file_names().rotated_key() {
+        Some(key_id) => converted.for_key(&key_id),
+        None => converted,
+    })
+}
+
+impl DeltaVersion {
+    /// Opens the version of a shared table that recipients get. Fails if the table can't be served
+    /// to Iceberg clients.
+    pub(crate) async fn of(
+        api: &Endpoint,
+        table: &DeltaTable,
+        shared: &SharedTable,
+    ) -> Result<Self, Error> {
+        let location = table.converted_folder()?;
+        let start_version = shared.start_version;
+        let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
+        let source = source.map_err(|error| unreadable(&error))?;
+        let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+        let head = api
+            .pipeline
+            .history
+            .versions
+            .head(&view, shared)
+            .await
+            .map_err(|error| unreadable(&error))?;
+        let source = head.as_ref().map_or(source.clone(), |head| head.locate_in_bucket(source));
+        let snapshot = api
+            .reader
+            .open(&source, head.map_or(At::Latest, |head| At::Version(head.version)))
+            .await;
+        let snapshot = snapshot.map_err(|error| unreadable(&error))?;
+        if shared
+            .published
+            .as_ref()
+            .is_some_and(|published| published.table_id != snapshot.metadata.id)
+        {
+            return Err(refused("it was replaced since its share was published"));
+        }
+        let is_renumbered = || api.reader.is_renumbered(&snapshot, &shared.options);
+        if snapshot.version < start_version
+            && !is_renumbered().await.map_err(|error| unreadable(&error))?
+        {
+            return Err(refused(&format!(
+                "it is shared from version {start_version}, and its latest version is {}",
+                snapshot.version
+            )));
+        }
+        let converted = converted(api, &snapshot).await?;
+        let file = location.join(&format!("{}.json", converted.name()));
+        Ok(Self {
+            table: table.clone(),
+            file: file.map_err(|_| odd_folder())?,
+            is_held_back: shared.is_held_back(),
+            snapshot,
+            converted,
+            location,
+        })
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.snapshot.version
+    }
+
+    /// Returns the stored manifest list of this or an earlier version, if a client has loaded that
+    /// version.
+    pub(crate) async fn manifest_list(
+        &self,
+        api: &Endpoint,
+        bucket: &BucketHandle,
+        version: u64,
+    ) -> Result<Option<String>, Error> {
+        let record = self.stored_record(api, bucket, version).await?;
+        Ok(record.and_then(|record| record.manifest_list().map(str::to_owned)))
+    }
+
+    /// Returns the stored record of this or an earlier version, if a client has loaded that
+    /// version.
+    pub(crate) async fn stored_record(
+        &self,
+        api: &Endpoint,
+        bucket: &BucketHandle,
+        version: u64,
+    ) -> Result<Option<Record>, Error> {
+        if version == self.version() {
+            return Record::read(&api.catalog, bucket, &self.file).await;
+        }
+        let folder = format!("{}/", self.location.key());
+        let request = ListObjects {
+            bucket,
+            prefix: format!("{folder}{version:020}-"),
+            delimiter: "/".to_owned(),
+            after: String::new(),
+            max_keys: PAGE,
+        };
+        let page = api.engine.list_objects(&request).await;
+        let mut records = page.map_err(|error| Error::of_file(&error, &folder))?.objects;
+        records.sort_by_key(|object| object.commit_order);
+        let Some(name) = records.last().and_then(|object| object.key.strip_prefix(&folder)) else {
+            return Ok(None);
+        };
+        // An earlier table in this folder may have left a record of the same version.
+        let id = self.snapshot.metadata.id.as_str();
+        let record = Record::read(&api.catalog, bucket, &self.location.join(name)?).await?;
+        Ok(record.filter(|record| self.converted.follows(name) || record.table_uuid() == Some(id)))
+    }
+
+    /// Returns the URL of the record, which identifies this version.
+    pub(crate) fn url(&self) -> String {
+        self.file.url()
+    }
+
+    /// Returns this version's record. If none is stored, the version is converted and stored, or
+    /// else converted in memory.
+    pub(crate) async fn record(self, api: &Arc<Endpoint>) -> Result<Record, Error> {
+        let bucket = self.table.handle(&api.catalog).await?;
+        if !self.is_held_back
+            && let Ok(Some(record)) = Record::read(&api.catalog, &bucket, &self.file).await
+        {
+            return Ok(record);
+        }
+        // The task outlives the request, so that a retry finds the conversion finished.
+        let api = Arc::clone(api);
+        let work = tokio::spawn(async move { self.write_or_generate(&api, bucket).await });
+        match timeout(CONVERSION_TIMEOUT, work).await {
+            Ok(Ok(written)) => written,
+            Ok(Err(error)) => {
+                tracing::error!(%error, "generating Iceberg metadata for a Delta table panicked or was cancelled");
+                Err(Error::new(Kind::Internal, "the table can't be read"))
+            }
+            Err(_) => {
+                let message = "Iceberg metadata for this large table is still being generated: try again in a minute";
+                Err(Error::new(Kind::NotNow, message))
+            }
+        }
+    }
+
+    async fn write_or_generate(
+        &self,
+        api: &Endpoint,
+        bucket: BucketHandle,
+    ) -> Result<Record, Error> {
+        let mut failure = None;
+        if !self.is_held_back && !api.generated.is_paused(&self.location) {
+            match Box::pin(self.write(api, bucket)).await {
+                Ok(record) => return Ok(record),
+                Err(error) => failure = Some(error),
+            }
+        }
+        // If the table caused the failure, and not the write, this fails too.
+        let conversion = Box::pin(self.conversion(api, self.version())).await?;
+        if let Some(failure) = &failure {
+            api.generated.pause(&self.location, failure);
+        }
+        Ok(conversion.record.clone())
+    }
+
+    /// Converts this or an earlier version in memory.
+    pub(crate) async fn conversion(
+        &self,
+        api: &Endpoint,
+        version: u64,
+    ) -> Result<Arc<Conversion>, Error> {
+        let snapshot = if version == self.version() {
+            Ok(Arc::clone(&self.snapshot))
+        } else {
+            let opened = api.reader.open(&self.snapshot.table, At::Version(version));
+            opened.await
+        };
+        let snapshot = snapshot.map_err(|error| unreadable(&error))?;
+        // A cached conversion must not be served after the log's encryption key was revoked.
+        let store = api.reader.table_store();
+        let commit = self.commit_key(version);
+        let probed = store.read(&self.table.bucket, &commit, Some(0..1)).await;
+        if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
+            return Err(unreadable(&error.into()));
+        }
+        let table = converted(api, &snapshot).await?.reproducible();
+        let key = format!("{}/{}", self.location.url(), table.name());
+        let conversions = &api.generated.conversions;
+        if conversions.get(&key).is_some_and(|old| old.has_expired()) {
+            conversions.remove(&key);
+        }
+        let convert = async {
+            let permit = api.conversions.acquire().await;
+            let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
+            let written = Arc::new(InMemory::default());
+            let options = ConversionOptions {
+                location: self.location.url(),
+                id: Uuid::nil(),
+                earlier: None,
+                earlier_mapping: None,
+                name_of: self.name_of(api),
+                store: Arc::new(FileIo::new(written.clone())),
+            };
+            let conversion =
+                match write_iceberg_metadata(&api.reader, &snapshot, table, options).await {
+                    Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
+                    Err(TableError::Unsupported { what }) => Conversion::refused(what),
+                    Err(error) => return Err(unreadable(&error)),
+                };
+            Ok(Arc::new(conversion))
+        };
+        conversions.get_or_insert_async(&key, Box::pin(convert)).await
+    }
+
+    fn commit_key(&self, version: u64) -> String {
+        let key = format!("{}/{}", self.table.location, commit_path(version));
+        key.trim_start_matches('/').to_owned()
+    }
+
+    fn name_of(&self, api: &Endpoint) -> NameOfFile {
+        let names = Arc::clone(api.gateway.file_names());
+        let table = self.table.clone();
+        Arc::new(move |key: &str| {
+            let name = names.name_of(&table.bucket, &table.location, key)?;
+            Some(format!("s3://{}/{name}", table.bucket))
+        })
+    }
+
+    async fn write(&self, api: &Endpoint, bucket: BucketHandle) -> Result<Record, Error> {
+        let permit = api.conversions.acquire().await;
+        let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
+        // Another request may have converted this version while this one waited.
+        if let Some(record) = Record::read(&api.catalog, &bucket, &self.file).await? {
+            return Ok(record);
+        }
+        let began = Instant::now();
+        let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
+        let store = FileIo::new(Arc::new(store));
+        let earlier = self.earlier(api, &bucket).await?;
+        let earlier_mapping = earlier.as_ref().and_then(Record::name_mapping).map(str::to_owned);
+        let earlier = earlier.as_ref().and_then(Record::manifest_list).map(str::to_owned);
+        // The manifests inherit the encryption of their sources: the log and the earlier manifests.
+        let commit = self.commit_key(self.version());
+        let commit = format!("s3://{}/{commit}", self.table.bucket);
+        let sources = [commit.as_str(), earlier.as_deref().unwrap_or(&commit)];
+        let inherited = store.inherit(&sources).await;
+        inherited.map_err(|error| unreadable(&error.into()))?;
+        let options = ConversionOptions {
+            location: self.location.url(),
+            id: api.catalog.new_uuid(),
+            earlier,
+            earlier_mapping,
+            name_of: self.name_of(api),
+            store: Arc::new(store),
+        };
+        let converted =
+            write_iceberg_metadata(&api.reader, &self.snapshot, self.converted.clone(), options);
+        let record = match converted.await {
+            Ok(converted) => Record::from(converted),
+            Err(TableError::Unsupported { what }) => Record::refused(what),
+            Err(error) => return Err(unreadable(&error)),
+        };
+        tracing::info!(
+            table = %self.snapshot.table,
+            version = self.snapshot.version,
+            refusal = record.refusal,
+            elapsed_ms = began.elapsed().as_secs_f64() * 1e3,
+            "generated Iceberg metadata for a Delta table"
+        );
+        record.keep(&api.catalog, &bucket, &self.file, &commit).await
+    }
+
+    /// Finds the record of the latest earlier conversion whose entries can be reused.
+    async fn earlier(
+        &self,
+        api: &Endpoint,
+        bucket: &BucketHandle,
+    ) -> Result<Option<Record>, Error> {
+        let folder = format!("{}/", self.location.key());
+        let request = ListObjects {
+            bucket,
+            prefix: folder.clone(),
+            delimiter: "/".to_owned(),
+            after: format!("{folder}{}", self.converted.names_from(EARLIER_VERSIONS)),
+            max_keys: PAGE,
+        };
+        let page = api.engine.list_objects(&request).await.map_err(|error| {
+            tracing::warn!(%error, folder, "failed to list the generated Iceberg metadata of a Delta table");
+            Error::new(Kind::NotNow, NOT_NOW)
+        })?;
+        for object in page.objects.iter().rev() {
+            let name = object.key.strip_prefix(&folder).unwrap_or_default();
+            if !self.converted.follows(name) {
+                continue;
+            }
+            let record = Record::read(&api.catalog, bucket, &self.location.join(name)?).await?;
+            if record.as_ref().and_then(Record::manifest_list).is_some() {
+                return Ok(record);
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,59 @@
+//! The state of the Iceberg endpoint on one node.
+
+use crate::generated::Generated;
+use crate::listings::Listings;
+use crate::served::{ServedCache, new_cache};
+use async_trait::async_trait;
+use lakeport_catalog::extension::{CatalogApi, Error, Kind, RetainedFiles};
+use lakeport_gateway::Gateway;
+use lakeport_object::{BucketHandle, Engine};
+use lakeport_sharing_pipeline::Pipeline;
+use lakeport_table_read::TableReader;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// How many Delta tables are converted to Iceberg concurrently. Each conversion occupies one of the
+/// threads that read tables for recipients, for up to a minute.
+const CONVERSIONS_AT_ONCE: usize = 2;
+
+pub(crate) struct Endpoint {
+    pub(crate) catalog: Arc<CatalogApi>,
+    pub(crate) pipeline: Arc<Pipeline>,
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) engine: Engine,
+    pub(crate) reader: Arc<TableReader>,
+    /// Limits concurrent conversions of shared tables.
+    pub(crate) conversions: Semaphore,
+    /// Caches the file lists of snapshots that are shared without history.
+    pub(crate) served: ServedCache,
+    /// Holds the manifests that could not be written to the store.
+    pub(crate) generated: Generated,
+    /// Caches the manifests of copies and of chains.
+    pub(crate) listings: Arc<Listings>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(catalog: Arc<CatalogApi>, pipeline: Arc<Pipeline>) -> Self {
+        Self {
+            gateway: Arc::clone(catalog.gateway()),
+            engine: catalog.engine().clone(),
+            reader: Arc::clone(catalog.reader()),
+            conversions: Semaphore::new(CONVERSIONS_AT_ONCE),
+            served: new_cache(),
+            generated: Generated::new(),
+            listings: Arc::new(Listings::new(Arc::clone(&pipeline))),
+            catalog,
+            pipeline,
+        }
+    }
+}
+
+#[async_trait]
+impl RetainedFiles for Endpoint {
+    async fn release_unpromised(&self, bucket: &BucketHandle, prefix: &str) -> Result<(), Error> {
+        let released = self.pipeline.history.retention.release_unpromised(bucket, prefix).await;
+        let failed =
+            |error| Error::new(Kind::NotNow, format!("retained files may remain: {error}"));
+        released.map(drop).map_err(failed)
+    }
+}

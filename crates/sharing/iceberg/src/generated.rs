@@ -1,0 +1,67 @@
+//! Per-node state for manifests that are generated on request because they could not be stored.
+//!
+//! Their keys are in a [`lakeport_gateway::GENERATED_FOLDER`] and determine their content, so any
+//! node can serve them.
+
+use crate::delta::{Conversions, new_conversions};
+use bytes::Bytes;
+use lakeport_catalog::extension::{Error, Kind, Location};
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// How long nothing is written to a folder after a write failed. Each attempt reads all of a
+/// table's manifests or footers.
+const WRITE_PAUSE: Duration = Duration::from_secs(30);
+/// How many folders with failed writes are tracked.
+const FOLDERS_MAX: usize = 4_096;
+/// The memory budget for generated files that clients are downloading.
+const RESPONSE_BYTES: usize = 256 << 20;
+
+pub(crate) struct Generated {
+    pub(crate) conversions: Conversions,
+    write_failed: Cache<String, Instant>,
+    responses: Arc<Semaphore>,
+}
+
+struct Response {
+    bytes: Bytes,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Response {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Generated {
+    pub(crate) fn new() -> Self {
+        Self {
+            conversions: new_conversions(),
+            write_failed: Cache::new(FOLDERS_MAX),
+            responses: Arc::new(Semaphore::new(RESPONSE_BYTES)),
+        }
+    }
+
+    pub(crate) fn is_paused(&self, folder: &Location) -> bool {
+        let failed = self.write_failed.get(&folder.url());
+        failed.is_some_and(|at| at.elapsed() < WRITE_PAUSE)
+    }
+
+    pub(crate) fn pause(&self, folder: &Location, cause: &Error) {
+        tracing::warn!(%cause, folder = folder.url(), "manifests for recipients can't be stored, and are generated for each read");
+        self.write_failed.insert(folder.url(), Instant::now());
+    }
+
+    /// Charges `bytes` to the memory budget until the response has been sent.
+    pub(crate) fn response(&self, bytes: Bytes) -> Result<Bytes, Error> {
+        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let memory = Arc::clone(&self.responses).try_acquire_many_owned(size);
+        let busy = |_| Error::new(Kind::NotNow, "too many generated manifests are being read");
+        let _memory = memory.map_err(busy)?;
+        Ok(Bytes::from_owner(Response { bytes, _memory }))
+    }
+}

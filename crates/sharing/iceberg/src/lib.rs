@@ -1,0 +1,41 @@
+//! The Iceberg protocol of shares: a read-only REST catalog for recipients whose engines don't
+//! support Delta Sharing.
+//!
+//! A share appears as a warehouse, its schemas as namespaces, and its tables under their shared
+//! names. Recipients authenticate with the token in their profile. They get filtered metadata and
+//! read-only credentials, and learn nothing about the rest of the warehouse.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `routes`, `lists`, `load`, `request` | the REST routes |
+//! | `session_files` | decides which files vended credentials open, and generates those that are not stored |
+//! | `current` | the manifests of an Iceberg table without its history |
+//! | `converted`, `delta`, `delta_version` | Iceberg metadata for a Delta table |
+//! | `restricted` | the copies of a table with a column list, masks or filters |
+//! | `chain`, `streams` | the snapshots that streams follow |
+//!
+//! **Invariant:** A recipient can't distinguish what does not exist from what is not granted.
+
+mod chain;
+pub mod converted;
+mod current;
+mod delta;
+mod delta_version;
+mod endpoint;
+mod errors;
+mod generated;
+mod listings;
+mod lists;
+mod load;
+mod metadata_file;
+mod names;
+mod published;
+mod request;
+mod restricted;
+mod routes;
+mod served;
+mod session_files;
+mod streams;
+
+pub use delta::ConvertedCleanup;
+pub use routes::routes;

@@ -1,0 +1,247 @@
+//! Loading the tables of a share.
+
+use crate::chain::SnapshotChain;
+use crate::delta::DeltaTable;
+use crate::delta_version::DeltaVersion;
+use crate::errors::{explain, unnamed};
+use crate::metadata_file::{MetadataFile, for_recipients};
+use crate::request::{FoundTable, ShareRequest, Source, has_history, serves_own_manifests};
+use crate::restricted::IcebergCopies;
+use crate::{published, streams};
+use axum::response::Response;
+use bytes::Bytes;
+use http::StatusCode;
+use lakeport_catalog::extension::{Error, Kind, empty, file_of, json};
+use lakeport_catalog::protocol::{
+    Access, TableResponse, again_if_gone, count_report, credentials_config,
+    etag_suffix_with_credentials, renewal, table_response, tag, unchanged, wanted_snapshots,
+};
+use lakeport_diagnostics::clients::Quirk;
+use lakeport_gateway::audit;
+use lakeport_metadata::control::{ControlView, TableLocations};
+use lakeport_proto::control::EntryRow;
+use lakeport_table_read::{At, IcebergState};
+
+/// `GET …/tables/{table}`
+pub(crate) async fn load_table(req: ShareRequest) -> Result<Response, Error> {
+    let loaded = again_if_gone(|| load(&req)).await;
+    loaded.map_err(|error| match error.kind {
+        Kind::Gone => Error::new(Kind::NoSuchTable, error.message),
+        _ => error,
+    })
+}
+
+async fn load(req: &ShareRequest) -> Result<Response, Error> {
+    let (view, found) = req.table_to_read().await?;
+    let snapshots = wanted_snapshots(req)?;
+    if found.table.is_filtered() {
+        return load_copies(req, &view, &found).await;
+    }
+    let (warehouse, row) = match &found.source {
+        Source::Iceberg { warehouse, row } => (warehouse, row),
+        Source::Delta(table) => return load_delta(req, &view, &found, table).await,
+    };
+    let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
+    let version = state.as_ref().map_or(row.delta_version, |state| state.version);
+    audit::version(version);
+    let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
+    // The generation is in the ETag because it changes how much of the same file is exposed.
+    let id = found.table.id;
+    let generation = found.table.generation;
+    let mut start = chain_start(req, &view, &found)?;
+    let tag = |start| {
+        tag(file, snapshots, &format!("{id} {generation} {}", etag_suffix(req, &found, start)))
+    };
+    if let Some(answer) = unchanged(req, &tag(start)) {
+        return Ok(answer);
+    }
+    let access =
+        access(req, &view, &found, pin_of(row, state.as_ref()), found.locations()?).await?;
+    let loaded = published::table(&req.api, &view, &found.table, warehouse, row).await;
+    let mut loaded = loaded.map_err(unnamed)?;
+    if let Some(state) = &state {
+        loaded = published::metadata(&loaded, state)?;
+    }
+    let history = serves_own_manifests(&view, &found.table);
+    let only_refs = snapshots == "refs";
+    let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
+    let mut json = with_chain(req, &view, &found, version, json, &mut start).await?;
+    if history && only_refs {
+        json = streams::only_current(&json)?;
+    }
+    let generated = MetadataFile { api: &req.api, shared: &found.table, version };
+    Ok(table_response(&TableResponse {
+        file: Some(&generated.url(loaded.metadata.location(), file)),
+        json: &json,
+        access,
+        tag: Some(tag(start)),
+    }))
+}
+
+fn chain_start(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+) -> Result<Option<u64>, Error> {
+    let recipient = req.recipient()?.recipient_id;
+    SnapshotChain::recorded_start(view, found.share, recipient, &found.table).map_err(explain)
+}
+
+/// An erasure, or a release of retained files, changes a recipient's snapshots without a commit.
+fn etag_suffix(req: &ShareRequest, found: &FoundTable, chain_start: Option<u64>) -> String {
+    let erased_below = found.table.timeline.erased_below;
+    format!("{} {erased_below} {chain_start:?}", etag_suffix_with_credentials(req))
+}
+
+/// Adds the caller's chain of snapshots to the metadata of a table without restrictions.
+async fn with_chain(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+    version: u64,
+    json: String,
+    start: &mut Option<u64>,
+) -> Result<Bytes, Error> {
+    let recipient = req.recipient()?.recipient_id;
+    let chain =
+        streams::open(&req.api, view, found.share, recipient, &found.table, At::Version(version));
+    streams::extend(req, Box::pin(chain).await?, json.into(), start).await
+}
+
+async fn load_copies(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+) -> Result<Response, Error> {
+    let copies = open_copies(req, view, found).await?;
+    audit::version(copies.version());
+    let access =
+        access(req, view, found, copies.pin(), TableLocations::single(copies.location())).await?;
+    // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
+    if req.client_has(Quirk::HasShortFileTimeout) && req.header("x-lakeport-load") != Some("lazy") {
+        copies.prepare_if_slow().await.map_err(explain)?;
+    }
+    let (file, json) = copies.metadata().await.map_err(explain)?;
+    let chain = copies.chain(view, found.share).await.map_err(explain)?;
+    let mut start = None;
+    let json = streams::extend(req, chain, json, &mut start).await?;
+    let tag = tag(&file, "all", &etag_suffix(req, found, start));
+    Ok(unchanged(req, &tag).unwrap_or_else(|| {
+        table_response(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) })
+    }))
+}
+
+/// Loads a Delta table. The `snapshots` parameter has no effect.
+async fn load_delta(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+    table: &DeltaTable,
+) -> Result<Response, Error> {
+    let state = DeltaVersion::of(&req.api, table, &found.table).await?;
+    audit::version(state.version());
+    let file = state.url();
+    let is_duckdb = req.client_has(Quirk::MisreadsDeltaFiles);
+    let id = found.table.id;
+    let generation = found.table.generation;
+    let mut start = chain_start(req, view, found)?;
+    let tag = |start| {
+        let suffix = etag_suffix(req, found, start);
+        tag(&file, "all", &format!("{id} {generation} {is_duckdb} {suffix}"))
+    };
+    if let Some(answer) = unchanged(req, &tag(start)) {
+        return Ok(answer);
+    }
+    let access = access(req, view, found, state.version(), found.locations()?).await?;
+    let generated = MetadataFile { api: &req.api, shared: &found.table, version: state.version() };
+    let record = state.record(&req.api).await?;
+    let file = generated.url(&table.converted_folder()?.url(), &record.identity());
+    let json = record.metadata_for(is_duckdb)?.to_string();
+    let json = with_chain(req, view, found, generated.version, json, &mut start).await?;
+    let tag = Some(tag(start));
+    Ok(table_response(&TableResponse { file: Some(&file), json: &json, access, tag }))
+}
+
+/// `HEAD …/tables/{table}`
+pub(crate) async fn table_exists(req: ShareRequest) -> Result<Response, Error> {
+    let view = req.api.catalog.view().await?;
+    req.shared_table(&view).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// `GET …/tables/{table}/credentials`
+pub(crate) async fn load_credentials(req: ShareRequest) -> Result<Response, Error> {
+    let (view, found) = req.table_to_read().await?;
+    let mut locations = None;
+    let pin = match &found.source {
+        _ if found.table.is_filtered() => {
+            let copies = open_copies(&req, &view, &found).await?;
+            locations = Some(TableLocations::single(copies.location()));
+            copies.pin()
+        }
+        _ if has_history(&found.table) => 0,
+        Source::Iceberg { row, .. } => {
+            pin_of(row, published::state(&req.api, &view, &found.table, At::Latest).await?.as_ref())
+        }
+        Source::Delta(table) => DeltaVersion::of(&req.api, table, &found.table).await?.version(),
+    };
+    let locations = locations.map_or_else(|| found.locations(), Ok)?;
+    let access = access(&req, &view, &found, pin, locations).await?;
+    Ok(json(&access.credentials_response()))
+}
+
+/// `POST …/tables/{table}/metrics`
+pub(crate) async fn report_metrics(req: ShareRequest) -> Result<Response, Error> {
+    let view = req.api.catalog.view().await?;
+    req.shared_table(&view).await?;
+    count_report(&req)
+}
+
+/// Vends credentials for the table's files. Recipients have no others, so credentials are returned
+/// whether or not the client asks, and a failure to vend them fails the request. `pin` is the
+/// table's current snapshot or version.
+async fn access(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+    pin: u64,
+    locations: TableLocations,
+) -> Result<Access, Error> {
+    let recipient = req.recipient()?;
+    let gateway = &req.api.gateway;
+    let context = req.caller.context();
+    let made = if found.table.shares_everything() {
+        gateway.vend_shared(recipient, &context, found.share, &found.table)
+    } else {
+        gateway.vend_pinned(recipient, &context, found.share, &found.table, pin)
+    };
+    let renewal = renewal(req, "shares/", req.param("table"));
+    let config = credentials_config(req, view, &made.await?, &renewal);
+    Ok(Access::with(req, config, &locations))
+}
+
+fn pin_of(row: &EntryRow, published: Option<&IcebergState>) -> u64 {
+    let current = row.facts.as_ref().and_then(|facts| facts.current_snapshot_id);
+    published.map_or(current, |state| state.snapshot_id).unwrap_or_default().cast_unsigned()
+}
+
+/// Opens the caller's copies of the table's latest version.
+async fn open_copies(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+) -> Result<IcebergCopies, Error> {
+    let tables = &req.api.pipeline.tables;
+    let recipient = req.recipient()?;
+    if recipient.is_outdated(view)? {
+        return Err(Error::new(Kind::NotNow, "Your access changed during the request. Try again"));
+    }
+    let table = tables.resolve(view, found.share, found.table.clone(), &recipient.attributes);
+    let copies = IcebergCopies::open(
+        &req.api,
+        table.await.map_err(explain)?,
+        recipient.recipient_id,
+        At::Latest,
+    );
+    copies.await.map_err(explain)
+}

@@ -1,0 +1,374 @@
+//! Restricted tables for Iceberg clients: the current snapshot of a recipient's copies.
+//!
+//! Its manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
+//! A load copies nothing. The manifest list waits for all copies, because it states their exact totals.
+
+use crate::chain::{Head, PREFIX, SnapshotChain, Source};
+use crate::converted::CopiedTable;
+use crate::endpoint::Endpoint;
+use crate::errors::is_transient;
+use crate::listings::{KEPT, Listing, Listings, check_size};
+use crate::names::{Load, Names};
+use bytes::Bytes;
+use futures::future::{BoxFuture, try_join_all};
+use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_sharing_files::{Plan, gone, unavailable};
+use lakeport_sharing_history::{Reader, ResolvedTable, granted_at, has_snapshot_chain};
+use lakeport_sharing_pipeline::{
+    Granted, ListedFiles, Pipeline, SourceFiles, SourceItem, SourceTable, TableView,
+};
+use lakeport_sharing_policy::{internal, today};
+use lakeport_table_read::{At, Error, ListingId, StoreError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+/// A listing of copies needs a permit to grow beyond this size.
+const SMALL_BYTES_MAX: usize = 2 << 20;
+/// A source of this size is copied within a few seconds.
+const QUICK_FILES_MAX: u64 = 128;
+const QUICK_BYTES_MAX: u64 = 64 << 20;
+/// How long a load waits for copies. Only proxies limit that.
+const TIMEOUT: Duration = Duration::from_secs(50);
+/// The part of a key's 1,024 bytes that a load may take.
+const LOAD_BYTES_MAX: usize = 720;
+
+/// Lists the copies of enough batches to keep all nodes busy, since a manifest may have only one file. `None` after the last.
+async fn next_copies(
+    view: &TableView,
+    sources: &mut Option<SourceFiles>,
+) -> Result<Option<Vec<ListedFiles>>, Error> {
+    let mut copies = Vec::new();
+    let mut n_files = 0;
+    while let Some(files) = sources.as_mut().filter(|_| n_files < view.files_at_once(None)) {
+        let Some(SourceItem::Files(batch, _)) = files.next(view).await? else {
+            *sources = None;
+            break;
+        };
+        let all = Vec::from_iter(0..batch.n_files());
+        n_files += all.len();
+        copies.push(view.list(*batch, all));
+    }
+    Ok(Some(try_join_all(copies).await?).filter(|copies| !copies.is_empty()))
+}
+
+/// Names a metadata file in the form that engines parse.
+fn metadata_name(json: &str) -> Result<String, Error> {
+    let id = Uuid::from_slice(&blake3::hash(json.as_bytes()).as_bytes()[..16]).map_err(internal)?;
+    Ok(format!("00000-{id}.metadata.json"))
+}
+
+/// One version of a restricted table for one recipient.
+#[derive(Clone)]
+pub(crate) struct IcebergCopies {
+    pipeline: Arc<Pipeline>,
+    listings: Arc<Listings>,
+    table: Arc<ResolvedTable>,
+    source: SourceTable,
+    recipient: Uuid,
+    names: Names,
+    load: Load,
+    /// Rises when a dropped table returns. Its restored files are new objects, whose copies have other names.
+    incarnation: u64,
+}
+
+impl IcebergCopies {
+    /// Opens a version of a restricted table for Iceberg clients.
+    pub(crate) fn open(
+        api: &Endpoint,
+        mut table: ResolvedTable,
+        recipient: Uuid,
+        at: At,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            table.rules = table.rules.for_iceberg();
+            let source = api.pipeline.tables.open(&table, at).await?;
+            if source.version() < table.start_version && !source.is_renumbered().await? {
+                return Err(Error::NotPublished { why: "it is shared from a later version" });
+            }
+            let load = Load {
+                version: source.version(),
+                day: table.day(),
+                claims: table.rules.arguments.claims.clone(),
+            };
+            if load.encode().len() > LOAD_BYTES_MAX {
+                let problem = "are too long for Iceberg clients, though not for Delta Sharing";
+                return Err(Error::Parameter { name: "claims".to_owned(), problem });
+            }
+            let names = Names::new(api.gateway.sealer(), &table, recipient, table.epoch);
+            let view = api.gateway.metadata().control(Freshness::Confirmed).await;
+            let view = view.map_err(unavailable)?;
+            let revision = view.entry_for_recipients(&table)?.map_or(0, |(_, row)| row.revision);
+            // Neither commits alone nor the drops of other tables alone keep changing the lower of the two.
+            let incarnation = revision.min(view.counters().last_drop_revision);
+            Ok(Self {
+                pipeline: Arc::clone(&api.pipeline),
+                listings: Arc::clone(&api.listings),
+                table: Arc::new(table),
+                source,
+                recipient,
+                names,
+                load,
+                incarnation,
+            })
+        })
+    }
+
+    /// Opens the recipient's chain of snapshots, up to this version.
+    pub(crate) async fn chain(
+        &self,
+        view: &ControlView,
+        share: Uuid,
+    ) -> Result<Option<SnapshotChain>, Error> {
+        if !has_snapshot_chain(view, &self.table) {
+            return Ok(None);
+        }
+        let at = At::Version(self.version());
+        let snapshot =
+            Box::pin(self.pipeline.history.versions.published_snapshot(&self.table, at)).await?;
+        let head = Head::of(&snapshot);
+        let source =
+            Source::Copies { snapshot, names: self.names.clone(), load: self.load.clone() };
+        let reader = Reader::find(view, share, self.recipient)?;
+        SnapshotChain::new(&self.listings, view, reader, Arc::clone(&self.table), head, source)
+    }
+
+    /// The version of the source.
+    pub(crate) fn version(&self) -> u64 {
+        self.load.version
+    }
+
+    /// The table's location for clients.
+    pub(crate) fn location(&self) -> &str {
+        &self.names.location
+    }
+
+    /// The pin that its credentials must carry.
+    pub(crate) fn pin(&self) -> u64 {
+        self.names.pin(&self.load)
+    }
+
+    /// Returns the URI and the content of the metadata file. After a failed listing it makes the copies first, to report the cause,
+    /// and fails with [`Error::Deadline`] while that goes on.
+    pub(crate) fn metadata(&self) -> BoxFuture<'_, Result<(String, Bytes), Error>> {
+        Box::pin(async move {
+            if self.listings.failed.get(&self.listing_id()).is_none() {
+                let view = self.source.view(None).await?;
+                let uri_of = |name: &str| self.names.uri(&self.load, name);
+                let id = self.snapshot_id(&view)?;
+                let json =
+                    CopiedTable::metadata_only(view.snapshot(), id, self.location(), uri_of)?;
+                return Ok((uri_of(&metadata_name(&json)?), Bytes::from(json)));
+            }
+            let listing = self.listing(KEPT).await?;
+            let name = &listing.metadata_name;
+            Ok((self.names.uri(&self.load, name), listing.generated[name].clone()))
+        })
+    }
+
+    /// Makes the copies now, unless the manifest list will have them within a few seconds. Fails with
+    /// [`Error::Deadline`] while that goes on.
+    pub(crate) fn prepare_if_slow(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let view = self.source.view(None).await?;
+            let source = self.pipeline.reader.totals(view.source()).await?;
+            let is_busy = self.listings.is_copying();
+            if is_busy || source.n_files > QUICK_FILES_MAX || source.bytes > QUICK_BYTES_MAX {
+                let listing = async {
+                    loop {
+                        match self.listing(KEPT).await {
+                            Err(Error::Deadline) => {}
+                            listing => break listing,
+                        }
+                    }
+                };
+                timeout(TIMEOUT, Box::pin(listing)).await.map_err(|_| Error::Deadline)??;
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns a keyed hash of all that determines the rows and the order of the copies.
+    fn snapshot_id(&self, view: &TableView) -> Result<[u8; 16], Error> {
+        let table = &self.table;
+        let fingerprint = Plan::of(view.source(), &table.rules)?.fingerprint_with_conditions();
+        let scope = format!("{} {} {} {}", table.id, table.generation, self.recipient, table.epoch);
+        let load = self.load.encode();
+        let parts: [&[u8]; 4] =
+            [b"snapshot", scope.as_bytes(), load.as_bytes(), fingerprint.as_bytes()];
+        let hash = self.pipeline.resources.id_of(table.rules.share_history, &parts);
+        Ok(std::array::from_fn(|at| hash.as_bytes()[at]))
+    }
+
+    fn listing_id(&self) -> ListingId {
+        self.source.listing_id(&format!("{} {}", self.names.uri(&self.load, ""), self.incarnation))
+    }
+
+    async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
+        let id = self.listing_id();
+        let failed = &self.listings.failed;
+        let listing =
+            self.listings.get_or_list(id, true, age_max, || Box::pin(self.clone().list())).await;
+        match &listing {
+            Ok(_) => _ = failed.remove(&id),
+            Err(error) if is_transient(error) => {}
+            Err(_) => failed.insert(id, ()),
+        }
+        listing
+    }
+
+    /// Generates the metadata file, the manifest list or a manifest.
+    async fn generated(&self, key: &str, name: &str) -> Result<Option<Bytes>, Error> {
+        if is_generated_metadata(key) {
+            let (uri, json) = self.metadata().await?;
+            return Ok((uri == self.names.uri(&self.load, name)).then_some(json));
+        }
+        Ok(self.listing(KEPT).await?.generated.get(name).cloned())
+    }
+
+    /// Returns the path of a copy that this version lists, or its append in `chain`.
+    async fn path_of(
+        &self,
+        chain: Option<&SnapshotChain>,
+        name: &str,
+        age_max: Duration,
+    ) -> Result<Option<String>, Error> {
+        let path = self.listing(age_max).await?.copies.get(name).cloned();
+        let last = chain.and_then(|chain| chain.appends().into_iter().rfind(|one| !one.is_state));
+        match chain.zip(last) {
+            Some((chain, append)) if path.is_none() => {
+                Ok(chain.listing(append, age_max).await?.copies.get(name).cloned())
+            }
+            _ => Ok(path),
+        }
+    }
+
+    async fn list(self) -> Result<Listing, Error> {
+        let view = self.source.view(None).await?;
+        let mut sources = Some(self.source.files(self.recipient, false).await?);
+        let mut files = Vec::new();
+        let mut listing = Listing::new();
+        let mut bytes = 0;
+        let mut large = None;
+        while let Some(copies) = next_copies(&view, &mut sources).await? {
+            if bytes + listing.path_bytes > SMALL_BYTES_MAX {
+                self.listings.admit_large(&mut large).await?;
+            }
+            for row in copies.iter().flat_map(|listed| listed.batch.rows()) {
+                let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;
+                bytes += file.0.len() + file.2.len();
+                files.push(file);
+            }
+            check_size(bytes + listing.path_bytes)?;
+        }
+        let names = self.names.clone();
+        let load = self.load.clone();
+        let id = self.snapshot_id(&view)?;
+        let write = move |_: &_| {
+            CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
+                names.uri(&load, name)
+            })
+        };
+        let CopiedTable { metadata, manifests: mut generated } =
+            self.pipeline.reader.run_blocking(TIMEOUT, write).await?;
+        let metadata_name = metadata_name(&metadata)?;
+        generated.insert(metadata_name.clone(), metadata.into());
+        Ok(Listing { generated, metadata_name, ..listing })
+    }
+}
+
+/// Returns a file of a restricted table, for credentials whose grant holds, or `None` if they don't open it.
+pub(crate) fn file<'a>(
+    api: &'a Endpoint,
+    view: &'a ControlView,
+    grant: &'a Grant,
+    table: &'a SharedTable,
+    key: &'a str,
+) -> BoxFuture<'a, Result<Option<GeneratedFile>, Error>> {
+    Box::pin(async move {
+        let recipient = view.token(grant.token_id)?.map(|token| view.recipient(token.recipient));
+        let recipient = recipient.transpose()?.flatten().ok_or_else(|| gone(key))?;
+        let id = recipient.id;
+        let epoch = recipient.properties_epoch;
+        let names = Names::new(api.gateway.sealer(), table, id, epoch);
+        let parsed = names
+            .parse(key)
+            .filter(|(load, _)| load.day.is_none_or(|day| day.abs_diff(today(&api.gateway)) <= 1));
+        let pinned =
+            parsed.as_ref().and_then(|(load, _)| names.pinned_version(grant.commit_order, load));
+        let Some(((Load { version, day, claims }, name), pinned)) = parsed.zip(pinned) else {
+            return Ok(None);
+        };
+        let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
+        let attributes = &Attributes { properties: recipient.properties, epoch, claims };
+        let open = |version| async move {
+            let table = api
+                .pipeline
+                .tables
+                .resolve(view, grant.share_id, table.clone(), attributes)
+                .await?;
+            let table = table.on_day(day).ok_or_else(|| gone(key))?;
+            IcebergCopies::open(api, table, id, At::Version(version)).await
+        };
+        // Without history, credentials open an earlier version's files only as far as their own has them too.
+        let is_shared = version >= pinned
+            || table.has_all_versions()
+            || (has_snapshot_chain(view, table) && version >= table.start_version);
+        let version = if is_shared { version } else { pinned };
+        if name.starts_with(PREFIX) {
+            let is_lost =
+                |error: &Error| !is_transient(error) && !matches!(error, Error::InvalidView { .. });
+            let copies = match open(version).await {
+                // The chain must see this failure too, or every new stream would begin at the lost version.
+                Err(error) if version < pinned && is_lost(&error) => open(pinned).await?,
+                opened => opened?,
+            };
+            let chain = copies.chain(view, grant.share_id).await?;
+            let chain = chain.ok_or_else(|| gone(key))?;
+            return Ok(Some(GeneratedFile::Metadata(chain.file(name).await?)));
+        }
+        let Some((_, etag)) = name.strip_suffix(".parquet").and_then(|name| name.split_once('-'))
+        else {
+            let copies = open(version).await?;
+            let mut found = copies.generated(key, name).await?;
+            if let Some(json) = found.as_mut().filter(|_| is_generated_metadata(key))
+                && let Some(chain) = copies.chain(view, grant.share_id).await?
+            {
+                *json = chain.add_to_file(json)?;
+            }
+            return match found {
+                None if is_shared => Err(gone(key)),
+                found => Ok(found.map(GeneratedFile::Metadata)),
+            };
+        };
+        if !is_shared && open(version).await?.path_of(None, name, KEPT).await?.is_none() {
+            return Ok(None);
+        }
+        let granted = Granted {
+            view: view.clone(),
+            share: grant.share_id,
+            table: table.clone(),
+            is_for_iceberg: true,
+            since: granted_at(view, grant)?,
+            chain_of: Some(Reader::find(view, grant.share_id, id)?.of_streams()),
+        };
+        let mut file = api.pipeline.downloads.download(granted.clone(), name).await;
+        // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.
+        for age_max in [KEPT, Duration::ZERO] {
+            if let Err(Error::Store(StoreError::NotFound { .. })) = file {
+                let copies = open(version).await?;
+                let chain = copies.chain(view, grant.share_id).await?;
+                let path = copies.path_of(chain.as_ref(), name, age_max).await?;
+                file = api
+                    .pipeline
+                    .downloads
+                    .download(granted.clone(), &path.ok_or_else(|| gone(key))?)
+                    .await;
+            }
+        }
+        Ok(Some(GeneratedFile::Copy { file: file?, etag: etag.to_owned() }))
+    })
+}

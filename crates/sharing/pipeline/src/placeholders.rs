@@ -1,0 +1,77 @@
+//! Serves the URLs of placeholders, by generating their files again.
+
+use crate::granted::Granted;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream;
+use futures::stream::{BoxStream, StreamExt};
+use lakeport_gateway::{Gateway, VirtualFile};
+use lakeport_sharing_files::{PLACEHOLDER_PREFIX, Placeholder, Plan, gone};
+use lakeport_sharing_history::Versions;
+use lakeport_sharing_policy::{Arguments, KeptTypes, today};
+use lakeport_table_read::{At, Error};
+use lakeport_types::{ByteRange, ErrorClass};
+use std::io;
+
+/// Generates the placeholder whose name is [`PLACEHOLDER_PREFIX`] and then `name`.
+pub(crate) async fn download_placeholder(
+    versions: &Versions,
+    gateway: &Gateway,
+    granted: &Granted,
+    name: &str,
+) -> Result<Box<dyn VirtualFile>, Error> {
+    let [version, is_change_data, hash, _] = name.splitn(4, '-').collect::<Vec<_>>()[..] else {
+        return Err(gone(name));
+    };
+    let table = &granted.table;
+    let version = version.parse().map_err(|_| gone(name))?;
+    let arguments = Arguments::new(&table.options, None, today(gateway))?;
+    let mut rules = versions.rules(&granted.view, granted.share, table, arguments).await?;
+    // The changes of an Iceberg table are listed with its latest schema.
+    let mut failure = gone(name);
+    let forms = [At::Version(version), At::Latest].map(|at| KeptTypes::ALL.map(|kept| (at, kept)));
+    for &(at, kept) in forms.as_flattened() {
+        rules.arguments.kept_types = kept;
+        let generate = async {
+            let snapshot = versions.open_source(&table.source, &rules, at).await?;
+            let file =
+                Placeholder::new(&Plan::of(&snapshot, &rules)?, &rules, is_change_data == "true")?;
+            Ok::<_, Error>((file, snapshot))
+        };
+        match generate.await {
+            Ok((file, snapshot)) if file.hash == hash => {
+                let location =
+                    (snapshot.table.bucket.clone(), snapshot.table.key(PLACEHOLDER_PREFIX));
+                return Ok(Box::new(Download { bytes: file.bytes, location }));
+            }
+            Ok(_) => {}
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+struct Download {
+    bytes: Bytes,
+    /// A bucket and a key in the table's location.
+    location: (String, String),
+}
+
+#[async_trait]
+impl VirtualFile for Download {
+    fn size(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    fn source(&self) -> (&str, &str) {
+        (&self.location.0, &self.location.1)
+    }
+
+    async fn read(
+        &self,
+        range: ByteRange,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass> {
+        let at = |offset| usize::try_from(offset).map_err(|_| ErrorClass::Internal);
+        Ok(stream::iter([Ok(self.bytes.slice(at(range.start)?..at(range.end)?))]).boxed())
+    }
+}

@@ -1,0 +1,260 @@
+//! The view of one request. [`TableView::list`] turns files of the source into the files that a recipient gets, for both protocols.
+
+use crate::batch::SourceBatch;
+use futures::future::BoxFuture;
+use lakeport_sharing_files::{Mapped, Mapping, Placeholder};
+use lakeport_sharing_history::{Label, Slots};
+use lakeport_sharing_policy::internal;
+use lakeport_table_read::{
+    Commits, Error, Feature, FileAction, FileBatch, Pruning, Readability, TableMetadata,
+    TableProtocol, TableReader, TableSnapshot, Totals,
+};
+use std::sync::Arc;
+
+/// How many times the files that are rewritten at once are listed together. Cores idle while the last ones finish.
+const ROUNDS_PER_CHUNK: usize = 4;
+
+/// Files that are listed together where most need only a check, or are in other partitions.
+const CHECKED_PER_CHUNK: usize = 1_024;
+
+/// Some rows of a batch of a recipient's files.
+pub struct ListedFiles {
+    pub batch: FileBatch,
+    pub rows: Vec<usize>,
+    /// The label of each row of the batch. Empty if ids are the plain hashes of the listed paths.
+    pub labels: Vec<Label>,
+}
+
+/// A table as its recipients see it.
+#[derive(Clone)]
+pub struct TableView {
+    reader: Arc<TableReader>,
+    source: Arc<TableSnapshot>,
+    commits: Option<Arc<Commits>>,
+    /// `None` if recipients get the source as it is.
+    mapping: Option<Arc<Mapping>>,
+    slots: Option<Arc<Slots>>,
+}
+
+impl TableView {
+    /// `source` is the snapshot whose metadata begins the response.
+    pub(crate) fn new(
+        reader: &Arc<TableReader>,
+        source: &Arc<TableSnapshot>,
+        commits: Option<&Arc<Commits>>,
+        mapping: Option<Arc<Mapping>>,
+    ) -> Self {
+        Self {
+            reader: Arc::clone(reader),
+            source: Arc::clone(source),
+            commits: commits.cloned(),
+            mapping,
+            slots: None,
+        }
+    }
+
+    /// Whether recipients get the source table as it is.
+    pub fn is_identity(&self) -> bool {
+        self.mapping.is_none()
+    }
+
+    pub fn source(&self) -> &Arc<TableSnapshot> {
+        &self.source
+    }
+
+    pub(crate) fn has_commits(&self) -> bool {
+        self.commits.is_some()
+    }
+
+    pub(crate) fn set_slots(&mut self, slots: Slots) {
+        self.slots = (!self.is_identity() || !slots.are_plain()).then(|| Arc::new(slots));
+    }
+
+    /// Runs [`TableReader::check_distinct_files`] on the source.
+    pub fn check_distinct_files(&self) -> BoxFuture<'_, Result<(), Error>> {
+        self.reader.check_distinct_files(&self.source)
+    }
+
+    /// Whether recipients get plain Parquet, for which files may have to be copied.
+    pub fn is_plain(&self) -> bool {
+        self.mapping.as_ref().is_some_and(|m| m.head.is_plain)
+    }
+
+    /// The protocol, metadata and schema for recipients. Unless the view is the identity, it lists no files.
+    pub fn snapshot(&self) -> &Arc<TableSnapshot> {
+        self.mapping.as_ref().map_or(&self.source, |m| &m.snapshot)
+    }
+
+    /// Whether a live file that recipients get may have a deletion vector.
+    pub fn uses_deletion_vectors(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        self.reader.uses_deletion_vectors(self.snapshot())
+    }
+
+    /// Runs [`TableReader::for_power_bi`] on the files that recipients get.
+    pub async fn for_power_bi(&self) -> Result<Readability, Error> {
+        if !self.is_identity() && self.uses_deletion_vectors().await? {
+            return Ok(Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES));
+        }
+        self.reader.for_power_bi(&self.source).await
+    }
+
+    /// Runs [`TableReader::for_tableau`] on the table's own files.
+    pub fn for_tableau(&self) -> BoxFuture<'_, Readability> {
+        self.reader.for_tableau(&self.source)
+    }
+
+    /// A protocol under which recipients read all of its commits correctly, and the features that these use.
+    pub fn requirements(&self) -> (TableProtocol, Vec<Feature>) {
+        let head = self.snapshot();
+        let Some(commits) = self.commits.as_ref().filter(|_| !self.is_plain()) else {
+            return (head.protocol.clone(), head.schema_features());
+        };
+        let mut features = commits.features.clone();
+        let of_head = self.source.schema_features().into_iter();
+        features.extend(of_head.filter(|feature| !commits.features.contains(feature)));
+        (self.source.protocol.union(&commits.protocol), features)
+    }
+
+    pub(crate) fn protocol(&self, of_source: TableProtocol) -> TableProtocol {
+        if self.is_plain() { self.snapshot().protocol.clone() } else { of_source }
+    }
+
+    /// The metadata that recipients get instead of that of a version of the source.
+    pub(crate) fn metadata(
+        &self,
+        version: u64,
+        of_source: TableMetadata,
+    ) -> Result<TableMetadata, Error> {
+        match &self.mapping {
+            Some(mapping) => mapping.plan_of(version).metadata(&mapping.context.options),
+            None => Ok(of_source),
+        }
+    }
+
+    /// A client's hints for files of the source, which saves rewriting them. What it skips reveals no withheld value, except by
+    /// the response's duration if the share `prunes_before_copy`.
+    pub fn source_pruning(
+        &self,
+        sql_hints: &[String],
+        json_hints: Option<&str>,
+        prunes_before_copy: bool,
+    ) -> Pruning {
+        let mapped = self
+            .mapping
+            .as_ref()
+            .map(|m| m.head.schema_for_hints(&m.source, &m.context.options, prunes_before_copy));
+        Pruning::new(mapped.as_ref().unwrap_or(&self.source.schema), sql_hints, json_hints)
+    }
+
+    /// The rows of a file by its statistics, if the view is the identity.
+    pub fn n_rows(&self, batch: &SourceBatch, at: usize) -> Option<u64> {
+        self.is_identity().then(|| batch.files.row(at).n_rows())?
+    }
+
+    /// How many files to pass to [`Self::list`] at a time. A query with a limit names how many it has passed: it starts
+    /// with one and doubles, so that it rewrites little that it does not list.
+    pub fn files_at_once(&self, n_before: Option<usize>) -> usize {
+        let most = match &self.mapping {
+            Some(m) if self.is_plain() => {
+                ROUNDS_PER_CHUNK * m.context.resources.workers.files_at_once()
+            }
+            Some(_) => CHECKED_PER_CHUNK,
+            None => return usize::MAX,
+        };
+        n_before.map_or(most, |n| most.min(n + 1))
+    }
+
+    /// Returns the files that the recipient gets for some files of a batch, in order and with their labels. Each source file
+    /// becomes itself, a generated file, or nothing. A stream gets a placeholder in each slot that has no rows.
+    pub fn list(
+        &self,
+        batch: SourceBatch,
+        rows: Vec<usize>,
+    ) -> BoxFuture<'static, Result<ListedFiles, Error>> {
+        let mapping = self.mapping.clone();
+        let slots = self.slots.clone();
+        let is_for_stream = slots.as_ref().is_some_and(|slots| slots.is_for_stream);
+        Box::pin(async move {
+            if mapping.is_none() && slots.is_none() {
+                return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
+            }
+            let version = batch.version;
+            let action = batch.commit.map(|(_, action)| action);
+            let mut batch = batch.files.take(&rows)?;
+            let mut labels = Vec::new();
+            if let Some(mapping) = mapping {
+                let mut files = Arc::clone(&mapping)
+                    .files(version, action, batch.clone(), is_for_stream)
+                    .await?;
+                if let Some(slots) = slots {
+                    labels = fill_slots(&mapping, &slots, version, action, &batch, &mut files)?;
+                }
+                let listed = batch.rows().zip(&files).filter(|(_, file)| file.is_some());
+                let sources = listed.map(|(row, _)| row.path().to_owned()).collect();
+                let files = files.into_iter().flatten().map(|mapped| mapped.file).collect();
+                batch = FileBatch::of_view(files, sources)?;
+            } else if let Some(slots) = slots {
+                let label = |row| slots.label(version, action, &row)?.ok_or_else(lacks_slot);
+                labels = batch.rows().map(label).collect::<Result<_, _>>()?;
+            }
+            Ok(ListedFiles { rows: (0..batch.len()).collect(), batch, labels })
+        })
+    }
+
+    /// The totals for recipients, which [`TableSnapshot::known_totals`] of [`Self::snapshot`] has afterwards. They are
+    /// [`Totals::UNKNOWN`] if counting would take rewriting a large table.
+    pub fn count(&self) -> BoxFuture<'_, Result<Totals, Error>> {
+        Box::pin(async move {
+            let Some(mapping) = &self.mapping else {
+                return self.reader.totals(&self.source).await;
+            };
+            let totals = Arc::clone(mapping).count().await?;
+            mapping.snapshot.set_view_totals(totals);
+            Ok(totals)
+        })
+    }
+}
+
+fn lacks_slot() -> Error {
+    internal("a file that passes the filters has no slot")
+}
+
+/// Adds the placeholders to the files that a batch was mapped to, and returns the labels of all.
+fn fill_slots(
+    mapping: &Mapping,
+    slots: &Slots,
+    version: u64,
+    action: Option<FileAction>,
+    batch: &FileBatch,
+    files: &mut [Option<Mapped>],
+) -> Result<Vec<Label>, Error> {
+    // Only a stream of the change data feed counts removed files. Others stop at them.
+    let is_counted =
+        slots.is_for_stream && (mapping.reads_removed || action != Some(FileAction::Remove));
+    let plan = mapping.plan_of(version);
+    let is_change_data = action == Some(FileAction::Cdc);
+    let placeholder = (is_counted && files.iter().any(Option::is_none))
+        .then(|| Placeholder::new(plan, &mapping.context.options, is_change_data))
+        .transpose()?;
+    let mut labels = Vec::new();
+    for (row, file) in batch.rows().zip(files).filter(|(_, file)| is_counted || file.is_some()) {
+        let mut label = match slots.label(version, action, &row)? {
+            Some(label) => label,
+            None if file.is_some() => return Err(lacks_slot()),
+            None => continue,
+        };
+        if let (None, Some(placeholder)) = (&file, &placeholder) {
+            let (empty, content) = placeholder.in_slot(&label.id, action);
+            *file = Some(Mapped { file: empty, content });
+        }
+        if let Some(Mapped { content: Some(content), .. }) = file {
+            // The two sides of a pair have one path, and their order must not depend on their bytes.
+            if mapping.is_pair(version, action, row.path()) {
+                label.id.push(if action == Some(FileAction::Add) { '0' } else { '1' });
+            }
+            label.add_content(content);
+        }
+        labels.push(label);
+    }
+    Ok(labels)
+}
