@@ -377,6 +377,7 @@ fn terms(has_history: bool, start_version: u64, options: Option<&TableOptions>) 
         (has(|o| !o.partition_filter.is_empty()), "partition filter".to_owned()),
         (has(|o| o.directory_access), "directory access".to_owned()),
         (has(|o| o.rewrite), "rewrite".to_owned()),
+        (has(|o| o.never_rewrite), "rewrite never".to_owned()),
         (has(|o| o.self_contained), "self-contained".to_owned()),
         (has(|o| !o.allowed_locations.is_empty()), "allowed locations".to_owned()),
         (has(|o| o.delete_protection), "delete protection".to_owned()),

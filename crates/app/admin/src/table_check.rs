@@ -13,7 +13,7 @@ use lakeport_proto::control::NewTable;
 use lakeport_restrictions::bound_table;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{
-    At, Error, Head, IcebergState, Readability, TableReader, TableRef, TableReport, TableSnapshot,
+    At, Error, Head, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
 };
 use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass};
@@ -135,7 +135,7 @@ impl Source {
         let names = [share, self.schema.as_str(), self.name.as_str()];
         report.warnings.extend(name_warning(&names));
         Ok(TableCheckView {
-            clients: clients(&report, &names, !options.partition_filter.is_empty()),
+            clients: clients(&report, &names),
             table: format!("{}.{}", self.schema, self.name),
             version: report.version,
             parquet_clients: report.readable_as_parquet,
@@ -181,9 +181,7 @@ impl Source {
             features: Vec::new(),
             readable_as_parquet: false,
             readable_as_delta: false,
-            power_bi: Readability::Unknown,
-            tableau: Readability::Unknown,
-            failing_clients: Vec::new(),
+            faults_without_copies: None,
             warnings: vec![format!(
                 "only Iceberg clients can read it, at the share's Iceberg endpoint. Delta Sharing clients are refused: {error}"
             )],

@@ -1,33 +1,26 @@
 //! Tells the owner of a table which types of clients get its rows.
 
 use lakeport_admin_api::{ClientCheck, unsendable_name};
-use lakeport_table_read::{Feature, Readability, TableReport};
+use lakeport_diagnostics::Code;
+use lakeport_table_read::{Feature, TableReport};
 
-const REMEDY: &str = "share it with --rewrite on";
-
-/// The verdict for each type of client. `names` are those that recipients must send. `is_filtered` says whether the
-/// table has a partition filter.
-pub(crate) fn clients(report: &TableReport, names: &[&str], is_filtered: bool) -> Vec<ClientCheck> {
+/// Returns the verdict for each type of client. `names` are those that recipients must send.
+pub(crate) fn clients(report: &TableReport, names: &[&str]) -> Vec<ClientCheck> {
     use Feature::{ColumnMapping, DeletionVectors, TimestampNtz, TypeWidening, Variant};
-    let power_bi = if is_filtered && report.features.contains(&DeletionVectors) {
-        Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES)
-    } else {
-        report.power_bi
-    };
     let of_python = [DeletionVectors, ColumnMapping, TimestampNtz];
     let newer = [TypeWidening, Variant, Feature::VariantShredding, Feature::Geospatial];
     let of_spark = [&of_python[..], &newer].concat();
-    let all: [(&str, &[Feature], Readability); 5] = [
-        ("Spark", &of_spark, Readability::Readable),
-        ("Python", &of_python, Readability::Readable),
-        ("Power BI", &[DeletionVectors, ColumnMapping], power_bi),
-        ("Tableau", &[], report.tableau),
-        ("parquet-format clients", &[], Readability::Readable),
+    let all: [(&str, &[Feature]); 5] = [
+        ("Spark", &of_spark),
+        ("Python", &of_python),
+        ("Power BI", &[DeletionVectors, ColumnMapping]),
+        ("Tableau", &[]),
+        ("parquet-format clients", &[]),
     ];
-    let check = |(client, supported, files): (&str, &[Feature], Readability)| {
+    let check = |(client, supported): (&str, &[Feature])| {
         let (readable, reason) = match names.iter().find_map(|n| unsendable_name(client, n)) {
             Some(problem) => (Some(false), Some(problem)),
-            None => verdict(report, client, supported, files),
+            None => verdict(report, client, supported),
         };
         ClientCheck { client: client.to_owned(), readable, reason }
     };
@@ -38,21 +31,24 @@ fn verdict(
     report: &TableReport,
     client: &str,
     supported: &[Feature],
-    files: Readability,
 ) -> (Option<bool>, Option<String>) {
     if !report.readable_as_delta {
         return (Some(false), Some("Delta can't express it".to_owned()));
     }
-    let lacking = report.features.iter().filter(|f| !supported.contains(f));
-    let lacking: Vec<String> = lacking.map(ToString::to_string).collect();
-    let (readable, cause) = match files {
-        _ if !lacking.is_empty() => (Some(false), format!("it uses {}", lacking.join(", "))),
-        Readability::Unreadable(cause) => (Some(false), cause.to_owned()),
-        Readability::Unknown => (None, "not all of its files were checked".to_owned()),
-        Readability::Readable if report.failing_clients.contains(&client) => {
-            (None, "see the warning about its files".to_owned())
-        }
-        Readability::Readable => return (Some(true), None),
+    let Some(faults) = &report.faults_without_copies else {
+        return (Some(true), None);
     };
-    (readable, Some(format!("{cause}; {REMEDY}")))
+    let lacking = Vec::from_iter(report.features.iter().filter(|f| !supported.contains(f)));
+    let cause = if lacking.is_empty() {
+        faults.iter().find(|fault| fault.client == client).map(|fault| fault.cause.clone())
+    } else {
+        let names = Vec::from_iter(lacking.iter().map(ToString::to_string));
+        Some(format!("it uses {}", names.join(", ")))
+    };
+    let Some(cause) = cause else {
+        return (Some(true), None);
+    };
+    // A splice may remove any fault but deleted rows.
+    let readable = lacking.contains(&&Feature::DeletionVectors).then_some(false);
+    (readable, Some(format!("{cause}; share it {}", Code::RewriteNeeded.advice())))
 }

@@ -128,7 +128,7 @@ async fn describe(
     let (snapshot, report) = source.open(&admin.tables, &options).await?;
     Ok(Json(TableDescription {
         id: snapshot.metadata.id.clone(),
-        clients: crate::table_clients::clients(&report, &[], false),
+        clients: crate::table_clients::clients(&report, &[]),
         version: snapshot.version,
         schema_string: snapshot.metadata.schema_string.clone(),
         partition_columns: snapshot.metadata.partition_columns.clone(),

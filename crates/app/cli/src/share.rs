@@ -9,7 +9,7 @@ mod reattach;
 
 use crate::Task;
 use crate::admin::audit::activity;
-use crate::share_text::{check_lines, history_note, info_text, name_warnings, removed_lines};
+use crate::share_text::{check_lines, info_text, name_warnings, removed_lines};
 use crate::table_path::to_spec;
 use crate::table_spec::{Spec, parse_add, parse_names, parse_spec};
 use crate::target::{AliasArg, ShareArg, parse_alias, parse_share};
@@ -102,7 +102,7 @@ enum Verb {
 #[command(
     override_usage = "lakeport share create ALIAS/SHARE SCHEMA TABLE-SPEC [OPTIONS]",
     before_help = "Examples:
-  lakeport share create here/sales emea here/lake/shop/orders --history off
+  lakeport share create here/sales emea here/lake/shop/orders
   lakeport share create here/acme emea s3://analytics/orders \\
       --columns id,amount --row-filter \"customer = 'Acme'\"
   lakeport share create here/tenants shop here/lake/shop/orders \\
@@ -118,7 +118,8 @@ struct CreateArgs {
     /// Iceberg branch or tag
     #[arg(long, value_name = "MODE")]
     publish: Option<String>,
-    /// Copy only the files that a query's hints may match; its duration can then reveal the bounds of withheld rows (default: on)
+    /// Also use the bounds of withheld rows to skip files before they are copied; a query's duration can then reveal them
+    /// (default: off, only partitions are used)
     #[arg(long, value_name = "on|off", value_parser = options::switch(), hide_possible_values = true)]
     prune_before_copy: Option<bool>,
     /// Free-text description
@@ -137,7 +138,7 @@ struct CreateArgs {
   lakeport share update here/sales --rule --row-filter \"region = 'emea'\"
   lakeport share update here/sales --add emea:s3://analytics/currencies --exempt on
   lakeport share update here/sales --remove emea.orders,emea.returns
-  lakeport share update here/sales --history off",
+  lakeport share update here/sales --table emea.customers --history on",
     after_help = TABLE_SPECS
 )]
 struct UpdateArgs {
@@ -163,7 +164,8 @@ struct UpdateArgs {
     /// Iceberg branch or tag
     #[arg(long, value_name = "MODE")]
     publish: Option<String>,
-    /// Copy only the files that a query's hints may match; its duration can then reveal the bounds of withheld rows (default: on)
+    /// Also use the bounds of withheld rows to skip files before they are copied; a query's duration can then reveal them
+    /// (default: off, only partitions are used)
     #[arg(long, value_name = "on|off", value_parser = options::switch(), hide_possible_values = true)]
     prune_before_copy: Option<bool>,
     /// Become the share's owner, whose loss of access `share list` and `share info` report
@@ -223,9 +225,6 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                     object["retained"] = serde_json::json!(retained);
                 }
                 context.out.result("Share", &object, || text)?;
-                if let Some(note) = history_note(&share) {
-                    context.out.note(note);
-                }
                 for line in removed_lines(&name.alias, &share).iter().chain(&share.warnings) {
                     context.out.warning(line);
                 }

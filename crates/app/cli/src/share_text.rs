@@ -13,7 +13,7 @@ pub(crate) fn info_text(share: &ShareView) -> String {
     }
     lines.extend(share.publish.iter().map(|mode| format!("Publish: {mode}")));
     lines.extend(
-        (share.prune_before_copy == Some(false)).then(|| "Prune before copy: off".to_owned()),
+        (share.prune_before_copy == Some(true)).then(|| "Prune before copy: on".to_owned()),
     );
     for one in &share.copying {
         let protocol = if one.iceberg { "Iceberg" } else { "Delta Sharing" };
@@ -86,6 +86,10 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
         }
         let published = share.published_versions.get(&format!("{}.{}", schema.name, table.name));
         fields.extend(published.map(|version| ("Published version", version.to_string())));
+        if table.version_offset > 0 {
+            let numbers = format!("the table's + {}", table.version_offset);
+            fields.push(("Recipients' version numbers", numbers));
+        }
         if table.discovered {
             fields.push((
                 "Discovered",
@@ -105,18 +109,10 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
     entries
 }
 
-/// Whether a table is shared in full, without options. It is printed as before there were any, for scripts that parse it.
+/// Whether a table has the default options. It is printed without them, as AIStor prints a table.
 fn is_plain(table: &TableView) -> bool {
-    let plain = TableOptionsView { history: Some(true), ..TableOptionsView::default() };
+    let plain = TableOptionsView { history: Some(false), ..TableOptionsView::default() };
     table.options.without(&plain).is_empty()
-}
-
-/// What [`info_text`] does not say about tables without options.
-pub(crate) fn history_note(share: &ShareView) -> Option<&'static str> {
-    let mut tables = share.schemas.iter().flat_map(|schema| &schema.tables);
-    tables.any(is_plain).then_some(
-        "History: on for the tables without a History line. Recipients can read their deleted rows and dropped columns.",
-    )
 }
 
 fn option_fields(options: &TableOptionsView) -> Fields {
@@ -126,8 +122,8 @@ fn option_fields(options: &TableOptionsView) -> Fields {
         ("History", switch(options.history)),
         ("Start version", options.start_version.map(|start| start.to_string())),
         ("By name", switch(options.by_name)),
-        ("Exempt from the rule", switch(options.exempt)),
-        ("Rewrite", switch(options.rewrite)),
+        ("Exempt", switch(options.exempt)),
+        ("Rewrite", options.rewrite.map(|mode| mode.name().to_owned())),
         ("Self-contained", switch(options.self_contained)),
         ("Columns", list(&options.columns)),
         ("Excluded columns", list(&options.exclude_columns)),

@@ -41,6 +41,12 @@ impl Table {
         format!("{} {option}", self.command("--table"))
     }
 
+    /// Returns the remedy for a refusal that `--rewrite never` has caused.
+    fn allow_copies(&self, failure: &Failure) -> Option<String> {
+        let needs_copies = failure.to_string().contains(&Code::RewriteNeeded.advice());
+        needs_copies.then(|| format!("allow copies: {}", self.update("--rewrite auto")))
+    }
+
     /// `share update` with the table as the value of `flag`.
     fn command(&self, flag: &str) -> String {
         let share = shell_word(&self.share);
@@ -155,15 +161,6 @@ async fn check_table(
         return;
     };
     let iceberg = load_as_iceberg(session, table).await;
-    // Only the Iceberg endpoint reads every footer. Delta Sharing clients get the same files.
-    if matches!(&iceberg, Some(Err(failure)) if failure.to_string().contains("Spark's legacy calendar"))
-    {
-        readers.retain(|client| *client == "Spark");
-        run.add(check.warning(
-            "its early dates are in Spark's legacy calendar, and other clients read them shifted",
-            format!("have the server convert them: {}", table.update("--rewrite on")),
-        ));
-    }
     if let Some(Ok(loaded)) = &iceberg {
         if iceberg_files::check(session, Check("iceberg", &name), loaded, hosts, run).await {
             readers.push("Iceberg clients");
@@ -181,7 +178,10 @@ async fn check_table(
         run.add(match failure.status() {
             Some(400) => check.warning(
                 message,
-                format!("have the server rewrite its files: {}", table.update("--rewrite on")),
+                table.allow_copies(&failure).unwrap_or_else(|| {
+                    "these recipients need another client, unless the message has a remedy"
+                        .to_owned()
+                }),
             ),
             _ => failure.classify(check.failed(message, failure.remedy())),
         });
@@ -193,6 +193,7 @@ async fn check_table(
             }
             _ => failure.remedy(),
         };
+        let remedy = table.allow_copies(&failure).unwrap_or_else(|| remedy.to_owned());
         let message = format!("not readable by Iceberg clients: {failure}");
         run.add(failure.classify(check.warning(message, remedy)));
     }
@@ -241,11 +242,9 @@ async fn report_refused(
         && iceberg_files::check(session, Check("iceberg", check.1), &loaded, hosts, run).await
     {
         run.add(check.ok("readable by Iceberg clients"));
-        let remedy = if failure.to_string().contains(&Code::RewriteNeeded.advice()) {
-            format!("have the server rewrite its files: {}", table.update("--rewrite on"))
-        } else {
+        let remedy = table.allow_copies(failure).unwrap_or_else(|| {
             "these recipients need an Iceberg client, unless the message has a remedy".to_owned()
-        };
+        });
         run.add(check.warning(format!("not readable by Delta Sharing clients: {failure}"), remedy));
         return;
     }
@@ -274,6 +273,9 @@ fn needs_recipient(check: Check<'_>, session: &Session<'_>, failure: &Failure) -
 /// The finding about a table that no client can read.
 fn unreadable(check: Check<'_>, table: &Table, failure: &Failure) -> Finding {
     let failed = |remedy: &str| check.failed(format!("no client can read it: {failure}"), remedy);
+    if let Some(remedy) = table.allow_copies(failure) {
+        return failed(&remedy).with_code(Code::RewriteNeeded);
+    }
     let info = format!("`lakeport table share info ALIAS/{}`", shell_word(&table.share));
     let known: [(Code<'_>, &str); 4] = [
         (

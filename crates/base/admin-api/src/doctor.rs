@@ -19,6 +19,9 @@ pub struct DoctorRequest {
     /// Check as this recipient, with its properties and limits (default: with a token of the share).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
+    /// Run only the check `partitions`, which needs the owner's rights and no token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_partitions: bool,
 }
 
 /// The results of the checks.
@@ -36,7 +39,8 @@ pub const PUBLIC_LISTENER_HEADER: &str = "x-lakeport-public-listener";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// `profile`, `dns`, `connect`, `tls`, `token`, `clock`, `buffering`, `exposure`, `table`, `iceberg`, `file-sizes` or `range`.
+    /// `profile`, `dns`, `connect`, `tls`, `token`, `clock`, `buffering`, `exposure`, `table`, `iceberg`, `partitions`,
+    /// `file-sizes` or `range`.
     pub check: String,
     /// The host or table that was checked; may be empty.
     pub subject: String,

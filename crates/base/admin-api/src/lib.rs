@@ -81,7 +81,7 @@ pub use identity_providers::*;
 pub use info::*;
 pub use jobs::*;
 pub use kms::*;
-pub use lakeport_restrictions::digest_of;
+pub use lakeport_restrictions::{Rewrite, digest_of};
 pub use ldap::*;
 pub use nodes::*;
 pub use openapi::Document;

@@ -32,6 +32,8 @@ pub struct TableView {
     pub closed: Option<String>,
     /// What is shared of its base table, if the source is an Iceberg view.
     pub view: Option<Box<ViewDefinition>>,
+    /// Added to the table's version numbers in what recipients see.
+    pub version_offset: u64,
 }
 
 /// What a shared Iceberg view gives of its base table; only in responses. The options apply besides it, and name the
@@ -105,6 +107,7 @@ impl TableView {
             discovered: false,
             closed: None,
             view: None,
+            version_offset: 0,
         }
     }
 
@@ -194,6 +197,9 @@ struct TableFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(inline)]
     view: Option<ViewDefinition>,
+    /// Added to the table's version numbers in what recipients see. It jumps at every break. Only in responses, and absent if 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version_offset: Option<u64>,
 }
 
 /// [`TableFields`], and the names of the fields that it ignores.
@@ -249,6 +255,7 @@ impl TryFrom<TableFields> for TableView {
             discovered: fields.discovered,
             closed: fields.closed,
             view: fields.view.map(Box::new),
+            version_offset: fields.version_offset.unwrap_or(0),
         })
     }
 }
@@ -265,6 +272,7 @@ impl From<TableView> for TableFields {
             discovered: view.discovered,
             closed: view.closed,
             view: view.view.map(|definition| *definition),
+            version_offset: Some(view.version_offset).filter(|offset| *offset > 0),
             ..Self::default()
         };
         match view.source {

@@ -136,8 +136,8 @@ pub struct ShareView {
     /// The user who created or adopted it, if that is recorded; only in responses.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// Whether a query's hints skip files before they are copied, so that its duration can reveal the bounds of withheld rows.
-    /// It is the default, and responses have it only if it is off.
+    /// Whether a query's hints also use the bounds of withheld rows to skip files before they are copied, so that its duration can
+    /// reveal those bounds. It is off by default, and hints then use only partitions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prune_before_copy: Option<bool>,
     /// The copies that are being written for long queries or in advance; only in the details of a share.

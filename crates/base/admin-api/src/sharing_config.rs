@@ -86,7 +86,7 @@ pub struct TableConfig {
     /// An Iceberg table of the catalog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iceberg: Option<IcebergTableRef>,
-    /// Every omitted option is off, including history.
+    /// Every omitted option has its default. History is off.
     #[serde(default, skip_serializing_if = "TableOptionsView::is_empty")]
     pub options: TableOptionsView,
 }

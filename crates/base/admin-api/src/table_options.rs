@@ -1,5 +1,6 @@
 //! How a table is shared: its history, filters and other options.
 
+use lakeport_restrictions::Rewrite;
 use serde::de::{self, Deserializer, Unexpected, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -13,20 +14,24 @@ use utoipa::ToSchema;
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[schema(as = TableOptions)]
 pub struct TableOptionsView {
-    /// Whether recipients can read earlier versions and changes.
+    /// Whether recipients can read earlier versions and changes, including deleted rows. It is off by default.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub history: Option<bool>,
     /// The first version that recipients can read: a number, or `current`.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Value)]
     pub start_version: Option<StartVersion>,
-    /// Follow the table's name or path: a table that takes it is shared in its place, with the same filters.
+    /// Follow the table's name or path: a table that takes it is shared in its place, with the same filters. Without it,
+    /// another Delta table at the same path is not shared.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub by_name: Option<bool>,
-    /// Serve plain Parquet copies of the files that need table features or hold deleted data.
-    #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
-    pub rewrite: Option<bool>,
-    /// As `rewrite`, and every file has all shared columns, partition columns included.
+    /// Which files are copied. With `false` or `"auto"`, the default, the store chooses each file's form. With `true`, every client
+    /// gets plain Parquet. With `"never"`, a file that needs a copy is refused.
+    #[serde(deserialize_with = "read_rewrite", serialize_with = "write_rewrite")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Value)]
+    pub rewrite: Option<Rewrite>,
+    /// As `rewrite: true`, and every file has all shared columns, partition columns included.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub self_contained: Option<bool>,
     /// The only columns to share, nested fields by their dotted names; empty for all.
@@ -48,13 +53,14 @@ pub struct TableOptionsView {
     /// SQL condition on partition columns that selects the files to share; empty for all.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub partition_filter: Option<String>,
-    /// Share it without the rule of its share.
+    /// Share it without the share's rule, and although it is unrestricted in a share that has restricted tables.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub exempt: Option<bool>,
     /// Folders (`s3://BUCKET/PREFIX`) outside a Delta table in which it may have files, as a shallow clone does.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub allowed_locations: Option<Vec<String>>,
-    /// Give recipients temporary credentials for the folder of a Delta table that is shared in full.
+    /// Give recipients temporary credentials for the folder of a Delta table that is shared in full. For a new table it
+    /// implies history.
     #[serde(deserialize_with = "switch", skip_serializing_if = "Option::is_none")]
     pub directory_access: Option<bool>,
     /// Refuse S3 deletes of the live files of a Delta table.
@@ -197,14 +203,54 @@ pub(crate) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
         }
 
         fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
-            match text.to_ascii_lowercase().as_str() {
-                "on" | "yes" | "true" => Ok(true),
-                "off" | "no" | "false" => Ok(false),
-                _ => Err(E::invalid_value(Unexpected::Str(text), &self)),
-            }
+            parse_switch(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
         }
     }
     deserializer.deserialize_any(Switch).map(Some)
+}
+
+fn parse_switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "on" | "yes" | "true" => Some(true),
+        "off" | "no" | "false" => Some(false),
+        _ => None,
+    }
+}
+
+/// Reads `auto`, `never`, or a [`switch`], whose `off` means `auto`.
+fn read_rewrite<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rewrite>, D::Error> {
+    struct Mode;
+    impl Visitor<'_> for Mode {
+        type Value = Rewrite;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("auto, on or never")
+        }
+
+        fn visit_bool<E>(self, is_on: bool) -> Result<Rewrite, E> {
+            Ok(if is_on { Rewrite::On } else { Rewrite::Auto })
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<Rewrite, E> {
+            if let Some(is_on) = parse_switch(text) {
+                return self.visit_bool(is_on);
+            }
+            let mut others = [Rewrite::Auto, Rewrite::Never].into_iter();
+            let named = others.find(|mode| text.eq_ignore_ascii_case(mode.name()));
+            named.ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
+        }
+    }
+    deserializer.deserialize_any(Mode).map(Some)
+}
+
+/// Writes `auto` and `on` as booleans.
+#[allow(clippy::ref_option, clippy::trivially_copy_pass_by_ref)] // serde's signature
+fn write_rewrite<S: Serializer>(mode: &Option<Rewrite>, serializer: S) -> Result<S::Ok, S::Error> {
+    match mode.unwrap_or_default() {
+        Rewrite::Auto => serializer.serialize_bool(false),
+        Rewrite::On => serializer.serialize_bool(true),
+        Rewrite::Never => serializer.serialize_str(Rewrite::Never.name()),
+    }
 }
 
 #[cfg(test)]
@@ -219,11 +265,28 @@ mod tests {
             json!({ "rowFilter": null }),
             json!({ "history": null }),
             json!({ "history": "of" }),
+            json!({ "rewrite": null }),
+            json!({ "rewrite": "always" }),
             json!({ "startVersion": -1 }),
             json!({ "startVersion": "now" }),
         ] {
             let parsed = from_value::<TableOptionsView>(bad.clone());
             assert!(parsed.is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn rewrite_is_a_boolean_unless_it_is_never() {
+        for (given, shown) in [
+            (json!(false), json!(false)),
+            (json!("off"), json!(false)),
+            (json!("auto"), json!(false)),
+            (json!(true), json!(true)),
+            (json!("on"), json!(true)),
+            (json!("Never"), json!("never")),
+        ] {
+            let options: TableOptionsView = from_value(json!({ "rewrite": given })).unwrap();
+            assert_eq!(json!(options), json!({ "rewrite": shown }));
         }
     }
 

@@ -81,7 +81,7 @@ codes! {
     TableNotInShare,
     /// The share has no tables.
     EmptyShare,
-    /// A start version was set while history is off.
+    /// A start version or directory access was set while history is off.
     HistoryOff,
     /// The maintenance option of a shared Delta table was set for an Iceberg table.
     MaintenanceOfDeltaOnly,
@@ -104,8 +104,16 @@ codes! {
             {schema}/{table}` to share what is there now with the same restrictions",
     /// A restricted table is also shared without its restriction, under this name.
     UnrestrictedCopy { schema, table } => "pass `--remove {schema}/{table}`",
-    /// Some clients or all can read the table only from rewritten files.
-    RewriteNeeded => "with --rewrite on",
+    /// The table is unrestricted, and its share has restricted tables.
+    TableWithheld { schema, table }
+        => "Pass `--table {schema}/{table} --exempt on` to `lakeport share update` to share all of it, \
+            or a filter, mask or column list in place of `--exempt on`",
+    /// Another Delta table is at the path of a shared one.
+    TableReplaced { schema, table }
+        => "Pass `--reattach {schema}/{table}` to `lakeport share update` to share that one, or \
+            `--table {schema}/{table} --by-name on` to share later ones too",
+    /// Some clients or all need copies of the table's files, and it is shared with `--rewrite never`.
+    RewriteNeeded => "with --rewrite auto",
     /// A column can't be rewritten.
     UnreadableColumn => "leave it out with --columns",
 

@@ -3,6 +3,7 @@
 use crate::filters::is_within;
 use crate::mask::reveals_no_more;
 use crate::own::NO_MASK;
+use crate::rewrite::Rewrite;
 use lakeport_predicate::{filter_implies, parse_filter};
 use lakeport_proto::control::{OwnColumns, OwnFilter, OwnOptions, ShareRule, TableOptions};
 
@@ -34,11 +35,14 @@ pub fn combine(
     stored: &TableOptions,
     rule: &ShareRule,
 ) -> Result<Effective, Conflict> {
+    let own = stored.own.clone().unwrap_or_default();
+    let rewrite = Rewrite::of_own(&own).or(Rewrite::of_own(source)).unwrap_or_default();
     let OwnOptions {
         history,
         by_name,
         exempt,
-        rewrite,
+        rewrite: _,
+        never_rewrite: _,
         self_contained,
         directory_access,
         delete_protection,
@@ -51,12 +55,11 @@ pub fn combine(
         masks,
         absent_columns,
         has_start_version: _,
-    } = stored.own.clone().unwrap_or_default();
+    } = own;
     let is_on = |own: Option<bool>, of_source: Option<bool>| own.or(of_source) == Some(true);
     let mut options = TableOptions {
         by_name: is_on(by_name, source.by_name),
         exempt: is_on(exempt, source.exempt),
-        rewrite: is_on(rewrite, source.rewrite),
         self_contained: is_on(self_contained, source.self_contained),
         directory_access: is_on(directory_access, source.directory_access),
         delete_protection: is_on(delete_protection, source.delete_protection),
@@ -74,6 +77,7 @@ pub fn combine(
         masks: source.masks.clone().into_iter().chain(masks).collect(),
         ..stored.clone()
     };
+    rewrite.store(&mut options);
     options.masks.retain(|_, mask| mask != NO_MASK);
     let mut added =
         if options.exempt { ShareRule::default() } else { add_rule(&mut options, rule)? };

@@ -14,6 +14,7 @@ mod filters;
 mod mask;
 pub mod own;
 mod restrictions;
+mod rewrite;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -24,5 +25,6 @@ pub use combine::{Conflict, Effective, combine};
 pub use filters::Filters;
 pub use mask::Mask;
 pub use restrictions::Restrictions;
+pub use rewrite::Rewrite;
 pub use text::{Text, digest_of};
 pub use widening::{Aspect, Widening};

@@ -1,6 +1,7 @@
 //! The options that an owner has set on one table or source, and how commands change them.
 
 use crate::mask::reveals_no_more;
+use crate::rewrite::Rewrite;
 use lakeport_proto::control::{
     Names, OwnColumns, OwnFilter, OwnOptions, SchemaSource, TableOptions,
 };
@@ -11,11 +12,11 @@ pub const NO_MASK: &str = "off";
 /// Runs a statement for each option that is set or absent as a whole. It names every field, so a new one must be classified.
 macro_rules! each_option {
     (|$own:ident, $other:ident| $body:expr) => {
-        each_option!($own, $other, $body, history by_name exempt rewrite self_contained directory_access delete_protection
+        each_option!($own, $other, $body, history by_name exempt self_contained directory_access delete_protection
             maintenance_interval_secs allowed_locations columns excluded_columns row_filter partition_filter)
     };
     ($own:ident, $other:ident, $body:expr, $($field:ident)*) => {
-        let OwnOptions { $($field: _,)* masks: _, absent_columns: _, has_start_version: _ } = $other;
+        let OwnOptions { $($field: _,)* rewrite: _, never_rewrite: _, masks: _, absent_columns: _, has_start_version: _ } = $other;
         $({
             let $own = &mut $own.$field;
             let $other = &$other.$field;
@@ -29,6 +30,7 @@ pub fn set(own: &mut OwnOptions, change: &OwnOptions) {
     each_option!(|own, change| if change.is_some() {
         own.clone_from(change)
     });
+    Rewrite::store_own(Rewrite::of_own(change).or(Rewrite::of_own(own)), own);
     own.masks.extend(change.masks.clone());
 }
 
@@ -38,6 +40,9 @@ pub fn drop_redundant(own: &mut OwnOptions, source: &OwnOptions) {
         own == other.unwrap_or(&T::default())
     }
     each_option!(|own, source| own.take_if(|own| is_same(own, source.as_ref())));
+    if Rewrite::of_own(own) == Some(Rewrite::of_own(source).unwrap_or_default()) {
+        Rewrite::store_own(None, own);
+    }
     own.masks
         .retain(|column, mask| mask != source.masks.get(column).map_or(NO_MASK, String::as_str));
 }
@@ -66,12 +71,14 @@ pub fn follow_source(own: &mut OwnOptions, change: &OwnOptions) {
         (&mut own.history, change.history, Some(false)),
         (&mut own.exempt, change.exempt, Some(false)),
         (&mut own.directory_access, change.directory_access, Some(false)),
-        (&mut own.rewrite, change.rewrite, Some(true)),
         (&mut own.self_contained, change.self_contained, Some(true)),
         (&mut own.by_name, change.by_name, None),
         (&mut own.delete_protection, change.delete_protection, None),
     ] {
         own.take_if(|own| given.is_some() && Some(*own) != strict);
+    }
+    if change.rewrite.is_some() && Rewrite::of_own(own) != Some(Rewrite::On) {
+        Rewrite::store_own(None, own);
     }
     own.maintenance_interval_secs.take_if(|_| change.maintenance_interval_secs.is_some());
     own.allowed_locations.take_if(|_| change.allowed_locations.is_some());
@@ -119,6 +126,7 @@ pub fn convert(history: bool, options: &TableOptions, source: &OwnOptions) -> Ow
         by_name: Some(options.by_name),
         exempt: Some(options.exempt),
         rewrite: Some(options.rewrite),
+        never_rewrite: options.never_rewrite,
         self_contained: Some(options.self_contained),
         directory_access: Some(options.directory_access),
         delete_protection: Some(options.delete_protection),

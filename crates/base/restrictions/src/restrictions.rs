@@ -60,7 +60,8 @@ impl<'a> Restrictions<'a> {
             directory_access,
             by_name,
             allowed_locations,
-            // These do not change what recipients can read.
+            // These do not change what recipients may read.
+            never_rewrite: _,
             delete_protection: _,
             maintenance_interval_secs: _,
             start_was_current: _,
@@ -168,9 +169,14 @@ impl<'a> Restrictions<'a> {
         self.rewrites_files || self.withholds_columns_or_rows()
     }
 
+    /// Whether history is shared from the first version on. Only then may deleted rows and dropped columns leave the store.
+    pub fn shares_all_history(&self) -> bool {
+        self.history && self.start_version == 0
+    }
+
     /// Whether earlier or recent versions are withheld.
     pub fn withholds_versions(&self) -> bool {
-        !self.history || self.start_version > 0 || self.publishing.is_some()
+        !self.shares_all_history() || self.publishing.is_some()
     }
 
     /// Whether recipients may get anything that they don't get under `other`. Restrictions that
@@ -239,7 +245,11 @@ impl<'a> Restrictions<'a> {
         };
         let stored_files = when(
             old.rewrites_files && !rewrites_files,
-            "files are now served as stored, with any deleted rows and dropped columns in them",
+            if self.shares_all_history() {
+                "files are now served as stored, with any deleted rows and dropped columns in them"
+            } else {
+                "files are now served as stored, with any unused dictionary values in them"
+            },
         );
         let directory = when(
             *directory_access && !old.directory_access,

@@ -1,4 +1,4 @@
-use crate::{Aspect, Conflict, Effective, Restrictions, Text, combine, digest_of, own};
+use crate::{Aspect, Conflict, Effective, Restrictions, Rewrite, Text, combine, digest_of, own};
 use lakeport_proto::control::{
     OwnOptions, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering, ViewColumn,
 };
@@ -25,7 +25,7 @@ fn aspects(new: &Restrictions<'_>, old: &Restrictions<'_>) -> Vec<Aspect> {
 fn each_option_is_classified() {
     use Aspect::{ByName, ColumnsOrRows, DirectoryAccess, Locations, StoredFiles};
     // The option, what removing it widens, and what setting it widens.
-    let cases: [(TableOptions, &[Aspect], &[Aspect]); 15] = [
+    let cases: [(TableOptions, &[Aspect], &[Aspect]); 16] = [
         (options(|o| o.excluded_columns = vec!["a".into()]), &[ColumnsOrRows, StoredFiles], &[]),
         (options(|o| o.columns = vec!["a".into()]), &[ColumnsOrRows, StoredFiles], &[]),
         (masked("null"), &[ColumnsOrRows, StoredFiles], &[]),
@@ -36,6 +36,7 @@ fn each_option_is_classified() {
         (options(|o| o.directory_access = true), &[], &[DirectoryAccess]),
         (options(|o| o.by_name = true), &[], &[ByName]),
         (options(|o| o.allowed_locations = vec!["s3://b/x".into()]), &[], &[Locations]),
+        (options(|o| o.never_rewrite = true), &[], &[]),
         (options(|o| o.delete_protection = true), &[], &[]),
         (options(|o| o.maintenance_interval_secs = 60), &[], &[]),
         (options(|o| o.start_was_current = true), &[], &[]),
@@ -140,6 +141,34 @@ fn names_and_numbers_with_another_meaning_are_wider() {
             is_wider,
             "{new:?}"
         );
+    }
+}
+
+#[test]
+fn a_table_keeps_its_own_rewrite_value_and_only_on_outlasts_a_change_of_its_source() {
+    let with = |value| {
+        let mut own = OwnOptions::default();
+        Rewrite::store_own(value, &mut own);
+        own
+    };
+    let effective = |source: &OwnOptions, own| {
+        Rewrite::of(&combine(source, &stored(own), &ShareRule::default()).unwrap().options)
+    };
+    let values = [Rewrite::Auto, Rewrite::On, Rewrite::Never];
+    for of_source in values {
+        let source = with(Some(of_source));
+        assert_eq!(effective(&source, with(None)), of_source);
+        for of_table in values {
+            let mut own = source.clone();
+            own::set(&mut own, &with(Some(of_table)));
+            own::set(&mut own, &with(None));
+            own::drop_redundant(&mut own, &source);
+            assert_eq!(own == OwnOptions::default(), of_table == of_source);
+            assert_eq!(effective(&source, own.clone()), of_table);
+            own::follow_source(&mut own, &source);
+            let expected = if of_table == Rewrite::On { of_table } else { of_source };
+            assert_eq!(effective(&source, own), expected);
+        }
     }
 }
 

@@ -13,7 +13,7 @@ pub enum Aspect {
     History,
     /// The published version of a table without history, which a later start version withheld.
     PublishedStart,
-    /// Deleted rows and dropped columns in the files as they are stored.
+    /// Values in the stored files that none of the table's rows has.
     StoredFiles,
     /// Every object in the table's folder.
     DirectoryAccess,

@@ -52,7 +52,7 @@ settings! {
 
     SHARING_DEFAULT_HISTORY: bool {
         name: "delta_sharing.default_history",
-        default: "on",
+        default: "off",
         help: "Whether `table share create` and `update --add` share a table's history unless --history is given: on or off",
         parse: parse::switch,
     }

@@ -8,7 +8,6 @@ use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
-use lakeport_diagnostics::Code;
 use lakeport_kms::SourceEncryption;
 use parquet::file::metadata::ParquetMetaDataReader;
 use std::sync::Arc;
@@ -36,95 +35,101 @@ pub struct TableReport {
     /// Live files; `None` when there are too many to be counted here.
     pub n_files: Option<u64>,
     pub bytes: Option<u64>,
-    /// What plain Parquet readers would get wrong.
+    /// The table features that its stored files need.
     pub features: Vec<Feature>,
     /// Whether clients that know the parquet format only can read it.
     pub readable_as_parquet: bool,
     /// Whether clients of the delta format can, if they know the features.
     pub readable_as_delta: bool,
-    /// Whether Power BI can use its files, if it supports the features.
-    pub power_bi: Readability,
-    /// Whether Tableau can use its files, if there are no features.
-    pub tableau: Readability,
-    /// The clients that can fail on its files, or misread them. A warning says why.
-    pub failing_clients: Vec<&'static str>,
+    /// `None` if the store may copy the files that a client would misread. Otherwise the faults besides `features`.
+    pub faults_without_copies: Option<Vec<ClientFault>>,
     pub warnings: Vec<String>,
 }
 
+/// Why a type of client may need copies of a table's files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientFault {
+    pub client: &'static str,
+    pub cause: String,
+}
+
 impl TableReader {
-    /// Looks whether a table can be read, and by which clients: at its state now and at the paths
-    /// of its files, the newest first. Of a large table only the first files are looked at, and a
-    /// warning says so; memory and, once the table is open, time are bounded. Fails if no client
-    /// can read it, with [`Error::OutsidePath`] for a shallow clone.
+    /// Checks the latest version of a Delta table, and the paths of its newest files. Memory and, once the table is open,
+    /// time are bounded, and a warning says if files were left out. Fails if no client can read the table, with
+    /// [`Error::OutsidePath`] for a shallow clone.
     pub fn check<'a>(
         self: &'a Arc<Self>,
         table: &'a TableRef,
     ) -> BoxFuture<'a, Result<TableReport, Error>> {
         Box::pin(async move {
             let snapshot = self.open(table, At::Latest).await?;
-            self.check_view(&snapshot, false).await
+            self.check_view(&snapshot).await
         })
     }
 
-    /// The same for a table of the Iceberg catalog.
+    /// As [`Self::check`], for a table of the Iceberg catalog.
     pub fn check_iceberg<'a>(
         self: &'a Arc<Self>,
         state: &'a IcebergState,
     ) -> BoxFuture<'a, Result<TableReport, Error>> {
         Box::pin(async move {
             let snapshot = self.open_iceberg(state).await?;
-            let is_rewritten = snapshot.fails_in_both_formats();
-            let is_plain = is_rewritten && !snapshot.schema.has_type("timestamp_ntz");
-            let mut report = self.check_view(&snapshot, is_plain).await?;
-            if is_rewritten {
-                let warning =
-                    "to avoid that failure, recipients get rewritten copies of such files";
-                report.warnings.push(warning.to_owned());
-                report.tableau = self.for_tableau(&snapshot).await;
-            }
-            Ok(report)
+            self.check_view(&snapshot).await
         })
     }
 
-    /// The same for a snapshot of either format that is shared through a view. `is_plain` says whether that gives
-    /// recipients plain Parquet. The totals are those of the source.
+    /// As [`Self::check`], for a snapshot of either format.
     pub fn check_view<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,
-        is_plain: bool,
     ) -> BoxFuture<'a, Result<TableReport, Error>> {
         Box::pin(async move {
             let mut report = self.check_first(snapshot, FILES_MAX).await?;
             if snapshot.log().is_err() {
                 report.format = "iceberg";
             }
-            if is_plain {
-                // The first warning is about them.
-                if !std::mem::take(&mut report.features).is_empty() {
-                    report.warnings.remove(0);
-                }
-                report.readable_as_parquet = true;
-                report.failing_clients.clear();
-            } else if report.features.is_empty() {
-                report.tableau = self.for_tableau(snapshot).await;
+            Ok(report)
+        })
+    }
+
+    /// Adds the faults of the stored files to the report on a table whose files must not be copied.
+    pub fn check_stored_files<'a>(
+        self: &'a Arc<Self>,
+        snapshot: &'a Arc<TableSnapshot>,
+        report: &'a mut TableReport,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut faults = Vec::new();
+            let mut add = |client, cause: &str| {
+                faults.push(ClientFault { client, cause: cause.to_owned() });
+            };
+            let (connector, readability) = if report.features.is_empty() {
+                ("Tableau", self.for_tableau(snapshot).await)
             } else {
                 let found = timeout(LOOKING_MAX, self.for_power_bi(snapshot)).await;
-                report.power_bi = found.unwrap_or(Ok(Readability::Unknown))?;
+                ("Power BI", found.unwrap_or(Ok(Readability::Unknown))?)
+            };
+            match readability {
+                Readability::Readable => {}
+                Readability::Unreadable(cause) => add(connector, cause),
+                Readability::Unknown => add(connector, "not all of its files were checked"),
+            }
+            for &client in snapshot.failing_clients() {
+                add(client, "see the warning about its files");
             }
             // A file that can't be read now is no reason to refuse the table.
-            if !is_plain
-                && let Ok(Ok(Some(column))) =
-                    timeout(CALENDAR_TIME, Box::pin(self.shifted_column(snapshot))).await
+            if let Ok(Ok(Some(column))) =
+                timeout(CALENDAR_TIME, Box::pin(self.shifted_column(snapshot))).await
             {
-                report.warnings.push(Calendar::warning(&column));
-                report.failing_clients.extend([
-                    "Python",
-                    "Power BI",
-                    "Tableau",
-                    "parquet-format clients",
-                ]);
+                let cause = format!("column '{column}' has early dates in Spark's legacy calendar");
+                for client in ["Python", "Power BI", "Tableau", "parquet-format clients"] {
+                    add(client, &cause);
+                }
             }
-            Ok(report)
+            report.readable_as_parquet = report.features.is_empty();
+            report.warnings.extend_from_slice(snapshot.client_warnings());
+            report.faults_without_copies = Some(faults);
+            Ok(())
         })
     }
 
@@ -205,8 +210,7 @@ impl TableReader {
         if seen.has_vectors || may_use_vectors {
             features.insert(0, Feature::DeletionVectors);
         }
-        let mut warnings = seen.warnings(&features);
-        warnings.extend_from_slice(snapshot.client_warnings());
+        let mut warnings = seen.warnings();
         if !is_counted {
             let n_files = seen.files;
             warnings.push(format!("only its newest {n_files} files were checked"));
@@ -216,11 +220,9 @@ impl TableReader {
             version: snapshot.version,
             n_files: is_counted.then_some(seen.files),
             bytes: is_counted.then_some(seen.bytes),
-            readable_as_parquet: features.is_empty(),
+            readable_as_parquet: true,
             readable_as_delta: true,
-            power_bi: Readability::Readable,
-            tableau: Readability::Readable,
-            failing_clients: snapshot.failing_clients().to_vec(),
+            faults_without_copies: None,
             warnings,
             features,
         })
@@ -256,17 +258,8 @@ impl Seen {
         Ok(())
     }
 
-    fn warnings(&self, features: &[Feature]) -> Vec<String> {
+    fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if !features.is_empty() {
-            let names: Vec<String> = features.iter().map(ToString::to_string).collect();
-            warnings.push(format!(
-                "it uses {}: only clients that ask for the delta format can read it (Spark with \
-                 responseFormat=delta, pandas, Databricks); {}, all clients can",
-                names.join(", "),
-                Code::RewriteNeeded.advice()
-            ));
-        }
         if self.small >= SMALL_FILES_WARNED {
             warnings.push(format!(
                 "{} of {} files are smaller than 8 MiB: compacting the table makes reading faster",

@@ -70,7 +70,7 @@ export function rulesEditor(chosen, share, old = {}) {
   const names = () => schema.map(({ name }) => name);
 
   const outcome = h("div.notice.outcome", { role: "status", tabindex: 0 });
-  const exemption = checkbox("Exempt from the share's rule", "exempt", { checked: old.exempt, hint: "Also from a later one. Only the table's own options apply." });
+  const exemption = checkbox("Exempt from the share's rule", "exempt", { checked: old.exempt, hint: "Also from a later one. Only the table's own options apply, and it is shared even if it is unrestricted beside restricted tables." });
   const inherited = () => (exemption.querySelector("input").checked ? undefined : share()?.rule);
 
   const all = checkbox("All columns, and those that are added later", null, { checked: !listed, oninput: ({ target }) => {

@@ -12,15 +12,19 @@ import { may, mayOpen, sharing } from "../permissions.js";
 import { inClicks } from "../remedies.js";
 import { filterOf, linesOf, rulesEditor } from "./share-rules.js";
 
+/** The API's values of the option `rewrite`, by their text in a form. */
+const REWRITE_VALUES = { false: false, true: true, never: "never" };
+
 /** The options in a form. Those that are empty are left out. */
 const optionsOf = (data, rules) =>
-  ({ history: data.has("history"), rewrite: data.has("rewrite"), selfContained: data.has("selfContained") || undefined, exempt: (!rules.exemption.hidden && data.has("exempt")) || undefined, ...rules.read() });
+  ({ history: data.has("history"), rewrite: REWRITE_VALUES[data.get("rewrite")], selfContained: data.has("selfContained") || undefined, exempt: (!rules.exemption.hidden && data.has("exempt")) || undefined, ...rules.read() });
 
 function optionFields(rules, options = {}) {
   return [
     h("div.fields", { oninput: rules.update },
       checkbox("History", "history", { checked: options.history, hint: "Time travel, streams and change feeds. Exposes deleted rows." }),
-      checkbox("Plain Parquet", "rewrite", { checked: options.rewrite, hint: "Rewrites files so that every client reads them, without deleted rows or dropped columns." }),
+      select("Rewrite files", "rewrite", [["false", "Where needed"], ["true", "To plain Parquet"], ["never", "Never"]],
+        { value: String(options.rewrite ?? false), hint: "A copy is needed if a client would misread a file, or if it holds withheld data. Never refuses such files." }),
       checkbox("Self-contained files", "selfContained", { checked: options.selfContained, hint: "Plain Parquet with all columns in every file, for tools that read only the file URLs." }),
       rules.exemption),
     rules,

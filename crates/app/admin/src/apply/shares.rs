@@ -43,7 +43,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
         name: share.name,
         description: share.description,
         publish: share.publish,
-        prune_before_copy: share.prune_before_copy,
+        prune_before_copy: share.prune_before_copy.filter(|is_on| *is_on),
         rule: share.rule,
         schemas: schemas.collect(),
     }

@@ -23,15 +23,16 @@ use crate::share_access::{
 };
 use crate::table_check::{Source, new_row, requested};
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
-use lakeport_diagnostics::shell_word;
+use lakeport_diagnostics::{Code, shell_word};
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
     COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
     VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{
-    ControlView, OwnOptions, Restrictions, Share, ShareRule, SharedTable, TableOptions,
-    TableSource, WithheldTable, basis_revision, check_share_name, check_shared_name, fold_name,
+    ControlView, NEVER_REWRITE, OwnOptions, Restrictions, Rewrite, Share, ShareRule, SharedTable,
+    TableOptions, TableSource, WithheldTable, basis_revision, check_share_name, check_shared_name,
+    fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
@@ -239,7 +240,7 @@ impl<'a> Edit<'a> {
         may_list(self.caller, &source.table_ref.bucket, &source.table_ref.prefix).await?;
         let mut check = Box::pin(self.read(&source, None, options, &mut terms)).await?;
         self.sample(&source.table, &terms, &mut check).await;
-        self.estimate(&full_name, &source.table, &terms.options).await;
+        self.estimate(&full_name, &source.table, &terms).await;
         self.checks.push(check);
         let whole = self.view.schema(self.id, schema)?.and_then(|schema| schema.source);
         let discovered_as = whole
@@ -292,11 +293,12 @@ impl<'a> Edit<'a> {
         if let Some(check) = check.as_mut().filter(|_| sets_filters(change)) {
             self.sample(&table.source, &terms, check).await;
         }
-        if let Some(check) = &check {
-            self.estimate(&check.table, &table.source, &terms.options).await;
+        let full_name = format!("{}.{}", table.schema, table.name);
+        if check.is_some() || terms.history != table.history {
+            self.estimate(&full_name, &table.source, &terms).await;
         }
         self.checks.extend(check);
-        self.expose(format!("{}.{}", table.schema, table.name), &terms);
+        self.expose(full_name, &terms);
         let mut source = table.source.clone();
         if terms.options.by_name && !table.options.by_name && !table.discovered {
             // It follows the name that it has now.
@@ -412,7 +414,7 @@ impl<'a> Edit<'a> {
         let is_read = sets_filters(change)
             || is_by_rule
             || change.start_version.is_some()
-            || new.options.rewrite != old.options.rewrite
+            || Rewrite::of(&new.options) != Rewrite::of(&old.options)
             || new.options.self_contained != old.options.self_contained
             || adds_location;
         if !is_read {
@@ -546,6 +548,13 @@ impl<'a> Edit<'a> {
                 return Err(error.with_remedy("split it into several changes or shares"));
             }
         }
+        if self.options().any(|options| options.never_rewrite)
+            && !self.view.has_level(NEVER_REWRITE)?
+        {
+            let message = format!("`--rewrite never` needs feature level {NEVER_REWRITE}");
+            let code = Code::FeatureLevelTooLow;
+            return Err(AdminError::invalid(message).with_remedy(code.advice()).with_code(code));
+        }
         let Some(after) = self.preview()? else {
             return Ok(());
         };
@@ -603,6 +612,7 @@ impl<'a> Edit<'a> {
                 },
             ));
         }
+        Box::pin(self.estimate_sources(&mut report)).await;
         if self.existing.is_none() && self.pins() {
             Box::pin(self.admin.publish(self.caller, &self.name)).await?;
         }
@@ -654,9 +664,9 @@ impl<'a> Edit<'a> {
         let warnings = warnings.map(|(names, what)| format!("{}: {what}", some_of(names)));
         let warnings = warnings.chain(self.cautions.iter().cloned());
         Report {
-            checks: self.checks.clone(),
-            notes: notes.chain(self.copies.note()).collect(),
-            warnings: warnings.chain(self.copies.warning(self.view)).collect(),
+            checks: self.checks.iter().map(|check| self.copies.with_refusal(check)).collect(),
+            notes: notes.chain(self.copies.notes()).collect(),
+            warnings: warnings.chain(self.copies.warnings(self.view)).collect(),
             limited: None,
         }
     }

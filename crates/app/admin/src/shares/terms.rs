@@ -9,7 +9,7 @@ use lakeport_metadata::control::{
 };
 use lakeport_proto::control::Names;
 use lakeport_restrictions::own::{self, NO_MASK};
-use lakeport_restrictions::{Conflict, Effective, Mask, combine};
+use lakeport_restrictions::{Conflict, Effective, Mask, Rewrite, combine};
 use lakeport_settings::parse::{duration_or_off, interval_text};
 pub(crate) use lakeport_sharing_policy::access::sources::folder_url;
 use lakeport_sharing_policy::binding;
@@ -100,14 +100,14 @@ impl Terms {
         }
     }
 
-    /// The terms of a new table. A start version implies history.
+    /// The terms of a new table. A start version implies history, and so does directory access.
     pub(crate) fn new(
         given: &TableOptionsView,
         default_history: bool,
         is_delta: bool,
     ) -> Result<Self, AdminError> {
-        let base =
-            Self { history: default_history || given.start_version.is_some(), ..Self::default() };
+        let is_implied = given.start_version.is_some() || given.directory_access == Some(true);
+        let base = Self { history: default_history || is_implied, ..Self::default() };
         base.changed(given, &OwnOptions::default(), is_delta)
     }
 
@@ -167,18 +167,12 @@ impl Terms {
                     .with_code(Code::HistoryOff));
             }
         }
-        // Its version numbers are shared afresh, whichever table is there now.
-        if change.start_version.is_some()
-            || (new.history && !self.history && new.start_version == 0)
+        if let Some(lineage) = &mut options.lineage
+            && self.options.by_name
+            && !options.by_name
         {
-            options.numbering = None;
-        }
-        if let Some(lineage) = &mut options.lineage {
-            lineage.is_successor &= change.start_version.is_none();
-            if self.options.by_name && !options.by_name {
-                lineage.table_id.clear();
-                lineage.pending = None;
-            }
+            lineage.table_id.clear();
+            lineage.pending = None;
         }
         if sets_filters(change) {
             options.schema_binding.clear();
@@ -227,12 +221,24 @@ impl Terms {
                 AdminError::invalid(format!("{what} only to Delta tables")).with_remedy(remedy);
             return Err(code.iter().copied().fold(error, AdminError::with_code));
         }
+        if options.never_rewrite && options.self_contained {
+            let message = "self-contained files are copies, which `--rewrite never` forbids";
+            return Err(AdminError::invalid(message)
+                .with_remedy("pass `--self-contained off` or `--rewrite auto`"));
+        }
         if options.directory_access && !self.shares_everything() {
+            if !Restrictions::of(options).with_history(true, self.start_version).is_restricted() {
+                let message =
+                    "directory access opens every file of the table, so it needs history on";
+                return Err(AdminError::invalid(message)
+                    .with_remedy("pass `--history on`, or `--directory-access off`")
+                    .with_code(Code::HistoryOff));
+            }
             let message = "directory access opens every file of the table, so it needs history on, and no start \
-                           version, column list, excluded column, mask, filter or rewrite";
+                           version, column list, excluded column, mask, filter or `--rewrite on`";
             return Err(AdminError::invalid(message).with_remedy(
                 "pass `--directory-access off`, or share the whole table with `--history on --start-version 0 \
-                 --rewrite off --self-contained off --all-columns --exclude-columns \"\" \
+                 --rewrite auto --self-contained off --all-columns --exclude-columns \"\" \
                  --row-filter \"\" --partition-filter \"\"`",
             ));
         }
@@ -254,7 +260,7 @@ impl Terms {
             start_version: Some(StartVersion::Number(self.start_version)),
             by_name: Some(options.by_name),
             exempt: Some(options.exempt),
-            rewrite: Some(options.rewrite),
+            rewrite: Some(Rewrite::of(&self.options)),
             self_contained: Some(options.self_contained),
             columns: Some(options.columns),
             exclude_columns: Some(options.excluded_columns),
@@ -303,7 +309,7 @@ impl Terms {
                 .then_some(StartVersion::Number(self.start_version)),
             by_name: own.by_name,
             exempt: own.exempt,
-            rewrite: own.rewrite,
+            rewrite: Rewrite::of_own(&own),
             self_contained: own.self_contained,
             columns: own.columns.map(|list| list.names),
             exclude_columns: own.excluded_columns.map(|list| list.names),
@@ -325,24 +331,17 @@ impl Terms {
         (!is_plain).then(|| self.options.clone())
     }
 
-    /// What recipients can read besides the current rows.
+    /// Whether deleted rows and dropped columns may leave the store.
+    pub(crate) fn shares_all_history(&self) -> bool {
+        Restrictions::default().with_history(self.history, self.start_version).shares_all_history()
+    }
+
+    /// Describes the versions that recipients can read.
     pub(crate) fn exposure(&self) -> String {
-        let versions = match (self.history, self.start_version) {
-            (true, 0) => {
-                return "history is on: recipients can read all retained versions, including deleted rows and dropped \
-                        columns. Withhold them with `--history off` or `--start-version current`"
-                    .to_owned();
-            }
-            (true, start) => format!("history is on from version {start}"),
-            (false, _) => "history is off: recipients can read only the current version".to_owned(),
-        };
-        if lakeport_table_read::rewrites_files(&self.options) {
-            versions
+        if self.history {
+            format!("history is on from version {}", self.start_version)
         } else {
-            format!(
-                "{versions}. Data files are served as stored, so they may still contain rows marked as deleted \
-                 (deletion vectors, delete files) and dropped columns. Withhold those with `--rewrite on`"
-            )
+            "history is off: recipients can read only the current version".to_owned()
         }
     }
 }
@@ -406,11 +405,10 @@ fn parse(given: &TableOptionsView) -> Result<OwnOptions, AdminError> {
     let interval =
         given.maintenance.as_deref().map(|text| duration_or_off(text, "1s", "365d")).transpose();
     let interval = interval.map_err(|why| AdminError::invalid(format!("maintenance: {why}")))?;
-    Ok(OwnOptions {
+    let mut own = OwnOptions {
         history: given.history,
         by_name: given.by_name,
         exempt: given.exempt,
-        rewrite: given.rewrite,
         self_contained: given.self_contained,
         directory_access: given.directory_access,
         delete_protection: given.delete_protection,
@@ -427,7 +425,9 @@ fn parse(given: &TableOptionsView) -> Result<OwnOptions, AdminError> {
         partition_filter: condition("the partition filter", given.partition_filter.as_deref())?,
         masks,
         ..OwnOptions::default()
-    })
+    };
+    Rewrite::store_own(given.rewrite, &mut own);
+    Ok(own)
 }
 
 fn filter(what: &str, text: &str) -> Result<String, AdminError> {
@@ -504,9 +504,23 @@ mod tests {
     }
 
     #[test]
+    fn history_is_off_unless_an_option_asks_for_it() {
+        for (options, history) in [
+            (json!({}), false),
+            (json!({ "rewrite": "never", "directoryAccess": false }), false),
+            (json!({ "history": true }), true),
+            (json!({ "startVersion": 0 }), true),
+            (json!({ "directoryAccess": true }), true),
+        ] {
+            assert_eq!(new(options.clone(), true).unwrap().history, history, "{options}");
+        }
+    }
+
+    #[test]
     fn contradictions_are_refused() {
         for (options, is_delta) in [
-            (json!({ "directoryAccess": true }), true),
+            (json!({ "directoryAccess": true, "history": false }), true),
+            (json!({ "rewrite": "never", "selfContained": true }), true),
             (json!({ "directoryAccess": true, "startVersion": 1 }), true),
             (json!({ "directoryAccess": true, "history": true, "columns": ["a"] }), true),
             (json!({ "directoryAccess": true, "history": true, "selfContained": true }), true),

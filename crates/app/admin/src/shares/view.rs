@@ -39,7 +39,7 @@ pub(crate) fn share_view(view: &ControlView, share: &Share) -> Result<ShareView,
         rule: share.rule.as_ref().map(rule::view_of),
         required_properties: rule::required_properties(view, share.id)?,
         owner: share.owner.clone(),
-        prune_before_copy: (!share.prunes_before_copy).then_some(false),
+        prune_before_copy: Some(share.prunes_before_copy),
         copying: Vec::new(),
         ..ShareView::default()
     })
@@ -144,6 +144,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
         removed,
         options: Terms::of_table(table).view(),
         discovered: table.discovered,
+        version_offset: view.version_offset(table).get(),
         ..TableView::new(&table.name, source)
     })
 }

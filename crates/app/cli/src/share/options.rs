@@ -3,25 +3,27 @@
 use crate::ClientError;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use lakeport_admin_api::{ShareRuleView, StartVersion, TableOptionsView};
+use lakeport_admin_api::{Rewrite, ShareRuleView, StartVersion, TableOptionsView};
 
 #[derive(Args)]
 #[command(next_help_heading = "Table options")]
 pub(crate) struct OptionArgs {
-    /// Share earlier versions and changes, including deleted rows (default: the setting delta_sharing.default_history,
-    /// initially on; off for a whole namespace or prefix)
+    /// Share every earlier version, including deleted rows; streams and change feeds need it (default: off, unless the
+    /// setting delta_sharing.default_history is on)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     history: Option<bool>,
     /// First version that recipients can read; "current" is their latest version, 0 removes the limit
     #[arg(long, value_name = "N|current")]
     start_version: Option<StartVersion>,
-    /// Follow the table's name or path: share a table that replaces it, with the same filters (default: off)
+    /// Follow the table's name or path: share a table that replaces it, with the same filters. Without it, another Delta
+    /// table at the same path is not shared (default: off)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     by_name: Option<bool>,
-    /// Serve plain Parquet that every client reads, without deleted rows and dropped columns (default: off)
-    #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
-    rewrite: Option<bool>,
-    /// As --rewrite, and every file has all columns, partition columns included, for tools that read the file URLs as
+    /// Which files are copied. auto (or off): those that a client would misread, or that hold withheld data; on: every
+    /// client gets plain Parquet; never: a file that needs a copy is refused (default: auto)
+    #[arg(long, value_name = "auto|on|never", value_parser = rewrite_mode(), hide_possible_values = true)]
+    rewrite: Option<Rewrite>,
+    /// As --rewrite on, and every file has all columns, partition columns included, for tools that read the file URLs as
     /// bare Parquet (default: off)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     self_contained: Option<bool>,
@@ -53,13 +55,15 @@ pub(crate) struct OptionArgs {
     /// that are added later
     #[arg(long, conflicts_with_all = ["columns", "all_columns"])]
     rule: bool,
-    /// Exempt the table from the share's rule, and from the warning that it is unrestricted (default: off)
+    /// Share the table without the share's rule, and although it is unrestricted in a share that has restricted tables
+    /// (default: off)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     exempt: Option<bool>,
     /// Folder in which a Delta shallow clone may have files (repeatable; replaces the list; "" removes all)
     #[arg(long, value_name = "s3://BUCKET/PATH")]
     allowed_location: Vec<String>,
-    /// Give recipients temporary credentials for a Delta table's whole folder (default: off)
+    /// Give recipients temporary credentials for a Delta table's whole folder; for a new table it implies --history on
+    /// (default: off)
     #[arg(long, value_name = "on|off", value_parser = switch(), hide_possible_values = true)]
     directory_access: Option<bool>,
     /// Refuse S3 deletes of a Delta table's live files (default: off)
@@ -75,6 +79,14 @@ pub(crate) struct OptionArgs {
 
 pub(super) fn switch() -> impl TypedValueParser<Value = bool> {
     PossibleValuesParser::new(["on", "off"]).map(|text| text == "on")
+}
+
+fn rewrite_mode() -> impl TypedValueParser<Value = Rewrite> {
+    PossibleValuesParser::new(["auto", "on", "never", "off"]).map(|text| match text.as_str() {
+        "on" => Rewrite::On,
+        "never" => Rewrite::Never,
+        _ => Rewrite::Auto,
+    })
 }
 
 /// The names that a flag was given; none for `""`.

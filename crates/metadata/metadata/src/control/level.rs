@@ -11,6 +11,8 @@ pub const FEATURE_LEVEL: u32 = 21;
 pub const STABLE_COPY_IDS: u32 = 21;
 /// A node of this level keeps the removals in a recovery window for the undrop periods of dropped tables.
 pub const UNDROP_FROM_WINDOW: u32 = 21;
+/// A node of this level refuses to copy the files of a table that is shared with `--rewrite never`.
+pub const NEVER_REWRITE: u32 = 21;
 
 /// Shares refer to catalog tables by UUID instead of by name.
 pub(super) const SHARED_BY_UUID: u32 = 4;

@@ -39,11 +39,13 @@ pub use lakeport_proto::control::{
     Lineage, OwnOptions, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering,
     ViewColumn,
 };
-pub use lakeport_restrictions::{Aspect, Filters, Restrictions};
+pub use lakeport_restrictions::{Aspect, Filters, Restrictions, Rewrite};
 pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
-pub use level::{FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS, UNDROP_FROM_WINDOW};
+pub use level::{
+    FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS, UNDROP_FROM_WINDOW,
+};
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
 pub use model::{

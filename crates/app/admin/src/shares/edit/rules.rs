@@ -180,12 +180,14 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Without a value, a new share prunes before it copies, and an existing one stays as it is.
+    /// Without a value, a new share prunes only by partitions before it copies, and an existing one stays as it is.
     pub(crate) async fn set_pruning(&mut self, prunes: Option<bool>) -> Result<(), AdminError> {
         let old = self.existing.as_ref().map(|share| share.prunes_before_copy);
-        let new = prunes.or(old).unwrap_or(true);
+        let new = prunes.or(old).unwrap_or(false);
         if new && old == Some(false) {
             self.may_read_all().await?;
+        }
+        if new && old != Some(true) {
             self.cautions.push("the duration of a query can now reveal the lowest and highest values of withheld rows in shared columns".to_owned());
         }
         self.command.prunes_before_copy = (Some(new) != old).then_some(new);

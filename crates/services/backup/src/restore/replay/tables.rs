@@ -11,7 +11,7 @@ use lakeport_metadata::control::{
 };
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{AlterTable, SetSchemaSource, UpdateShare};
-use lakeport_restrictions::own;
+use lakeport_restrictions::{Rewrite, own};
 use lakeport_sharing_policy::access::lineage::{self, is_same_table};
 use lakeport_sharing_policy::access::sources::{
     self, is_excluded, is_in_reach, recorded_name, source_location,
@@ -117,7 +117,7 @@ fn narrow(
                 done.push(format!("history starts at version {start_version}"));
             }
             (Aspect::StoredFiles, _) => {
-                options.rewrite = true;
+                Rewrite::On.store(options);
                 done.push("rewriting turned on".to_owned());
             }
             (Aspect::DirectoryAccess, _) => {
