@@ -928,6 +928,9 @@ pub struct ShareRow {
     /// feature level 20: hints may use statistics that describe withheld rows too
     #[prost(bool, tag = "620")]
     pub prunes_before_copy: bool,
+    /// feature level 21, filled in by apply: no table has a filter, mask or column list; false: not known
+    #[prost(bool, tag = "700")]
+    pub is_known_unrestricted: bool,
 }
 /// Restrictions that the proposer adds to the options of every table and source of a share. Feature level 15.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1067,7 +1070,7 @@ pub struct SkippedTable {
 /// How a table is shared, besides its history. From level 19 on, the options are derived from `own`. Feature level 9.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TableOptions {
-    /// files that a client can't read are served as plain Parquet
+    /// every client gets plain Parquet; false: the store chooses each file's form
     #[prost(bool, tag = "1")]
     pub rewrite: bool,
     /// empty: all
@@ -1138,6 +1141,9 @@ pub struct TableOptions {
     /// how often the owner has bound it again while a schema change kept it closed
     #[prost(uint64, tag = "601")]
     pub n_reopenings: u64,
+    /// feature level 21, without rewrite: a file that needs a copy is refused
+    #[prost(bool, tag = "700")]
+    pub never_rewrite: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Names {
@@ -1186,6 +1192,9 @@ pub struct OwnOptions {
     /// of a source: masked or excluded columns that its tables may lack
     #[prost(string, repeated, tag = "16")]
     pub absent_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// feature level 21; only if rewrite is present and false
+    #[prost(bool, tag = "17")]
+    pub never_rewrite: bool,
 }
 /// A table's value replaces that of its source. Once the source's is set again, both apply.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3248,6 +3257,17 @@ pub struct ShareHistory {
     pub unknown_streams_revision: u64,
     #[prost(uint64, tag = "10")]
     pub unknown_streams_ms: u64,
+    /// Feature level 21:
+    ///
+    /// the highest version offset so far; 0: breaks are not recorded yet
+    #[prost(uint64, tag = "11")]
+    pub last_offset: u64,
+    /// of the tables that were shared before the last fork
+    #[prost(uint64, tag = "12")]
+    pub fork_offset: u64,
+    /// when the store resumed after that fork
+    #[prost(uint64, tag = "13")]
+    pub fork_offset_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Timeline {
@@ -3287,6 +3307,31 @@ pub struct Timeline {
     /// by the view since then
     #[prost(message, repeated, tag = "12")]
     pub dropped_columns: ::prost::alloc::vec::Vec<ViewColumn>,
+    /// Feature level 21:
+    ///
+    /// added to the version numbers that recipients see
+    #[prost(uint64, tag = "13")]
+    pub version_offset: u64,
+    /// when the offset last jumped
+    #[prost(uint64, tag = "14")]
+    pub break_ms: u64,
+}
+/// The table that a share last had under a name. Feature level 21.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerTableRow {
+    /// empty: no table continues its numbers
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source_digest: ::prost::bytes::Bytes,
+    /// Delta: the id in its metadata, if known
+    #[prost(string, tag = "2")]
+    pub log_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub version_offset: u64,
+    #[prost(uint64, tag = "4")]
+    pub break_ms: u64,
+    /// of its removal
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
 }
 /// This version and all later ones stay readable for some time after `renewed_ms`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3364,25 +3409,15 @@ pub struct ReaderRow {
     /// feature level 20: of the generated appends that it has read last, oldest first
     #[prost(message, repeated, tag = "22")]
     pub append_sizes: ::prost::alloc::vec::Vec<AppendSize>,
-    /// feature level 20
-    #[prost(message, optional, tag = "23")]
-    pub reload: ::core::option::Option<Reload>,
+    /// feature level 20; only 0.3.0 uses it
+    #[prost(bytes = "bytes", optional, tag = "23")]
+    pub reload: ::core::option::Option<::prost::bytes::Bytes>,
     /// feature level 20
     #[prost(message, optional, tag = "24")]
     pub slot_migration: ::core::option::Option<SlotMigration>,
     /// feature level 20: of the timeline that its streams know
     #[prost(uint64, optional, tag = "25")]
     pub followed_epoch: ::core::option::Option<u64>,
-}
-/// The versions that a recipient has requested by number or time since its table was replaced or redefined.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Reload {
-    #[prost(uint64, tag = "1")]
-    pub epoch: u64,
-    #[prost(uint64, tag = "2")]
-    pub first_version: u64,
-    #[prost(uint64, tag = "3")]
-    pub last_version: u64,
 }
 /// For a recipient's unknown clients, which got lists without slots below feature level 20.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -680,6 +680,9 @@ pub struct Precondition {
     /// no condition: the new version gets `ObjectVersion.contents`. Feature level 20
     #[prost(bool, tag = "42")]
     pub records_contents: bool,
+    /// no condition: a deleted object leaves its contents for the key's next version. Feature level 21
+    #[prost(bool, tag = "43")]
+    pub keeps_checksum: bool,
 }
 /// The facts by which a lifecycle rule expires a version. All must still hold when the delete is applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1109,7 +1112,7 @@ pub struct Refused {
 pub struct Query {
     #[prost(
         oneof = "query::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 461, 462, 342"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 230, 10, 11, 12, 13, 15, 280, 300, 301, 302, 303, 340, 341, 530, 531, 460, 461, 462, 463, 342"
     )]
     pub kind: ::core::option::Option<query::Kind>,
 }
@@ -1183,6 +1186,9 @@ pub mod query {
         /// a RetainedPage of versions with only `contents`; feature level 20
         #[prost(message, tag = "462")]
         ListOverwritten(super::ListRetained),
+        /// a RetainedPage of deleted objects, without bodies; feature level 21
+        #[prost(message, tag = "463")]
+        ListChecksums(super::ListRetained),
         /// a bucket id, or 0 for all buckets; Retained
         #[prost(uint64, tag = "342")]
         RetainedUsage(u64),
@@ -2589,6 +2595,9 @@ pub struct ReleaseRetained {
     pub key: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub commit_order: u64,
+    /// removes the kept checksum of a deleted object instead. Feature level 21
+    #[prost(bool, tag = "5")]
+    pub is_checksum: bool,
 }
 /// Selects one object of a key among its current and retained versions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
