@@ -461,7 +461,7 @@ def test_empty_text_is_no_partition_of_a_delta_table(lake, tmp_path):
 
 @pytest.mark.ci
 def test_a_copy_without_properties_has_the_bytes_of_its_format(lake, tmp_path):
-    """If this fails, raise FORMAT in share-rewrite's cache.rs: the same cache key must mean the same bytes."""
+    """If this fails, raise FORMAT in sharing/files/src/entry.rs: the same cache key must mean the same bytes."""
     [file] = shared_copy(lake, Delta, PLAIN, tmp_path)
     assert hashlib.md5(file.body).hexdigest() == "1436c4a996f2daba9748f358631135f6"
 
