@@ -37,6 +37,8 @@ pub(crate) async fn table_credentials(
         body => serde_json::from_slice(body)
             .map_err(|error| Error::malformed(format!("the request body is not valid: {error}")))?,
     };
+    let identities = &api.pipeline.history.versions.identities;
+    identities.check_latest(&found.table).await.map_err(|error| found.explain(error))?;
     let directory = Directory::of_table(&found.table).ok_or_else(|| {
         forbidden(
             "this table is not shared with directory access: read it with a query, or ask its \

@@ -1,7 +1,6 @@
 //! Creates the parts of this stage.
 
 use crate::continuity::Streams;
-use crate::epoch::Epochs;
 use crate::erasure::CopyErasure;
 use crate::numbering::Numbering;
 use crate::reads::Reads;
@@ -19,7 +18,6 @@ use std::sync::Arc;
 pub struct History {
     pub versions: Arc<Versions>,
     pub reads: Arc<Reads>,
-    pub epochs: Arc<Epochs>,
     pub streams: Arc<Streams>,
     pub publications: PublicationTimes,
     pub numbering: Arc<Numbering>,
@@ -36,8 +34,6 @@ impl History {
         let gateway = Arc::clone(&resources.cache.gateway);
         let versions = Arc::new(Versions::new(&reader, &gateway));
         let reads = Arc::new(Reads { gateway: Arc::clone(&gateway) });
-        let epochs =
-            Arc::new(Epochs { versions: Arc::clone(&versions), reads: Arc::clone(&reads) });
         let locations = Arc::new(LocationIndex::new(&gateway));
         let promised = Arc::new(PromisedFiles::new(&versions));
         let chains = Arc::new(Chains {
@@ -60,7 +56,6 @@ impl History {
                 gateway: Arc::clone(&gateway),
                 versions: Arc::clone(&versions),
                 reads: Arc::clone(&reads),
-                epochs: Arc::clone(&epochs),
             }),
             publications: PublicationTimes {
                 versions: Arc::clone(&versions),
@@ -69,7 +64,6 @@ impl History {
             numbering: Arc::new(Numbering {
                 reader: Arc::clone(&reader),
                 versions: Arc::clone(&versions),
-                gateway,
             }),
             erasure: Arc::new(CopyErasure {
                 resources: Arc::clone(resources),
@@ -87,7 +81,6 @@ impl History {
             }),
             versions,
             reads,
-            epochs,
             promised,
             chains,
             retention,

@@ -126,6 +126,7 @@ mod tests {
         let id = Uuid::from_u128(7);
         let share = |name: &str| Share {
             prunes_before_copy: false,
+            is_known_unrestricted: false,
             id,
             name: name.to_owned(),
             description: String::new(),

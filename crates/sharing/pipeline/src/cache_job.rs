@@ -1,9 +1,9 @@
-//! The job that evicts and erases copies, and records the numbering of tables that lack one.
+//! The job that evicts and erases copies.
 
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_sharing_files::Resources;
-use lakeport_sharing_history::{CopyErasure, Numbering};
+use lakeport_sharing_history::CopyErasure;
 use lakeport_types::BucketName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,6 @@ const SETTING_EVERY: Duration = Duration::from_secs(1);
 /// How often the cache is checked for objects that are too old, or have lost their source.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 
-/// How often at most all shared tables are checked for one whose numbering is not recorded.
-const NUMBERING_EVERY: Duration = Duration::from_secs(60);
-
 /// The state that the job last acted on, and when it did.
 #[derive(Default)]
 struct Progress {
@@ -27,15 +24,12 @@ struct Progress {
     /// The revision at which a table was last dropped.
     dropped: u64,
     orphans: Option<Instant>,
-    /// The revision of the shares.
-    numbered: Option<(u64, Instant)>,
 }
 
 /// The state of the job `rewrite-cache`.
 pub(crate) struct CacheJob {
     pub(crate) resources: Arc<Resources>,
     pub(crate) erasure: Arc<CopyErasure>,
-    pub(crate) numbering: Arc<Numbering>,
 }
 
 impl CacheJob {
@@ -67,9 +61,9 @@ impl CacheJob {
         let limit = self.resources.cache.affordable(configured);
         let is_in_use = view.bucket(BucketName::REWRITE_CACHE)?.is_some();
         let dropped = view.counters().last_drop_revision;
-        let shares = view.sharing_revision();
+
         let wanted = (limit, view.settings_revision());
-        let is_read_only = view.is_read_only();
+
         drop(view);
         let is_recent = |at: Instant| at.elapsed() < SWEEP_EVERY;
         let is_swept = last.evicted.is_some_and(|(old, at)| old == wanted && is_recent(at));
@@ -81,11 +75,7 @@ impl CacheJob {
             self.resources.cache.erase_dropped().await?;
             last.dropped = dropped;
         }
-        let is_due = |(old, at): (u64, Instant)| old != shares && at.elapsed() > NUMBERING_EVERY;
-        if last.numbered.is_none_or(is_due) && !is_read_only {
-            self.numbering.record_missing_numberings().await?;
-            last.numbered = Some((shares, Instant::now()));
-        }
+
         if !last.orphans.is_some_and(is_recent) {
             // Also after a failure: one unreadable entry must not make every round read all the others.
             last.orphans = Some(Instant::now());

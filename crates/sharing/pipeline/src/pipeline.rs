@@ -103,7 +103,6 @@ impl Pipeline {
         let cache_job = CacheJob {
             resources: Arc::clone(&self.resources),
             erasure: Arc::clone(&history.erasure),
-            numbering: Arc::clone(&history.numbering),
         };
         cache_job.start(jobs, is_leader);
         Preparer::start(&self.copier, &history.versions, jobs, node);

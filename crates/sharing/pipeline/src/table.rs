@@ -165,12 +165,6 @@ impl SourceTable {
         &self.snapshot().metadata.id
     }
 
-    /// Whether the table was written again, so that its version numbers have started over.
-    pub fn is_renumbered(&self) -> BoxFuture<'_, Result<bool, Error>> {
-        let reader = &self.tables.resources.reader;
-        reader.is_renumbered(self.snapshot(), &self.table.options)
-    }
-
     /// Returns the id of one of its listings. See [`TableSnapshot::listing_id`].
     pub fn listing_id(&self, part: &str) -> ListingId {
         self.snapshot().listing_id(part)

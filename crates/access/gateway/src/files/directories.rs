@@ -46,10 +46,12 @@ impl Directory {
         Self { bucket: bucket.to_owned(), prefix: location.trim_matches('/').to_owned(), auxiliary }
     }
 
-    /// The folder of a table, if its owner allows directory access and withholds nothing of it.
+    /// The folder of a table, if its owner allows directory access, withholds nothing of it, and the table is still there.
     pub fn of_table(table: &SharedTable) -> Option<Self> {
         let options = &table.options;
-        let is_open = options.directory_access && table.shares_everything() && !options.rewrite;
+        let is_gone = options.lineage.as_ref().is_some_and(|lineage| lineage.pending.is_some());
+        let is_open =
+            !is_gone && options.directory_access && table.shares_everything() && !options.rewrite;
         match &table.source {
             TableSource::Delta { bucket, location } if is_open => {
                 Some(Self::new(bucket, location, options.allowed_locations.clone()))

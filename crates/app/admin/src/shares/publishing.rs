@@ -142,6 +142,13 @@ impl Admin {
             if view.lost_bucket(&table)?.is_some() {
                 continue;
             }
+            let identities = &self.sharing.history.versions.identities;
+            if !table.follows_name()
+                && matches!(identities.check_latest(&table).await, Err(TableError::Replaced))
+            {
+                return Err(AdminError::invalid(super::withheld::replaced_message(schema, name))
+                    .about(&format!("nothing was published: table '{schema}.{name}'")));
+            }
             if table.restrictions().withholds_columns_or_rows()
                 && let Err(error) =
                     self.sharing.validator.check(&table.source, &table.options).await

@@ -171,7 +171,6 @@ impl Terms {
             && self.options.by_name
             && !options.by_name
         {
-            lineage.table_id.clear();
             lineage.pending = None;
         }
         if sets_filters(change) {

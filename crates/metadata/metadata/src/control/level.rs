@@ -13,6 +13,8 @@ pub const STABLE_COPY_IDS: u32 = 21;
 pub const UNDROP_FROM_WINDOW: u32 = 21;
 /// A node of this level refuses to copy the files of a table that is shared with `--rewrite never`.
 pub const NEVER_REWRITE: u32 = 21;
+/// The index keeps the checksums of a shared table's deleted files.
+pub const DELETED_CHECKSUMS: u32 = 21;
 
 /// Shares refer to catalog tables by UUID instead of by name.
 pub(super) const SHARED_BY_UUID: u32 = 4;
@@ -46,3 +48,7 @@ pub(super) const SHARED_VIEWS: u32 = 18;
 pub(super) const ACCESS_INTENT: u32 = 19;
 /// Promises name their recipient, and erasures are purged from the drives.
 pub(super) const BOUNDED_RETENTION: u32 = 20;
+/// An unrestricted table joins a share with restricted ones only by a command that is based on the share's revision.
+pub(super) const GUARDED_ADDITIONS: u32 = 21;
+/// Every break of a shared table raises the offset of its version numbers.
+pub(super) const VERSION_OFFSETS: u32 = 21;

@@ -150,21 +150,30 @@ async fn a_copy_ends_with_its_source_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_another_log_renumbers_a_table() {
+async fn only_another_log_replaces_a_table() {
     let world = World::new().await;
     let (table, mut shared, _) = filtered(&world, 620..660).await;
     let recorded =
         world.pipeline.history.numbering.record_numbering(&shared.source, &mut shared.options);
     recorded.await.unwrap();
+    let id = shared.options.numbering.clone().unwrap().table_id;
+    shared.options.lineage.get_or_insert_default().table_id = id;
+    let identities = &world.pipeline.history.versions.identities;
     let [protocol, mut metadata] = table.head();
     metadata["metaData"]["id"] = json!("another");
     // As CREATE OR REPLACE does.
     world.commit(&table, 1, std::slice::from_ref(&metadata));
-    assert_eq!(world.pipeline.history.numbering.history_warning(&shared).await, None);
+    assert_eq!(identities.check_latest(&shared).await, Ok(()));
 
     let key = format!("{}/_delta_log/{:020}.json", table.location, 1);
     world.store.delete(BUCKET, &key);
     world.commit(&table, 0, &[protocol, metadata]);
-    let warning = world.pipeline.history.numbering.history_warning(&shared).await.unwrap();
-    assert!(warning.contains("written again"), "{warning}");
+    assert_eq!(identities.check_latest(&shared).await, Err(lakeport_table_read::Error::Replaced));
+    assert!(identities.take_outdated().is_empty());
+    shared.discovered = true;
+    assert_eq!(
+        identities.check_latest(&shared).await,
+        Err(lakeport_table_read::Error::BeingReplaced)
+    );
+    assert_eq!(identities.take_outdated(), [shared.id].into());
 }

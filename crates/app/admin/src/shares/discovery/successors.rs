@@ -1,4 +1,4 @@
-//! Replaces a table that is shared by name once another table has taken its name or path.
+//! Replaces a table that follows its name once another table has taken that name or its path.
 //!
 //! The successor is a new row with a new id, so no URL, token or credential of its predecessor opens it. A pinned table is
 //! replaced by the command that publishes its successor, and a delayed one once the delay has passed.
@@ -11,17 +11,19 @@ use lakeport_jobs::Failure;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Publishing, SharedTable, TableSource,
+    ControlView, IcebergSource, Publishing, SharedTable, TableOptions, TableSource,
 };
 use lakeport_proto::control::{
     AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
 };
+use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
+use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::lineage;
 use lakeport_sharing_policy::access::withheld::{self, Candidate, Rows, Withheld};
 use lakeport_table_read::{Error as TableError, Head};
 use lakeport_types::{ErrorClass, HasClass};
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,6 +46,8 @@ struct Watched {
     /// Whether it has a Delta table or a pending successor, which no change of the catalog announces.
     is_polled: bool,
     has_iceberg: bool,
+    /// Whether it is polled only for discovered Delta tables, and so as often as their prefixes are listed.
+    is_unhurried: bool,
     /// That of the catalog at the last round that left nothing to do.
     catalog_revision: Option<u64>,
     due: Instant,
@@ -87,9 +91,14 @@ fn is_pinned(table: &SharedTable) -> bool {
 
 /// Discovery itself replaces the other Iceberg tables of a source.
 fn is_followed(table: &SharedTable) -> bool {
-    (table.options.by_name && (is_delta(table) || !table.discovered))
+    (table.follows_name() && (is_delta(table) || !table.discovered))
         || pending(table).is_some()
         || is_held(table)
+}
+
+/// Whether recipients may hold credentials for a folder, which must end when the shared table leaves it.
+fn has_folder_credentials(table: &SharedTable) -> bool {
+    table.options.directory_access && !table.follows_name()
 }
 
 fn pending(table: &SharedTable) -> Option<&PendingSuccessor> {
@@ -124,7 +133,7 @@ fn remember(
     table: &SharedTable,
     command: &mut UpdateShare,
 ) -> Result<(), AdminError> {
-    if table.is_declared() {
+    if table.is_declared() || (needs_exemption(&table.options) && has_restrictions(view, share)?) {
         command.withhold.push(withheld::row_of(view, table, false)?.into());
     }
     let source = match command.set_sources.pop_if(|set| set.schema == table.schema) {
@@ -167,15 +176,19 @@ fn set_pending(table: &SharedTable, next: Option<PendingSuccessor>, command: &mu
     if next.as_ref() != pending(table) {
         let mut options = table.options.clone();
         options.lineage.get_or_insert_default().pending = next;
-        command.alter_tables.push(AlterTable {
-            schema: table.schema.clone(),
-            table: table.name.clone(),
-            history: table.history,
-            start_version: table.start_version,
-            description: table.description.clone(),
-            options: Some(options),
-        });
+        set_options(table, options, command);
     }
+}
+
+fn set_options(table: &SharedTable, options: TableOptions, command: &mut UpdateShare) {
+    command.alter_tables.push(AlterTable {
+        schema: table.schema.clone(),
+        table: table.name.clone(),
+        history: table.history,
+        start_version: table.start_version,
+        description: table.description.clone(),
+        options: Some(options),
+    });
 }
 
 /// Where a pending successor is; `None` if it is gone, or the shared table has its name again.
@@ -225,17 +238,26 @@ impl Followed {
                     let mut tables = view.tables(share.id, None, usize::MAX)?;
                     tables.retain(|table| {
                         table.options.by_name
-                            || (table.discovered && table.is_held_back() && !is_pinned(table))
+                            || has_folder_credentials(table)
+                            || (table.discovered
+                                && (table.is_held_back() || is_delta(table))
+                                && !is_pinned(table))
                     });
+                    let is_unhurried = tables.iter().all(|table| {
+                        table.discovered && !table.options.by_name && !table.is_held_back()
+                    });
+                    // Each table that is discovered changes the share, which must not start a pass over all the others.
+                    let schedule = known.filter(|_| is_unhurried);
                     Watched {
                         revision: share.revision,
                         is_polled: tables
                             .iter()
                             .any(|table| is_delta(table) || pending(table).is_some()),
                         has_iceberg: !tables.iter().all(is_delta),
+                        is_unhurried,
                         catalog_revision: None,
-                        due: Instant::now(),
-                        rest: Duration::ZERO,
+                        due: schedule.map_or_else(Instant::now, |known| known.due),
+                        rest: schedule.map_or(Duration::ZERO, |known| known.rest),
                     }
                 }
             };
@@ -253,21 +275,25 @@ impl ShareDiscovery {
         let view = metadata.control(Freshness::Confirmed).await?;
         followed.refresh(&view)?;
         let catalog_revision = Some(view.catalog_revision());
+        let interval = SHARING_DISCOVERY_INTERVAL.get(&view);
         drop(view);
         for (share, watched) in &mut followed.shares {
             let began = Instant::now();
             let has_changed = watched.has_iceberg && watched.catalog_revision != catalog_revision;
-            if !has_changed && (!watched.is_polled || began < watched.due) {
+            let is_due = watched.is_polled && began >= watched.due;
+            if !has_changed && !is_due {
                 continue;
             }
-            let outcome = self.follow(*share).await;
-            watched.rest = next_rest(watched.rest, began.elapsed());
-            let mut rest = watched.rest;
+            let outcome = self.follow_some(*share, &|table| is_due || !is_delta(table)).await;
+            let mut pause = if watched.is_unhurried { interval } else { Duration::ZERO };
             if let Err(error) = &outcome {
                 tracing::warn!(%error, %share, "failed to replace the tables that are shared by name");
-                rest = rest.max(RETRY_AFTER);
+                pause = pause.max(RETRY_AFTER);
             }
-            watched.due = began + rest;
+            if is_due {
+                watched.rest = next_rest(watched.rest, began.elapsed());
+                watched.due = began + watched.rest.max(pause);
+            }
             // A share that is polled is due again anyway.
             let is_done = outcome.unwrap_or(watched.is_polled);
             watched.catalog_revision = catalog_revision.filter(|_| is_done);
@@ -275,9 +301,41 @@ impl ShareDiscovery {
         Ok(())
     }
 
+    /// Replaces the Delta tables whose successors requests to this node have met, without waiting for the next poll.
+    pub(super) async fn follow_outdated(&self) -> Result<(), Failure> {
+        let outdated = self.sharing.history.versions.identities.take_outdated();
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        let view = self.gateway.metadata().control(Freshness::Confirmed).await?;
+        if view.is_read_only() {
+            return Ok(());
+        }
+        let mut shares = BTreeSet::new();
+        for id in &outdated {
+            shares.extend(view.table_by_id(*id)?.map(|table| table.share));
+        }
+        drop(view);
+        for share in shares {
+            if let Err(error) = self.follow_some(share, &|table| outdated.contains(&table.id)).await
+            {
+                tracing::warn!(%error, %share, "failed to replace the tables that are shared by name");
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces the tables of a share that have a successor. `false` if another round has more to do. A table that
     /// was published by hand stays until its share is published again.
     pub(crate) async fn follow(&self, share: Uuid) -> Result<bool, AdminError> {
+        self.follow_some(share, &|_| true).await
+    }
+
+    async fn follow_some(
+        &self,
+        share: Uuid,
+        is_wanted: &(dyn Fn(&SharedTable) -> bool + Sync),
+    ) -> Result<bool, AdminError> {
         let view = crate::request::control(&self.gateway, Freshness::Linearizable).await?;
         let Some(share) = view.share_by_id(share)? else {
             return Ok(true);
@@ -286,8 +344,9 @@ impl ShareDiscovery {
         let mut is_done = true;
         let began = Instant::now();
         let mut failure = None;
-        let tables = view.tables(share.id, None, usize::MAX)?;
-        for table in tables.iter().filter(|table| !is_pinned(table)) {
+        let mut tables = view.tables(share.id, None, usize::MAX)?;
+        tables.retain(|table| !is_pinned(table) && is_wanted(table));
+        for table in &tables {
             let n_replaced = command.remove_tables.len();
             if n_replaced >= REMOVALS_MAX
                 || command.encoded_len() > COMMAND_BYTES_MAX / 4
@@ -313,10 +372,26 @@ impl ShareDiscovery {
         table: &SharedTable,
         command: &mut UpdateShare,
     ) -> Result<(), AdminError> {
+        if is_delta(table) && !table.follows_name() {
+            let is_gone = has_folder_credentials(table) && self.has_left_folder(table).await?;
+            set_pending(table, is_gone.then(PendingSuccessor::default), command);
+            return Ok(());
+        }
         if !is_followed(table) {
             return Ok(());
         }
         let mut successor = self.find_successor(view, table).await?;
+        if is_delta(table)
+            && table.delta_id().is_none()
+            && let Some(holder) =
+                successor.as_ref().filter(|holder| !holder.found.table_id.is_empty())
+        {
+            // An earlier release has shared it without recording which table it is.
+            let mut options = table.options.clone();
+            options.lineage.get_or_insert_default().table_id.clone_from(&holder.found.table_id);
+            set_options(table, options, command);
+            return Ok(());
+        }
         let holder = successor.as_ref().map(|holder| holder.found.table_id.clone());
         if let Publishing::Delayed(delay) = table.publishing
             && is_held(table)
@@ -362,7 +437,17 @@ impl ShareDiscovery {
         Ok(())
     }
 
-    /// What has the name or path of a shared table, unless that has it itself.
+    /// Whether a Delta table's folder has no table, or another one.
+    async fn has_left_folder(&self, table: &SharedTable) -> Result<bool, AdminError> {
+        match self.sharing.history.versions.identities.check_latest(table).await {
+            Ok(()) => Ok(false),
+            Err(error) if is_temporary(&error) => Err(unreadable(table, &error)),
+            // A log that can't be read tells nothing new.
+            Err(error) => Ok(error.class() == ErrorClass::NotFound || pending(table).is_some()),
+        }
+    }
+
+    /// Finds the table that has the name or path of a shared one, unless that has it itself.
     async fn find_successor(
         &self,
         view: &ControlView,
@@ -380,11 +465,7 @@ impl ShareDiscovery {
             return Ok(view.successor(source)?.map(|entry| Successor::of_entry(source, &entry)));
         }
         match self.sharing.validator.identify(&table.source, &table.options).await {
-            Ok((id, _))
-                if !table.options.by_name || lineage::own_id(table).as_ref() == Some(&id) =>
-            {
-                Ok(None)
-            }
+            Ok((id, _)) if table.delta_id() == Some(id.as_str()) => Ok(None),
             Ok((table_id, version)) => {
                 let found = PendingSuccessor { table_id, version, ..PendingSuccessor::default() };
                 Ok(Some(Successor { source: table.source.clone(), found }))

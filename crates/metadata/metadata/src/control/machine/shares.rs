@@ -1,18 +1,25 @@
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
+use super::nodes::feature_level;
 use super::recipients::{delete_recipient, get_recipient};
 use super::share_edit::ShareEdit;
 use super::{check, history};
 use crate::control::keys as key;
+use crate::control::level::GUARDED_ADDITIONS;
 use crate::control::limits::{SHARES_MAX, TABLE_OPTIONS_BYTES_MAX};
 use crate::control::names::{check_share_name, fold_name};
 use crate::control::rows::{decode, scan, scan_uuids};
 use bytes::Bytes;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
 use lakeport_proto::control::{
-    CreateShare, Reason, RemoveShare, ShareRow, ShareRule, TableRow, UpdateShare, VolumeRow,
+    CreateShare, Reason, RemoveShare, ShareRow, ShareRule, TableOptions, TableRow, UpdateShare,
+    VolumeRow,
 };
+use lakeport_restrictions::Restrictions;
 use prost::Message;
 use uuid::Uuid;
+
+/// Tables from which a share records that none is restricted, so that adding one need not read the others.
+const SCANNED_TABLES_MAX: u32 = 100;
 
 pub(super) fn get_share(change: &Change<'_>, id: Uuid) -> Result<ShareRow, Stop> {
     change.get("share", &key::uuid(key::SHARE, id), Reason::NoSuchShare, id)
@@ -78,6 +85,7 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
         // Its proposer may not have seen the rule.
         return Err(refuse(Reason::StaleRevision, "the share was given a rule meanwhile"));
     }
+    check_additions(change, id, &mut share, &command)?;
     let nothing_listed = command.remove_tables.is_empty()
         && command.remove_schemas.is_empty()
         && command.add_schemas.is_empty()
@@ -147,6 +155,46 @@ pub(super) fn update_share(change: &mut Change<'_>, command: UpdateShare) -> App
     Ok(put_share(change, id, share))
 }
 
+/// Refuses an unrestricted table whose proposer may not have seen that the share has a restricted one, and keeps
+/// `is_known_unrestricted` true only while it has none.
+fn check_additions(
+    change: &Change<'_>,
+    id: Uuid,
+    share: &mut ShareRow,
+    command: &UpdateShare,
+) -> Result<(), Stop> {
+    let is_restricted =
+        |options: &TableOptions| Restrictions::of(options).withholds_columns_or_rows();
+    let added = || command.add_tables.iter().map(|table| table.options.as_ref());
+    let adds_unrestricted =
+        added().any(|options| options.is_none_or(|own| !own.exempt && !is_restricted(own)));
+    let is_large = share.n_tables >= SCANNED_TABLES_MAX;
+    if adds_unrestricted
+        && !share.is_known_unrestricted
+        && (command.based_on.is_none() || is_large)
+        && feature_level(change)? >= GUARDED_ADDITIONS
+    {
+        let mut has_restricted = false;
+        for (table_key, value) in scan(change.rows(), &key::uuid(key::TABLE, id), None, usize::MAX)?
+        {
+            let row: TableRow = decode("shared table", &table_key, value)?;
+            has_restricted |= row.options.as_ref().is_some_and(is_restricted);
+        }
+        if has_restricted && command.based_on.is_none() {
+            return Err(refuse(
+                Reason::StaleRevision,
+                "a table of the share was restricted meanwhile",
+            ));
+        }
+        share.is_known_unrestricted = is_large && !has_restricted;
+    }
+    let altered = command.alter_tables.iter().map(|table| table.options.as_ref());
+    if added().chain(altered).flatten().any(is_restricted) {
+        share.is_known_unrestricted = false;
+    }
+    Ok(())
+}
+
 /// An empty rule is none.
 fn checked_rule(rule: ShareRule) -> Result<Option<ShareRule>, Stop> {
     check::at_most("the share's rule", rule.encoded_len(), TABLE_OPTIONS_BYTES_MAX)?;
@@ -183,7 +231,7 @@ fn remove_tables(change: &mut Change<'_>, share: Uuid) -> Result<(), Stop> {
         change.delete(&key::hash(key::VOLUME_ID, &row.volume_id));
         change.delete(&volume_key);
     }
-    for tag in [key::SCHEMA, key::WITHHELD_TABLE] {
+    for tag in [key::SCHEMA, key::FORMER_TABLE, key::WITHHELD_TABLE] {
         for (row_key, _) in scan(change.rows(), &key::uuid(tag, share), None, usize::MAX)? {
             change.delete(&row_key);
         }

@@ -5,7 +5,7 @@ use lakeport_proto::control::{
     BoundBucket, OwnOptions, PublishedVersion, SchemaRow, SchemaSource, ShareRow, ShareRule,
     TableIdRow, TableOptions, TableRow, Timeline, UniformSource, VolumeRow, table_row,
 };
-use lakeport_restrictions::Restrictions;
+use lakeport_restrictions::{Restrictions, bound_table};
 use lakeport_types::TimestampMs;
 use std::borrow::Cow;
 use std::fmt;
@@ -35,6 +35,8 @@ pub struct Share {
     pub prunes_before_copy: bool,
     /// The options of its tables and sources include it, unless they are exempt.
     pub rule: Option<ShareRule>,
+    /// Whether it is known without a scan that no table has a filter, mask or column list.
+    pub is_known_unrestricted: bool,
 }
 
 impl Share {
@@ -54,6 +56,7 @@ impl Share {
             n_grants: _,
             owner: _,
             prunes_before_copy: _,
+            is_known_unrestricted: _,
         } = self;
         let of_rule = rule.as_ref().map_or_else(Restrictions::default, Restrictions::of_rule);
         Restrictions { publishing: publishing.text().map(Cow::Owned), ..of_rule }
@@ -172,6 +175,42 @@ impl SharedTable {
     pub fn is_declared(&self) -> bool {
         !self.discovered
             || self.options.own.as_ref().is_some_and(|own| *own != OwnOptions::default())
+    }
+
+    /// Whether a table that takes its name or path replaces it in the share.
+    pub fn follows_name(&self) -> bool {
+        self.options.by_name || self.discovered
+    }
+
+    /// The id in the metadata of the Delta table that is shared, if it is recorded.
+    pub fn delta_id(&self) -> Option<&str> {
+        let lineage = self.options.lineage.as_ref()?;
+        let is_delta = matches!(self.source, TableSource::Delta { .. });
+        (is_delta && !lineage.table_id.is_empty()).then_some(lineage.table_id.as_str())
+    }
+
+    /// Completes a Delta table's row that has no id in its lineage. Releases up to 0.3.0 wrote such rows, and served
+    /// whichever table was at the path, so these count as shared by name.
+    fn with_delta_id(mut self) -> Self {
+        if !matches!(self.source, TableSource::Delta { .. }) || self.delta_id().is_some() {
+            return self;
+        }
+        let options = &mut self.options;
+        if !self.discovered {
+            options.by_name = true;
+            if let Some(own) = &mut options.own {
+                own.by_name = Some(true);
+            }
+        }
+        let numbered = options.numbering.as_ref().map(|numbering| numbering.table_id.clone());
+        let pinned = self.published.as_ref().map(|published| published.table_id.clone());
+        let known = pinned.filter(|id| !id.is_empty()).or_else(|| numbered.clone());
+        if let Some(id) = known.or_else(|| bound_table(&options.schema_binding)) {
+            let lineage = options.lineage.get_or_insert_default();
+            lineage.is_successor |= numbered.is_some_and(|numbered| numbered != id);
+            lineage.table_id = id;
+        }
+        self
     }
 
     /// What is withheld of it, by its own options and by its share.
@@ -328,6 +367,7 @@ impl TryFrom<ShareRow> for Share {
             owner,
             prunes_before_copy,
             rule,
+            is_known_unrestricted,
         } = row;
         Ok(Self {
             id: uuid("share", &share_id)?,
@@ -343,6 +383,7 @@ impl TryFrom<ShareRow> for Share {
             owner,
             prunes_before_copy,
             rule,
+            is_known_unrestricted,
         })
     }
 }
@@ -395,7 +436,7 @@ impl TryFrom<TableRow> for SharedTable {
             }),
             None => return Err(RowShapeError { what }),
         };
-        Ok(Self {
+        let table = Self {
             id: uuid(what, &table_id)?,
             schema,
             name,
@@ -411,7 +452,8 @@ impl TryFrom<TableRow> for SharedTable {
             publishing: publishing.into(),
             published,
             timeline: timeline.unwrap_or_default(),
-        })
+        };
+        Ok(table.with_delta_id())
     }
 }
 
