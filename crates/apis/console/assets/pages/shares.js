@@ -58,7 +58,7 @@ const update = (share, request) => change("PATCH", path`/shares/${share.name}`, 
 
 function ruleCard(share, mayEdit) {
   const { rule } = share;
-  if (!rule) return card("Rule", muted("None. A table that is added later has only the options that it is given."), mayEdit && button("Set a rule", () => editRule(share)));
+  if (!rule) return card("Rule", muted("None. Once a table is restricted, a later one is withheld until you restrict or exempt it."), mayEdit && button("Set a rule", () => editRule(share)));
   const remove = () => confirm("Remove the rule?", "Each table keeps only its own options, and tables that the rule withheld can join.", "Remove", () => update(share, { removeRule: true }));
   const code = (text) => text && h("code.value", null, text);
   return card("Rule", [
@@ -68,11 +68,21 @@ function ruleCard(share, mayEdit) {
   ], mayEdit && [button("Edit rule", () => editRule(share)), button("Remove rule", remove, { style: "danger" })]);
 }
 
-function withheld({ schemas = [], diagnostics }) {
-  const rows = schemas.flatMap(({ name, skipped = [] }) => skipped.map((table) => ({ ...table, name: `${name}.${table.name}` })));
+function withheld(share, mayEdit) {
+  const { schemas = [], diagnostics = [] } = share;
+  const rows = schemas.flatMap(({ name: schema, skipped = [] }) => skipped.map(({ name: table, reason }) => ({ schema, table, reason, name: `${schema}.${table}` })));
+  const isUnrestricted = (one) => diagnostics.some(({ code, parameters }) => code === "TableWithheld" && parameters.schema === one.schema && parameters.table === one.table);
+  const exempt = (one) => () => confirm(`Exempt ${one.name}?`, "Every recipient gets all its rows and columns.", "Exempt",
+    () => update(share, { alter: [{ schema: one.schema, name: one.table, options: { exempt: true } }] }));
+  const remove = (one) => () => confirm(`Remove ${one.name}?`, "It is no longer offered for this share. The data itself stays.", "Remove",
+    () => update(share, { remove: [`${one.schema}/${one.table}`] }));
   return rows.length > 0 && card("Withheld tables", grid("withheld tables", [
     { title: "Name", value: (table) => table.name },
     { title: "Why recipients don't get it", value: (table) => inClicks(table.reason, diagnostics) },
+    actionColumn((one) => mayEdit && isUnrestricted(one) && [
+      button("Exempt", exempt(one), { subject: one.name }),
+      button("Remove", remove(one), { style: "danger", subject: one.name }),
+    ]),
   ], rows, { pageSize: 10 }));
 }
 
@@ -161,7 +171,7 @@ async function sharePage(asked, query) {
   ];
   const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text, share.diagnostics)));
   const parts = {
-    Tables: () => [ruleCard(share, mayEdit), contents(share, mayEdit), withheld(share)],
+    Tables: () => [ruleCard(share, mayEdit), contents(share, mayEdit), withheld(share, mayEdit)],
     Access: (can(sharing("ListTokens")) || mayOpen("recipients")) && (() => access(share, can)),
     Activity: can(sharing("GetActivity")) && (() => activity({ period: "7d", by: "recipient", share: name })),
   };

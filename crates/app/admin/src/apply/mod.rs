@@ -6,6 +6,7 @@
 //! is suspended while both change.
 
 mod diff;
+mod exemptions;
 mod recipients;
 mod shares;
 
@@ -40,7 +41,9 @@ async fn export(
     let view = admin.control(Freshness::Linearizable).await?;
     let mut exported = Vec::new();
     for share in visible_shares(&caller, &view).await? {
-        exported.push(shares::export(share_view(&view, &share)?));
+        let mut config = shares::export(share_view(&view, &share)?);
+        exemptions::export(&view, share.id, &mut config)?;
+        exported.push(config);
     }
     Ok(Json(SharingConfig {
         shares: Some(exported),
@@ -175,6 +178,7 @@ impl Plan<'_> {
         };
         let n_changes = self.diff.changes.len();
         Box::pin(shares::plan(&mut edit, &mut self.diff, existing.as_ref(), wanted, path)).await?;
+        exemptions::plan(&mut edit, &mut self.diff, wanted).map_err(at)?;
         for warning in edit.warnings().map_err(at)? {
             self.diff.warnings.push(format!("{}: {warning}", wanted.name));
         }

@@ -5,17 +5,18 @@ use super::diff::Diff;
 use crate::access::widens_by_discovery;
 use crate::error::AdminError;
 use crate::shares::edit::Edit;
-use crate::shares::terms::{Terms, base_of, folder_url, parse_folder, refuse_empty};
+use crate::shares::terms::{Terms, base_of, folder_url, parse_folder, refuse_empty, sets_filters};
 use crate::shares::view::table_view;
 use crate::shares::{rule, source};
 use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
-    TableRef, TableView, VolumeConfig,
+    TableOptionsView, TableRef, TableView, VolumeConfig,
 };
 use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
 use lakeport_metadata::control::{OwnOptions, SchemaSource, Share, SharedTable, fold_name};
+use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::sources::recorded_name;
 use lakeport_sharing_policy::access::withheld::withheld_names;
 use serde_json::json;
@@ -49,7 +50,7 @@ pub(super) fn export(share: ShareView) -> ShareConfig {
     }
 }
 
-fn table_config(table: &TableView) -> TableConfig {
+pub(super) fn table_config(table: &TableView) -> TableConfig {
     let mut config = TableConfig {
         name: table.name.clone(),
         options: table.without_rule().clone(),
@@ -110,6 +111,12 @@ pub(super) async fn plan(
         Some(_) => {}
     }
     edit.describe(&wanted.description).map_err(|error| error.at(path))?;
+    let had_restrictions = has_restrictions(edit.view, edit.id)?;
+    let withholds_unrestricted = wanted.rule.is_none()
+        && wanted
+            .schemas
+            .iter()
+            .any(|schema| schema.tables.iter().any(|table| sets_filters(&table.options)));
     let mut names = Names::default();
     for (i, schema) in wanted.schemas.iter().enumerate() {
         let path = format!("{path}.schemas[{i}]");
@@ -119,6 +126,8 @@ pub(super) async fn plan(
             diff: &mut *diff,
             name: format!("{}.{}", wanted.name, schema.name),
             wanted: schema,
+            had_restrictions,
+            withholds_unrestricted,
         };
         Box::pin(plan.all(&path)).await?;
     }
@@ -162,6 +171,10 @@ struct SchemaPlan<'p, 'a> {
     /// `SHARE.SCHEMA`
     name: String,
     wanted: &'p SchemaConfig,
+    /// Whether the share's unrestricted tables count as exempt so far.
+    had_restrictions: bool,
+    /// Whether the configuration is known to keep unrestricted sources from discovering new tables.
+    withholds_unrestricted: bool,
 }
 
 impl SchemaPlan<'_, '_> {
@@ -247,6 +260,13 @@ impl SchemaPlan<'_, '_> {
         {
             return Ok(false);
         }
+        let keeps_exemption = table.discovered && needs_exemption(&table.options);
+        if self.withholds_unrestricted
+            && !keeps_exemption
+            && whole.options.as_ref().is_none_or(needs_exemption)
+        {
+            return Ok(true);
+        }
         let mut names = withheld_names(self.edit.view, &whole, table)?;
         if table.options.view.is_none() {
             names.extend(own);
@@ -299,6 +319,16 @@ impl SchemaPlan<'_, '_> {
             if wanted.options.start_version == Some(StartVersion::Current) {
                 change.start_version =
                     (!old.options.start_was_current).then_some(StartVersion::Current);
+            }
+            // An export marks the tables that count as exempt.
+            let only_exempt =
+                TableOptionsView { exempt: Some(true), ..TableOptionsView::default() };
+            if change == only_exempt
+                && self.had_restrictions
+                && needs_exemption(&old.options)
+                && !self.edit.changes_rule()
+            {
+                change.exempt = None;
             }
             if change.is_empty() {
                 if self.edit.changes_rule() || old.discovered {

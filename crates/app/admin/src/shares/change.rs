@@ -51,6 +51,17 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
     let approved = Box::pin(approve_views(edit, &change.approve_views, &mut alterations)).await?;
     let mut discovered = Vec::new();
     if !change.alter.is_empty() || edit.changes_rule() {
+        for table in edit.awaiting()? {
+            let options = alterations.of_table(&table.schema, &table.name);
+            if !options.is_empty() || edit.changes_rule() {
+                edit.alter_awaiting(
+                    &table,
+                    &options,
+                    alterations.names(&table.schema, &table.name),
+                )
+                .await?;
+            }
+        }
         for table in alterations.tables(edit)? {
             let schema = table.schema.as_str();
             let name = table.name.as_str();
@@ -80,6 +91,11 @@ pub(super) async fn apply(edit: &mut Edit<'_>, change: &ShareChange) -> Result<(
                 .with_remedy("to keep the table, add it by name with --add"));
         }
         edit.alter_table(&table, &options).await?;
+    }
+    for (schema, name) in alterations.unmet() {
+        if let Some(found) = Box::pin(edit.find_undiscovered(schema, name)).await? {
+            Box::pin(edit.alter_undiscovered(found, &alterations.of_table(schema, name))).await?;
+        }
     }
     alterations.finish()?;
     edit.warn_of_missing_properties().await
@@ -116,6 +132,7 @@ async fn approve_views(
 fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminError> {
     let view = edit.view;
     let mut exclusions = Exclusions::new();
+    let awaiting = if names.is_empty() { Vec::new() } else { edit.awaiting()? };
     let sources = sources::of_share(view, edit.id)?;
     for text in names {
         let (schema, name) = text
@@ -126,18 +143,28 @@ fn remove(edit: &mut Edit<'_>, names: &[String]) -> Result<Exclusions, AdminErro
             edit.remove_volume(schema, name);
             continue;
         }
+        let is_named = |own: &str, wanted: &str| fold_name(own) == fold_name(wanted);
+        if let Some(table) = awaiting
+            .iter()
+            .find(|table| is_named(&table.schema, schema) && is_named(&table.name, name))
+        {
+            edit.forget(table);
+            continue;
+        }
         let shared = view.table(edit.id, schema, name)?;
         let waiting = if shared.is_none() { edit.waiting(schema, name)? } else { None };
-        if waiting.is_none() {
+        let own = sources.iter().filter(|(own, _)| is_named(own, schema));
+        let is_skipped = name != "*"
+            && own.flat_map(|(_, source)| &source.skipped).any(|table| is_named(&table.name, name));
+        if shared.is_none() && is_skipped {
+            exclusions.entry(fold_name(schema)).or_default().push(name.to_owned());
+        } else if waiting.is_none() {
             edit.remove_table(schema, name);
         }
         let Some(table) = shared.or(waiting) else {
             continue;
         };
-        // Unlike an excluded table, it does not return with its own options.
-        let mut removed = table.clone();
-        removed.options.own = None;
-        edit.remember(&removed, true)?;
+        edit.remember_without_options(&table)?;
         for (schema, source) in &sources {
             let excluded = exclusions.entry(fold_name(schema)).or_default();
             if *schema == table.schema && table.options.view.is_none() {
@@ -259,6 +286,12 @@ impl<'a> Alterations<'a> {
             tables.extend(edit.view.table(edit.id, schema, name)?);
         }
         Ok(tables)
+    }
+
+    /// The schemas and names that they give, and that no table has had so far.
+    fn unmet(&self) -> BTreeSet<(&'a str, &'a str)> {
+        let unmet = self.0.iter().filter(|one| !one.met_table).map(|one| one.alteration);
+        unmet.filter_map(|one| one.schema.as_deref().zip(one.name.as_deref())).collect()
     }
 
     /// Whether one is for this table alone.

@@ -32,6 +32,7 @@ use lakeport_proto::control::{
 use lakeport_restrictions::{bound_table, own};
 use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
 use lakeport_sharing_pipeline::Pipeline;
+use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::lineage;
 use lakeport_sharing_policy::access::sources::{CANDIDATES_MAX, entries};
 use lakeport_sharing_policy::access::withheld::{Candidate, Rows, Withheld};
@@ -115,6 +116,7 @@ impl ShareDiscovery {
             loop {
                 job.round_after(TICK, async {
                     let view = discovery.gateway.metadata().control(Freshness::Confirmed);
+                    Box::pin(discovery.follow_outdated()).await?;
                     if is_leader() && !view.await?.is_read_only() {
                         Box::pin(discovery.poll_successors(&mut followed)).await?;
                         Box::pin(discovery.poll(&mut watched, &mut revision)).await
@@ -178,6 +180,7 @@ impl ShareDiscovery {
             withheld,
             rows,
             former: source.former.clone(),
+            has_restrictions: has_restrictions(&view, share.id)?,
             tables: &tables,
             view: &view,
             share: &share,
@@ -311,7 +314,11 @@ impl ShareDiscovery {
                     bytes += table.encoded_len();
                     round.command.add_tables.push(table);
                 }
-                Err(error) if round.predecessor(&name).is_some() => {
+                Err(error)
+                    if round
+                        .predecessor(&name)
+                        .is_some_and(|old| old.is_declared() && !needs_exemption(&old.options)) =>
+                {
                     let remedy = "to replace the table's own options, add it by name";
                     round.skip(&name, &format!("{}; {remedy}", error.body().message));
                 }
@@ -338,12 +345,20 @@ impl ShareDiscovery {
         }
         terms.options.own =
             Some(predecessor.and_then(|old| old.options.own.clone()).unwrap_or_default());
-        terms.options.lineage =
-            predecessor.map(|old| lineage::inherited(round.view, old)).transpose()?;
+        terms.options.lineage = predecessor
+            .filter(|old| old.is_declared())
+            .map(|old| lineage::inherited(round.view, old))
+            .transpose()?;
         let mut terms = terms.derived(
             &own::of_source(round.source),
             &round.share.rule.clone().unwrap_or_default(),
         )?;
+        if round.has_restrictions
+            && needs_exemption(&terms.options)
+            && !round.rows.admits(round.schema, round.source, name)
+        {
+            return Err(AdminError::invalid(super::withheld::reason(round.schema, name)));
+        }
         let table = Source::find(round.view, round.schema, name, table)?;
         let sharing = &self.sharing;
         let options = &mut terms.options;
@@ -357,7 +372,7 @@ impl ShareDiscovery {
                 return Err(AdminError::invalid(reason));
             }
         }
-        options.numbering = super::history::remembered(&round.former, name);
+
         if let Some(old) =
             predecessor.filter(|old| old.start_version > 0 || old.options.start_was_current)
         {
@@ -373,12 +388,7 @@ impl ShareDiscovery {
         }
         self.bind(round, &table, options, former).await?;
         table.identify(sharing, options).await?;
-        let id = match &table.table {
-            TableSource::Uniform(source) => source.uuid.map(|uuid| uuid.to_string()),
-            TableSource::Delta { .. } => {
-                options.lineage.as_ref().filter(|_| options.by_name).map(|l| l.table_id.clone())
-            }
-        };
+        let id = lineage::known_id(&table.table, options);
         if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id)) {
             options.lineage.get_or_insert_default().is_successor = true;
         }
@@ -451,8 +461,7 @@ impl ShareDiscovery {
         let prefix = key_prefix(source);
         let mut found = Candidates::new();
         for name in self.folders(&bucket, source).await? {
-            // Engines keep their own files in such folders.
-            if name.is_empty() || name.starts_with(['_', '.']) || is_excluded(source, &name) {
+            if is_hidden(&name) || is_excluded(source, &name) {
                 continue;
             }
             let location = format!("{prefix}{name}");
@@ -464,6 +473,26 @@ impl ShareDiscovery {
             found.insert(name, table);
         }
         Ok(found)
+    }
+
+    /// Returns the table that has a name in a source.
+    pub(crate) async fn find(
+        &self,
+        view: &ControlView,
+        source: &SchemaSource,
+        name: &str,
+    ) -> Result<Option<TableSource>, AdminError> {
+        if view.bucket(&source.bucket)?.is_none_or(|bucket| bucket.id.0 != source.bucket_id) {
+            return Ok(None);
+        }
+        if !is_delta(source) {
+            let table = lineage::named(&source.bucket, &source.namespace, name);
+            return Ok(view.shared_entry(&table)?.map(|_| TableSource::Uniform(table)));
+        }
+        let location = format!("{}{name}", key_prefix(source));
+        let bucket = self.bucket(&source.bucket).await?;
+        let is_table = !is_hidden(name) && self.has_log(&bucket, &format!("{location}/")).await?;
+        Ok(is_table.then(|| TableSource::Delta { bucket: source.bucket.clone(), location }))
     }
 
     /// Refuses a prefix that is a table itself: its folders are partitions.
@@ -540,10 +569,14 @@ impl ShareDiscovery {
     }
 }
 
-/// What a source remembers of a table that leaves it.
+/// Whether a folder has a name under which engines keep their own files.
+fn is_hidden(name: &str) -> bool {
+    name.is_empty() || name.starts_with(['_', '.'])
+}
+
+/// Returns what a source remembers of a table that leaves it.
 fn traces_of(table: &SharedTable) -> Vec<String> {
-    let numbers = [super::history::to_remember(table), lineage::name_holder(table)];
-    numbers.into_iter().chain(lineage::to_remember(table)).collect()
+    [lineage::name_holder(table)].into_iter().chain(lineage::to_remember(table)).collect()
 }
 
 fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {

@@ -1,6 +1,7 @@
 //! Builds one command that creates or changes a share. Each step checks permissions and reads the tables that it
 //! concerns; nothing changes before [`Edit::commit`].
 
+mod admission;
 mod approval;
 mod estimate;
 mod freeze;
@@ -10,12 +11,13 @@ mod rules;
 mod sources;
 mod withholding;
 
+use super::iceberg_views::options::without_view;
 use super::iceberg_views::report;
 use super::source::name_in;
 use super::terms::{Terms, base_of, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
 use super::{exposure, lineage, owner, publishing};
-use crate::error::AdminError;
+use crate::error::{AdminError, of_storage};
 use crate::recipients::bytes_of;
 use crate::router::Admin;
 use crate::share_access::{
@@ -23,7 +25,7 @@ use crate::share_access::{
 };
 use crate::table_check::{Source, new_row, requested};
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
-use lakeport_diagnostics::{Code, shell_word};
+use lakeport_diagnostics::Code;
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
     COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
@@ -31,12 +33,13 @@ use lakeport_metadata::control::limits::{
 };
 use lakeport_metadata::control::{
     ControlView, NEVER_REWRITE, OwnOptions, Restrictions, Rewrite, Share, ShareRule, SharedTable,
-    TableOptions, TableSource, WithheldTable, basis_revision, check_share_name, check_shared_name,
-    fold_name,
+    TableOptions, TableSource, VersionNumbering, WithheldTable, basis_revision, check_share_name,
+    check_shared_name, fold_name,
 };
 use lakeport_proto::control::{
     AlterTable, CreateShare, NewSchema, TableName, UpdateShare, VolumeRow, command,
 };
+use lakeport_sharing_policy::access::exemption::needs_exemption;
 use lakeport_sharing_policy::access::sources::current;
 use prost::Message;
 use rebinding::Addressed;
@@ -70,6 +73,7 @@ pub(crate) struct Edit<'a> {
     removed: BTreeSet<(String, String)>,
     /// The tables among those that sources must not discover again, or only with their own options.
     withheld: Vec<WithheldTable>,
+    admission: admission::Admission,
     /// Ids of the discovered tables that the request names.
     named: BTreeSet<Uuid>,
     /// Names of the discovered tables whose own options apply beside those that the request gives their source.
@@ -141,6 +145,7 @@ impl<'a> Edit<'a> {
             command: UpdateShare::default(),
             removed: BTreeSet::new(),
             withheld: Vec::new(),
+            admission: admission::Admission::default(),
             named: BTreeSet::new(),
             keeping_own: Vec::new(),
             checks: Vec::new(),
@@ -231,7 +236,9 @@ impl<'a> Edit<'a> {
         let mut terms = refuse_empty(options)
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
             .map_err(about)?;
-        Box::pin(self.admin.resolve_view(self.caller, self.view, &mut table, &mut terms)).await?;
+        let is_whole_view =
+            Box::pin(self.admin.resolve_view(self.caller, self.view, &mut table, &mut terms))
+                .await?;
         let mut terms = self
             .with_rule(&Terms::default(), terms, &OwnOptions::default(), is_delta(&table))
             .map_err(about)?;
@@ -260,26 +267,32 @@ impl<'a> Edit<'a> {
             let was_closed = self.closure(&source, &Terms::of_table(old)).await?.is_some();
             terms.options.n_reopenings = old.options.n_reopenings + u64::from(was_closed);
         }
-        if let Some(old) =
-            replaced.or(displaced.filter(|old| old.discovered)).or(self.waiting(schema, name)?)
-            && lineage::restricts_discovery(&old)
+        let earlier =
+            replaced.or(displaced.filter(|old| old.discovered)).or(self.waiting(schema, name)?);
+        if let Some(old) = &earlier
+            && lineage::restricts_discovery(old)
             && !terms.shares_everything()
         {
             // What the restriction of the table that it replaces has kept from being discovered stays withheld.
-            terms.options.lineage = Some(lineage::inherited(self.view, &old)?);
+            terms.options.lineage = Some(lineage::inherited(self.view, old)?);
         }
         source.identify(&self.admin.sharing, &mut terms.options).await?;
-        if let Some(old) = self.view.table(self.id, schema, name)?
-            && options.start_version.is_none()
-        {
-            self.end_streams_if_other(&old, &source.table, &mut terms);
+        if let Some(old) = self.view.table(self.id, schema, name)? {
+            mark_if_successor(&old, &source.table, &mut terms);
         }
         self.displace(schema, name)?;
         if let Some(discovered_as) = discovered_as {
             self.displace(schema, &discovered_as)?;
         }
         self.expose(full_name, &terms);
-        self.command.add_tables.push(source.into_row(self.admin.new_uuid(), &terms));
+        let id = self.admin.new_uuid();
+        let restricting =
+            if is_whole_view { without_view(&terms.options) } else { terms.options.clone() };
+        if needs_exemption(&restricting) {
+            let table = SharedTable::new(id, schema, name, source.table.clone());
+            self.note_unrestricted(table, &terms, earlier.as_ref())?;
+        }
+        self.command.add_tables.push(source.into_row(id, &terms));
         Ok(terms)
     }
 
@@ -299,6 +312,7 @@ impl<'a> Edit<'a> {
         }
         self.checks.extend(check);
         self.expose(full_name, &terms);
+        self.note_unexempted(table, change, &terms);
         let mut source = table.source.clone();
         if terms.options.by_name && !table.options.by_name && !table.discovered {
             // It follows the name that it has now.
@@ -324,24 +338,32 @@ impl<'a> Edit<'a> {
         Ok(terms)
     }
 
-    /// Marks a table as a successor if recipients may hold version numbers of another one under its name.
-    fn end_streams_if_other(&mut self, old: &SharedTable, source: &TableSource, terms: &mut Terms) {
-        let was_successor = old.options.lineage.as_ref().is_some_and(|l| l.is_successor);
-        let is_other = match lineage::known_id(&old.source, &old.options) {
-            Some(id) => Some(id) != lineage::known_id(source, &terms.options),
-            None => old.source != *source,
+    /// Ties a Delta table that no longer follows its name to the table that it is now.
+    async fn bind_to_table(
+        &self,
+        table: &SharedTable,
+        options: &mut TableOptions,
+    ) -> Result<(), AdminError> {
+        let found = self.admin.sharing.validator.identify(&table.source, options).await;
+        let numbering = match (table.delta_id(), found) {
+            (Some(id), _) if options.numbering.iter().any(|known| known.table_id == id) => {
+                return Ok(());
+            }
+            (Some(id), found) => {
+                let own = found.ok().filter(|(found, _)| found == id);
+                VersionNumbering {
+                    table_id: id.to_owned(),
+                    version: own.map_or(0, |(_, version)| version),
+                }
+            }
+            (None, found) => {
+                let (table_id, version) = found.map_err(of_storage)?;
+                VersionNumbering { table_id, version }
+            }
         };
-        if (is_other || was_successor) && old.history && terms.history {
-            terms.options.lineage.get_or_insert_default().is_successor = true;
-            let schema = &old.schema;
-            let name = &old.name;
-            self.cautions.push(format!(
-                "{schema}.{name}: it replaces a table with other version numbers, so streams and change feeds are \
-                 refused until their recipient has reloaded it by its version number. To allow them for all recipients, \
-                 pass `--table {} --start-version 0`",
- shell_word(&format!("{schema}/{name}"))
-            ));
-        }
+        options.lineage.get_or_insert_default().table_id.clone_from(&numbering.table_id);
+        options.numbering = Some(numbering);
+        Ok(())
     }
 
     /// A table with the name that it has in the catalog now.
@@ -399,12 +421,8 @@ impl<'a> Edit<'a> {
             self.renamed(table.source.clone())?
         };
         self.authorize(&name, &followed, &old, &new).await?;
-        let find = || Source::find(self.view, &table.schema, &table.name, table.source.clone());
-        if new.options.by_name && !old.options.by_name && is_delta(&table.source) {
-            find()?.identify(&self.admin.sharing, &mut new.options).await?;
-            if change.start_version.is_none() {
-                self.end_streams_if_other(table, &table.source, &mut new);
-            }
+        if old.options.by_name && !new.options.by_name && is_delta(&table.source) {
+            Box::pin(self.bind_to_table(table, &mut new.options)).await?;
         }
         let adds_location = new
             .options
@@ -506,7 +524,8 @@ impl<'a> Edit<'a> {
         let update = self.command.clone();
         // No table may come between reading the rule, or the tables that it covers, and this command.
         let with_rule = self.existing.as_ref().filter(|s| s.rule.is_some() || self.changes_rule());
-        let based_on = based_on.or(with_rule.map(|share| share.revision));
+        let decided_on = self.existing.as_ref().filter(|_| self.admission.needs_basis);
+        let based_on = based_on.or(with_rule.or(decided_on).map(|share| share.revision));
         match self.existing {
             Some(_) => command::Kind::UpdateShare(UpdateShare {
                 share_id,
@@ -589,6 +608,7 @@ impl<'a> Edit<'a> {
 
     /// Applies the edit, and then discovers successors, and the tables of the sources that it affects.
     pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
+        self.withhold_unrestricted()?;
         self.remember_removed()?;
         self.update_withheld()?;
         self.validate()?;
@@ -669,6 +689,18 @@ impl<'a> Edit<'a> {
             warnings: warnings.chain(self.copies.warnings(self.view)).collect(),
             limited: None,
         }
+    }
+}
+
+/// Marks a table as a successor if recipients may hold version numbers of another one under its name.
+fn mark_if_successor(old: &SharedTable, source: &TableSource, terms: &mut Terms) {
+    let was_successor = old.options.lineage.as_ref().is_some_and(|l| l.is_successor);
+    let is_other = match lineage::own_id(old) {
+        Some(id) => Some(id) != lineage::known_id(source, &terms.options),
+        None => old.source != *source,
+    };
+    if (is_other || was_successor) && old.history && terms.history {
+        terms.options.lineage.get_or_insert_default().is_successor = true;
     }
 }
 

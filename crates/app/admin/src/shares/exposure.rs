@@ -8,9 +8,10 @@ use super::view::{lost_bucket_message, some_of};
 use crate::error::AdminError;
 use lakeport_diagnostics::{Code, Diagnostic, shell_word};
 use lakeport_metadata::control::{
-    ControlView, SchemaSource, SharedTable, folder_contains, folders_overlap,
+    ControlView, Restrictions, SchemaSource, SharedTable, folder_contains, folders_overlap,
 };
 use lakeport_proto::control::command;
+use lakeport_sharing_policy::access::exemption::is_restricted;
 use lakeport_table_read::needs_view;
 use lakeport_types::TimestampMs;
 use std::collections::BTreeSet;
@@ -223,12 +224,6 @@ pub(super) fn warnings(
             let message = lost_bucket_message(&bucket, schema, name);
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
             all.extend((!table.discovered).then(|| format!("{schema}.{name}: {message}")));
-        } else if table.history && table.options.lineage.as_ref().is_some_and(|l| l.is_successor) {
-            all.push(format!(
-                "{schema}.{name} has replaced another table, so streams and change feeds that begin after version 0 are \
-                 refused until their recipient has reloaded it by its version number, as a new stream does. To allow them \
-                 for all recipients, set `--start-version` again"
-            ));
         }
     }
     for volume in view.volumes(share, None, usize::MAX)? {
@@ -257,6 +252,9 @@ fn source_warnings(
     tables: &[SharedTable],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Vec<String>, AdminError> {
+    // An unrestricted source withholds every new table, unless its owner has exempted it.
+    let admits_copies =
+        source.options.iter().any(|options| !options.exempt && is_restricted(options));
     let mut restricted = Vec::new();
     let mut warnings = Vec::new();
     for table in tables.iter().filter(|table| withholds_more(table, source)) {
@@ -273,16 +271,18 @@ fn source_warnings(
             ));
             diagnostics.push(Diagnostic::inline(code));
         }
-        if !own_names(view, source, table)?.is_empty() {
+        if admits_copies
+            && Restrictions::of_source(source).filters.is_wider_than(&table.restrictions().filters)
+            && !own_names(view, source, table)?.is_empty()
+        {
             restricted.push(owner);
         }
     }
     if !restricted.is_empty() {
         let all = shell_word(&format!("{schema}/*"));
         warnings.push(format!(
-            "{}: restricted, but {schema}.* shares the other tables of {} without that restriction. Tables that take the \
-             same name, and dbt's temporary tables, get it or are withheld; a copy under any other name is published. Exclude such \
-             names with `--table {all} --exclude PATTERN`, or give the restriction to {all}",
+            "{}: restricted more than {schema}.*, so a copy under another name in {} would get only the restrictions of \
+             {schema}.*. Exclude such names with `--table {all} --exclude PATTERN`, or give the restriction to {all}",
             some_of(&restricted),
             source_location(source)
         ));

@@ -15,6 +15,7 @@ pub(crate) mod source;
 pub(crate) mod terms;
 mod uses;
 pub(crate) mod view;
+pub(crate) mod withheld;
 
 use crate::access::{Difference, Scope};
 use crate::condition::retry_if_stale;
@@ -130,6 +131,9 @@ async fn get(
     preview::warn_of_missing_properties(&caller, &view, &share, &mut response).await?;
     admin.describe_published(&view, &share, &mut response).await?;
     iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
+    withheld::list(&view, share.id, &mut response)?;
+    let identities = &admin.sharing.history.versions.identities;
+    withheld::mark_replaced(identities, &view, share.id, &mut response).await?;
     mark_closed(&admin.sharing, &view, &share, &mut response).await?;
     response.copying =
         view::copying(&view, &share, admin.sharing.copier.copy_progress(&view).await)?;
@@ -297,6 +301,7 @@ impl Admin {
         if !is_brief {
             iceberg_views::report::list_omitted(&view, share.id, &mut response)?;
         }
+        withheld::list(&view, share.id, &mut response)?;
         self.describe_published(&view, &share, &mut response).await?;
         view::add_diagnostics(&mut response);
         Ok(Json(response))

@@ -1,13 +1,12 @@
-//! The rule of a share: parses and describes it, and warns of tables that are less restricted than the others.
+//! The rule of a share: parses and describes it, and warns of what is not restricted for each recipient.
 
 use super::terms::Terms;
 use super::view::some_of;
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareRuleView, TableOptionsView};
-use lakeport_metadata::control::{
-    ControlView, OwnOptions, Restrictions, ShareRule, SharedTable, TableOptions,
-};
+use lakeport_metadata::control::{ControlView, OwnOptions, ShareRule, SharedTable, TableOptions};
 use lakeport_restrictions::Conflict;
+use lakeport_sharing_policy::access::exemption::is_restricted;
 use lakeport_sharing_policy::parameters;
 use lakeport_table_read::low_level::{LiteralType, parse_filter};
 use std::collections::BTreeSet;
@@ -94,31 +93,23 @@ fn depends_on_recipient(options: &TableOptions) -> bool {
     parameters(options).iter().any(|parameter| kinds.contains(&parameter.written_as))
 }
 
-/// About what a share gives in full beside restricted tables, unless its owner has exempted it.
+/// Warns of volumes under a rule, and of restrictions that ignore the recipient in a share of tenants.
 pub(super) fn warnings(
     view: &ControlView,
     share: Uuid,
     tables: &[SharedTable],
 ) -> Result<Vec<String>, AdminError> {
     let members = members(view, share, tables)?;
-    let is_restricted = |o: &TableOptions| Restrictions::of(o).withholds_columns_or_rows();
-    let remedy = "Restrict it, give the share a rule for all its tables (`--rule`), or mark it as exempt (`--exempt on`)";
     let mut warnings = Vec::new();
-    let (is_covered, what): (fn(&TableOptions) -> bool, _) = if members
-        .iter()
-        .any(|(_, options)| depends_on_recipient(options))
-    {
-        (
-            depends_on_recipient,
-            "all recipients read the same rows, while other tables of the share are restricted for each recipient",
-        )
-    } else {
-        (is_restricted, "unrestricted, while other tables of the share are restricted")
-    };
-    let open = members.iter().filter(|(_, options)| !options.exempt && !is_covered(options));
-    let open: Vec<String> = open.map(|(name, _)| name.clone()).collect();
-    if !open.is_empty() && members.iter().any(|(_, options)| is_covered(options)) {
-        warnings.push(format!("{}: {what}. {remedy}", some_of(&open)));
+    let alike = members.iter().filter(|(_, options)| {
+        !options.exempt && is_restricted(options) && !depends_on_recipient(options)
+    });
+    let alike: Vec<String> = alike.map(|(name, _)| name.clone()).collect();
+    if !alike.is_empty() && members.iter().any(|(_, options)| depends_on_recipient(options)) {
+        warnings.push(format!(
+            "{}: restricted alike for all recipients, while other tables of the share are filtered for each. Filter it too, \
+             or mark it as exempt (`--exempt on`)",
+   some_of(&alike)));
     }
     let volumes = view.volumes(share, None, usize::MAX)?;
     if !volumes.is_empty() && view.share_by_id(share)?.is_some_and(|share| share.rule.is_some()) {

@@ -10,6 +10,7 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::EntryRow;
 use lakeport_restrictions::bound_table;
 use prost::Message;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -101,21 +102,17 @@ pub fn set_former(view: &ControlView, source: &mut SchemaSource, mut former: Vec
 
 /// The id in the metadata of the table behind a shared one, as far as its row has it.
 pub fn own_id(table: &SharedTable) -> Option<String> {
-    bound_id(&table.source, &table.options)
+    known_id(&table.source, &table.options)
 }
 
-fn bound_id(source: &TableSource, options: &TableOptions) -> Option<String> {
+/// Returns [`own_id`] for a table that has no row yet.
+pub fn known_id(source: &TableSource, options: &TableOptions) -> Option<String> {
     if let TableSource::Uniform(source) = source {
         return source.uuid.map(|uuid| uuid.to_string());
     }
     let followed = options.lineage.as_ref().map(|l| l.table_id.clone());
     let followed = followed.filter(|id| !id.is_empty());
     followed.or_else(|| bound_table(&options.schema_binding))
-}
-
-/// As [`own_id`], or else the id that a Delta table had when it was shared.
-pub fn known_id(source: &TableSource, options: &TableOptions) -> Option<String> {
-    bound_id(source, options).or_else(|| Some(options.numbering.as_ref()?.table_id.clone()))
 }
 
 /// The ids of a table, and of the other tables that have had one of its names.
@@ -146,22 +143,24 @@ pub fn to_remember(table: &SharedTable) -> Option<String> {
         && Restrictions::of(&table.options)
             .with_history(table.history, table.start_version)
             .is_restricted();
-    known_id(&table.source, &table.options).filter(|_| is_restricted)
+    own_id(table).filter(|_| is_restricted)
 }
 
-/// What a source remembers of a table that leaves it, if recipients may hold its version numbers and only its id tells it
-/// from a successor. Otherwise it is empty.
+/// Returns the name and id that a source remembers of a table that leaves it, if recipients may hold its version numbers.
+/// Otherwise the result is empty.
 pub fn name_holder(table: &SharedTable) -> String {
-    let is_iceberg = matches!(table.source, TableSource::Uniform(_));
-    let id = own_id(table).filter(|_| table.history && (is_iceberg || table.options.by_name));
+    let id = own_id(table).filter(|_| table.history);
     id.map_or_else(String::new, |id| serde_json::json!([fold_name(&table.name), id]).to_string())
 }
 
 /// Whether another table of a source has been shared under a name.
 pub fn had_other_holder(former: &[String], name: &str, id: &str) -> bool {
     let name = fold_name(name);
-    let holders = former.iter().map(|one| serde_json::from_str(one));
-    holders.flatten().any(|holder: (String, String)| holder.0 == name && holder.1 != id)
+    // Releases up to 0.3.0 wrote a Delta table's name as it was spelled, and a version after the id.
+    let mut holders = former.iter().filter_map(|one| serde_json::from_str(one).ok());
+    holders.any(|holder: Vec<Value>| {
+       matches!(&holder[..], [Value::String(own), Value::String(other), ..] if fold_name(own) == name && other != id)
+    })
 }
 
 /// The lineage of a table with the names that it was shared under and has now, and with further relatives.

@@ -3,6 +3,7 @@
 //! **Invariant:** a removed or excluded table is withheld wherever a restricted one would be: under its id, under every name that
 //! it has had, and as the table that is about to replace it.
 
+use crate::access::exemption::is_denied;
 use crate::access::lineage::{
     self, entry_of, extended, id_of, id_of_entry, known_id, named, own_id, own_names,
     withholds_more,
@@ -59,6 +60,12 @@ impl Rows {
             self.waiting(schema, source, name)
                 .all(|other| !one.restrictions().bypasses(&other.restrictions()))
         })
+    }
+
+    /// Whether the next table of this name takes over an exemption or the options of an earlier one.
+    pub fn admits(&self, schema: &str, source: &SchemaSource, name: &str) -> bool {
+        let mut waiting = self.waiting(schema, source, name).peekable();
+        waiting.peek().is_some() && waiting.all(|table| !is_denied(&table.options))
     }
 
     /// After a restore there can be two: the backup's, and the newest.

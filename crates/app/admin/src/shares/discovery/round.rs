@@ -11,6 +11,7 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::{
     AlterTable, SetSchemaSource, SkippedTable, TableName, UpdateShare, command,
 };
+use lakeport_sharing_policy::access::exemption::needs_exemption;
 use lakeport_sharing_policy::access::lineage;
 use lakeport_sharing_policy::access::sources::{excluded_names, name_in};
 use lakeport_sharing_policy::access::withheld::{
@@ -25,6 +26,11 @@ use uuid::Uuid;
 const SKIPPED_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 400;
 
+/// Whether a table has this name in the source, and must not be discovered.
+fn is_withheld(candidates: &Candidates, name: &str) -> bool {
+    matches!(candidates.get(name), Some(Err(why)) if why != NO_LOG)
+}
+
 /// The changes of one schema while they are collected.
 pub(super) struct Round<'a> {
     pub(super) view: &'a ControlView,
@@ -38,6 +44,8 @@ pub(super) struct Round<'a> {
     pub(super) tables: &'a [SharedTable],
     pub(super) withheld: Withheld,
     pub(super) rows: Rows,
+    /// Whether the share withholds new tables that are unrestricted.
+    pub(super) has_restrictions: bool,
     /// The bindings of the tables that have left the source, those of this round included.
     pub(super) former: Vec<String>,
 }
@@ -252,7 +260,11 @@ impl Round<'_> {
                 leaving.extend(traces_of(&table));
                 if self.command.remove_tables.len() < REMOVALS_MAX && bytes < COMMAND_BYTES_MAX / 8
                 {
-                    if table.is_declared() {
+                    // The next table of its name takes over its own options, or its exemption.
+                    let is_exempt = self.has_restrictions
+                        && needs_exemption(&table.options)
+                        && !is_withheld(candidates, &table.name);
+                    if table.is_declared() || is_exempt {
                         bytes += table.options.encoded_len();
                         self.rows.add(row_of(view, &table, false)?);
                     }
@@ -280,8 +292,7 @@ impl Round<'_> {
         if !table.discovered || !successors::is_held(table) {
             return Ok(false);
         }
-        let is_withheld =
-            |name: &str| matches!(candidates.get(name), Some(Err(why)) if why != NO_LOG);
+        let is_withheld = |name: &str| is_withheld(candidates, name);
         let is_dropped = match &table.source {
             TableSource::Uniform(source) => {
                 self.view.shared_entry(source)?.is_none()

@@ -205,7 +205,8 @@ impl ShareDiscovery {
         old: &SharedView,
         entry: &(WarehouseRow, EntryRow),
     ) -> Result<TableOptions, AdminError> {
-        let Definition { view, base } = Definition::read(&self.metadata, control, entry).await?;
+        let Definition { view, base, .. } =
+            Definition::read(&self.metadata, control, entry).await?;
         let shared = match &table.source {
             TableSource::Uniform(source) => control.shared_entry(source)?,
             TableSource::Delta { .. } => None,

@@ -10,6 +10,7 @@ use crate::shares::view::some_of;
 use lakeport_admin_api::TableOptionsView;
 use lakeport_metadata::control::{OwnOptions, SchemaSource, SharedTable, fold_name};
 use lakeport_proto::control::SetSchemaSource;
+use lakeport_sharing_policy::access::exemption::is_restricted;
 use lakeport_sharing_policy::access::lineage::withholds_more;
 use lakeport_sharing_policy::access::sources;
 use lakeport_sharing_policy::access::withheld::rebuilt;
@@ -43,7 +44,10 @@ impl Edit<'_> {
         let set = self.command.set_sources.iter().filter(|set| set.source.is_some());
         let mut schemas: BTreeSet<String> = set.map(|set| set.schema.clone()).collect();
         let tables = self.view.limited_to(&self.command(None)).tables(self.id, None, usize::MAX)?;
-        let affects_all = !schemas.is_empty() || !self.command.release.is_empty();
+        let affects_all = !schemas.is_empty()
+            || !self.command.release.is_empty()
+            || tables.iter().any(|table| is_restricted(&table.options));
+        schemas.extend(self.admission.schemas.iter().cloned());
         for (schema, source) in sources::of_share(self.view, self.id)? {
             if (affects_all && !source.skipped.is_empty())
                 || tables.iter().any(|table| withholds_more(table, &source))
@@ -149,6 +153,7 @@ impl Edit<'_> {
                 match Box::pin(self.altered_through_source(&table, change, addressed)).await {
                     Ok(terms) => {
                         self.push_alteration(&table, &terms);
+                        self.note_unexempted(&table, change, &terms);
                         n_altered += 1;
                     }
                     // The next round of discovery lists it as skipped, with this reason.

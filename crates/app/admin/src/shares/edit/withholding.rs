@@ -7,6 +7,9 @@ use lakeport_metadata::control::{
     ControlView, SchemaSource, SharedTable, TableSource, WithheldTable, fold_name,
 };
 use lakeport_proto::control::WithheldRow;
+use lakeport_sharing_policy::access::exemption::{
+    awaits_exemption, is_restricted, restricts_share,
+};
 use lakeport_sharing_policy::access::lineage::{self, is_same_table};
 use lakeport_sharing_policy::access::sources::{
     self, is_excluded, is_in_reach, recorded_name, source_location,
@@ -46,7 +49,20 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// The discovered table of this name that has own options, and is not in its source now.
+    /// Remembers a table that the owner removes. Unlike an excluded one, it does not return with its own options.
+    pub(crate) fn remember_without_options(
+        &mut self,
+        table: &SharedTable,
+    ) -> Result<(), AdminError> {
+        let n_before = self.withheld.len();
+        self.remember(table, true)?;
+        for row in &mut self.withheld[n_before..] {
+            row.table.options.own = None;
+        }
+        Ok(())
+    }
+
+    /// The discovered table of this name that has own options or counts as exempt, and is not in its source now.
     pub(crate) fn waiting(
         &self,
         schema: &str,
@@ -62,7 +78,11 @@ impl Edit<'_> {
     /// Call it after all steps.
     pub(super) fn update_withheld(&mut self) -> Result<(), AdminError> {
         let before = sources::of_share(self.view, self.id)?;
-        if before.is_empty() && self.command.set_sources.is_empty() {
+        if before.is_empty()
+            && self.command.set_sources.is_empty()
+            && self.admission.awaiting.is_empty()
+            && self.admission.released.is_empty()
+        {
             return Ok(());
         }
         let Some(state) = self.preview()? else {
@@ -77,17 +97,26 @@ impl Edit<'_> {
                 rows.all.remove(&row.table.id);
             }
         }
-        for gone in
-            before.iter().filter(|old| find(&after, old).is_none() && !old.1.former.is_empty())
-        {
-            if after.iter().any(|(_, other)| restricts_more(&gone.1, other)) {
+        for gone in before.iter().filter(|old| find(&after, old).is_none()) {
+            let has_lost_tables = !gone.1.former.is_empty()
+                && after.iter().any(|(_, other)| restricts_more(&gone.1, other));
+            if has_lost_tables || gone.1.options.iter().any(is_restricted) {
                 rows.add(self.former_tables(gone)?);
             }
         }
         self.release_added(&state, &mut rows)?;
-        rows.all.retain(|_, row| {
-            after.iter().any(|(_, source)| is_in_reach(source, &row.table.source))
+        rows.all.retain(|id, row| {
+            if awaits_exemption(row) {
+                !self.admission.released.contains(id)
+            } else {
+                after.iter().any(|(_, source)| {
+                    is_in_reach(source, &row.table.source) || restricts_share(row)
+                })
+            }
         });
+        for row in std::mem::take(&mut self.admission.awaiting) {
+            rows.add(row);
+        }
         for source in &after {
             let old = find(&before, source);
             if old.is_none_or(|old| old.exclude != source.1.exclude) {
@@ -114,11 +143,13 @@ impl Edit<'_> {
             }
         }
         Ok(table.discovered
+            || restricts_share(row)
             || after.iter().any(|(_, source)| lineage::withholds_more(table, source))
             || sources::current(state, &table.source)?.is_some())
     }
 
-    /// A restricted source withholds the tables that were moved from it to another. This row does that once it is gone.
+    /// A restricted source withholds unrestricted tables, and those that were moved from it to another. This row does that
+    /// once it is gone.
     fn former_tables(&self, entry: &(String, SchemaSource)) -> Result<WithheldTable, AdminError> {
         let (schema, source) = entry;
         let all = if sources::is_delta(source) {
@@ -130,6 +161,7 @@ impl Edit<'_> {
             TableSource::Uniform(lineage::named(&source.bucket, &source.namespace, "*"))
         };
         let mut table = SharedTable::new(self.admin.new_uuid(), schema, "*", all);
+        table.options = source.options.clone().unwrap_or_default();
         table.options.lineage = Some(lineage::extended(self.view, &table, source.former.clone())?);
         Ok(WithheldTable { table, is_removed: true })
     }
@@ -162,7 +194,11 @@ impl Edit<'_> {
         entry: &(String, SchemaSource),
     ) -> Result<(), AdminError> {
         let (schema, new) = entry;
-        rows.all.retain(|_, WithheldTable { table, is_removed }| {
+        rows.all.retain(|_, row| {
+            if awaits_exemption(row) {
+                return true;
+            }
+            let WithheldTable { table, is_removed } = row;
             let is_own = !table.discovered || fold_name(&table.schema) == fold_name(schema);
             let Some(name) = recorded_name(new, &table.source).filter(|_| is_own) else {
                 return true;

@@ -26,6 +26,8 @@ const SCHEMA_REMEDY: &str = "remove the view, and create it again with `lakeport
 pub(super) struct Definition {
     pub(super) view: SharedView,
     pub(super) base: EntryRow,
+    /// Whether it selects all rows and columns of its table.
+    pub(super) is_whole: bool,
 }
 
 impl Definition {
@@ -45,6 +47,14 @@ impl Definition {
         let base = base_table(control, &warehouse.name, &query)?;
         let table = reader.table(warehouse, &base).await.map_err(unreadable)?;
         let selection = query.bind(table.metadata.current_schema()).map_err(AdminError::invalid)?;
+        let mut all = table
+            .metadata
+            .current_schema()
+            .columns()
+            .into_iter()
+            .filter(|column| column.parent.is_none());
+        let is_whole = selection.row_filter.is_empty()
+            && all.all(|column| selection.columns.iter().any(|name| name == column.name));
         let columns = selection.columns.iter().map(|source| ViewColumn {
             source: source.clone(),
             name: selection.renamed_columns.get(source).unwrap_or(source).clone(),
@@ -61,7 +71,7 @@ impl Definition {
             pending: String::new(),
             closed: false,
         };
-        Ok(Self { view, base })
+        Ok(Self { view, base, is_whole })
     }
 }
 
@@ -99,6 +109,7 @@ fn base_table(
 
 impl Admin {
     /// If a requested table is a view, replaces it by its base table and adds the view to the terms.
+    /// Returns whether it is a view that selects all rows and columns.
     /// The caller must be allowed to load the view; its access to the base table is not checked.
     pub(crate) async fn resolve_view(
         &self,
@@ -106,24 +117,26 @@ impl Admin {
         control: &ControlView,
         table: &mut TableSource,
         terms: &mut Terms,
-    ) -> Result<(), AdminError> {
+    ) -> Result<bool, AdminError> {
         let TableSource::Uniform(source) = table else {
-            return Ok(());
+            return Ok(false);
         };
         let found = control.iceberg_view(&source.warehouse, &source.namespace, &source.table)?;
         let Some(found) = found else {
-            return Ok(());
+            return Ok(false);
         };
         may_load(caller, source, &found.1).await?;
         let about = format!("view {source} can't be shared");
         let definition = Box::pin(Definition::read(&self.discovery.metadata, control, &found));
-        let Definition { view, base } = definition.await.map_err(|error| match error.class() {
-            ErrorClass::InvalidInput => error.about(&about).or_remedy(REMEDY),
-            _ => error,
-        })?;
+        let Definition { view, base, is_whole } =
+            definition.await.map_err(|error| match error.class() {
+                ErrorClass::InvalidInput => error.about(&about).or_remedy(REMEDY),
+                _ => error,
+            })?;
         (source.namespace, source.table) = (base.levels, base.name);
         *terms = options::with_view(terms.clone(), Some(view))?;
-        terms.validate(false)
+        terms.validate(false)?;
+        Ok(is_whole)
     }
 }
 

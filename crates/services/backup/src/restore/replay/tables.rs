@@ -12,6 +12,9 @@ use lakeport_metadata::control::{
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::{AlterTable, SetSchemaSource, UpdateShare};
 use lakeport_restrictions::{Rewrite, own};
+use lakeport_sharing_policy::access::exemption::{
+    has_restrictions, is_restricted, needs_exemption,
+};
 use lakeport_sharing_policy::access::lineage::{self, is_same_table};
 use lakeport_sharing_policy::access::sources::{
     self, is_excluded, is_in_reach, recorded_name, source_location,
@@ -297,6 +300,10 @@ impl Work<'_> {
         let mut options = source.options.take().unwrap_or_default();
         let imposed = last.ok_or("removed").and_then(|last| {
             let mut done = last.impose(&mut source.history, &mut 0, &mut options)?;
+            if options.exempt && last.options.is_some_and(|later| !later.exempt) {
+                options.exempt = false;
+                done.push("exemption turned off".to_owned());
+            }
             let excluded = except(last.restrictions.exclude, &source.exclude);
             options.own.take_if(|_| !done.is_empty());
             done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
@@ -496,21 +503,35 @@ impl Work<'_> {
         // A table that the backup lacks still withholds what its restrictions did.
         for table in newest.tables(share.id, None, usize::MAX)? {
             if !matched.contains(&table.id)
-                && all.iter().any(|(_, source)| lineage::withholds_more(&table, source))
+                && all.iter().any(|(_, source)| {
+                    lineage::withholds_more(&table, source)
+                        || (table.is_declared() && is_restricted(&table.options))
+                })
             {
                 later.push(row_of(newest, &table, false)?);
             }
         }
-        // Only discovery can tell from the catalog whether one of these once had a withheld name.
+        let is_restricted_later = has_restrictions(newest, share.id)?;
+        let mut exempt = Vec::new();
+        // Only discovery can tell from the catalog whether one of these once had a withheld name, or still counts as exempt.
         for table in unmatched {
             let mut own = all.iter().filter(|(schema, _)| *schema == table.schema);
             if own.any(|(_, source)| {
                 table.restrictions().is_wider_than(&Restrictions::of_source(source))
             }) || later.iter().any(|row| row.table.source.bucket() == table.source.bucket())
+                || (is_restricted_later && !is_restricted(&table.options))
             {
                 self.rediscover(share, &table)?;
+                if let Some(successor) = newest.table(share.id, &table.schema, &table.name)?
+                    && is_restricted_later
+                    && successor.discovered
+                    && (needs_exemption(&successor.options) || successor.is_declared())
+                {
+                    exempt.push(row_of(newest, &successor, false)?);
+                }
             }
         }
+        later.extend(exempt);
         let known = Rows::of(&self.view()?, share.id)?.all;
         for row in later.into_iter().filter(|row| {
             known

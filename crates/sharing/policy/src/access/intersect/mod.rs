@@ -55,7 +55,8 @@ pub struct Narrowed {
 }
 
 pub fn narrow(old: &Overlay, new: &dyn State) -> Result<Narrowed> {
-    let mut merge = Merge { old, new, result: Narrowed::default() };
+    let mut merge =
+        Merge { old, new, result: Narrowed::default(), restricted_shares: BTreeMap::new() };
     // In key order, so a row is merged after the share, table or recipient that it belongs to.
     for (key, value) in old {
         if *value == new.row(key)? {
@@ -92,6 +93,8 @@ struct Merge<'a> {
     old: &'a Overlay,
     new: &'a dyn State,
     result: Narrowed,
+    /// Whether a share has restrictions in the old state, by its id, as far as that was asked.
+    restricted_shares: BTreeMap<Vec<u8>, bool>,
 }
 
 #[derive(Clone, Copy)]

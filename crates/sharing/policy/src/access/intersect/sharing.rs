@@ -4,6 +4,7 @@
 
 use super::Result;
 use super::{Merge, Side, id_in, key_of};
+use crate::access::exemption::{is_denied, is_restricted};
 use lakeport_metadata::control::replicated::{WITHHELD_GENERATION, tag};
 use lakeport_metadata::control::{self, Restrictions};
 use lakeport_proto::control::publishing::Mode;
@@ -34,8 +35,10 @@ fn is_share_within(a: &ShareRow, b: &ShareRow) -> bool {
 }
 
 fn is_source_within(a: &SchemaSource, b: &SchemaSource) -> bool {
+    let is_exempt = |source: &SchemaSource| source.options.iter().any(|options| options.exempt);
     (a.bucket_id, &a.bucket, &a.namespace, &a.prefix)
         == (b.bucket_id, &b.bucket, &b.namespace, &b.prefix)
+        && (is_exempt(b) || !is_exempt(a))
         && !Restrictions::of_source(a).is_wider_than(&Restrictions::of_source(b))
 }
 
@@ -108,7 +111,8 @@ impl Merge<'_> {
             return Ok(());
         };
         let prunes_before_copy = old.prunes_before_copy && new.prunes_before_copy;
-        let row = ShareRow { rule, publishing, prunes_before_copy, ..new };
+        let is_known_unrestricted = old.is_known_unrestricted && new.is_known_unrestricted;
+        let row = ShareRow { rule, publishing, prunes_before_copy, is_known_unrestricted, ..new };
         if self.put(key, &row)? {
             self.note(tag::SHARE, row.name, false);
         }
@@ -133,28 +137,60 @@ impl Merge<'_> {
         self.set_source(key, old.and_then(|old| narrower(&old, &new, is_source_within).cloned()))
     }
 
+    /// Whether a table, source or withheld table of the share is restricted at the replica.
+    fn has_restrictions(&mut self, share: &[u8]) -> Result<bool> {
+        if let Some(known) = self.restricted_shares.get(share) {
+            return Ok(*known);
+        }
+        let mut found = false;
+        for kind in [tag::SCHEMA, tag::WITHHELD_TABLE, tag::TABLE] {
+            for key in self.keys_under(&key_of(kind, share))? {
+                let options = match kind {
+                    tag::SCHEMA => {
+                        self.get::<SchemaRow>(Side::Old, &key)?.and_then(|row| row.source?.options)
+                    }
+                    tag::TABLE => {
+                        self.get::<TableRow>(Side::Old, &key)?.and_then(|row| row.options)
+                    }
+                    _ => {
+                        self.get::<WithheldRow>(Side::Old, &key)?.and_then(|row| row.table?.options)
+                    }
+                };
+                found |= options.as_ref().is_some_and(is_restricted);
+            }
+        }
+        self.restricted_shares.insert(share.to_vec(), found);
+        Ok(found)
+    }
+
     /// Whether the replica's own source and rule would share a table just so, if it were promoted.
-    fn would_discover(&self, key: &[u8], table: &TableRow) -> Result<bool> {
+    fn would_discover(&mut self, key: &[u8], table: &TableRow) -> Result<bool> {
         let folded = control::fold_name(&table.schema);
         let schema = key_of(tag::SCHEMA, [id_in(key), folded.as_bytes()].concat());
         let source = self.get::<SchemaRow>(Side::Old, &schema)?.and_then(|row| row.source);
-        let is_held = |key: &[u8]| self.result.rows.contains_key(key);
+        let Some(source) = source.filter(|_| table.discovered) else {
+            return Ok(false);
+        };
         let own = unbound(table.options.as_ref(), table.history);
+        let mut is_exempt = source.options.iter().any(|options| options.exempt);
         for key in self.differing_under(&key_of(tag::WITHHELD_TABLE, id_in(key))) {
             if let Some(WithheldRow { table: Some(earlier), is_removed }) =
                 self.get(Side::Old, &key)?
                 && (&earlier.schema, &earlier.name) == (&table.schema, &table.name)
-                && (is_removed
-                    || own.is_wider_than(&unbound(earlier.options.as_ref(), earlier.history)))
             {
-                return Ok(false);
+                if is_removed
+                    || own.is_wider_than(&unbound(earlier.options.as_ref(), earlier.history))
+                {
+                    return Ok(false);
+                }
+                is_exempt = !earlier.options.as_ref().is_some_and(is_denied);
             }
         }
-        let is_as_source = |source: SchemaSource| {
-            !own.is_wider_than(&unbound(source.options.as_ref(), source.history))
-        };
-        Ok(table.discovered
-            && source.is_some_and(is_as_source)
+        if !is_exempt && !own.withholds_columns_or_rows() && self.has_restrictions(id_in(key))? {
+            return Ok(false);
+        }
+        let is_held = |key: &[u8]| self.result.rows.contains_key(key);
+        Ok(!own.is_wider_than(&unbound(source.options.as_ref(), source.history))
             && !is_held(&schema)
             && !is_held(&key_of(tag::SHARE, id_in(key))))
     }
