@@ -13,7 +13,8 @@ use lakeport_proto::control::NewTable;
 use lakeport_restrictions::bound_table;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{
-    At, Error, Head, IcebergState, TableReader, TableRef, TableReport, TableSnapshot,
+    At, Error, Head, IcebergState, IcebergUse, Needs, TableReader, TableRef, TableReport,
+    TableSnapshot,
 };
 use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass};
@@ -81,7 +82,8 @@ impl Source {
                     unreadable(schema, name, Some(&*source), &in_catalog, &error)
                 })?;
                 source.uuid = Some(state.uuid);
-                (table_ref, Some(Box::new(state)))
+                let used = IcebergUse::Readable(Needs::default());
+                (table_ref, Some(Box::new(IcebergState { used, ..state })))
             }
         };
         Ok(Self {
@@ -144,7 +146,7 @@ impl Source {
         })
     }
 
-    /// The report on an Iceberg table that Delta can't express. Unless its types or the layout of its files are
+    /// The report on an Iceberg table that Delta can't express. Unless its types are
     /// the cause, it may be damaged, and its spec must accept that.
     fn for_iceberg_clients(
         &self,
@@ -159,8 +161,7 @@ impl Source {
         ) else {
             return Err(self.unreadable(error));
         };
-        let is_valid = matches!(error, Error::UnreadableColumns { .. })
-            || error.to_string().contains(&Code::RewriteNeeded.advice());
+        let is_valid = matches!(error, Error::UnreadableColumns { .. });
         if !is_valid && !source.leave_out_columns {
             return Err(self.unreadable(error).with_remedy(format!(
                 "to share it as it is, with Iceberg clients only, use {}",
@@ -188,16 +189,17 @@ impl Source {
         })
     }
 
-    /// Records which Delta table is at the path that `options` follow, so that its successor can be told from it.
+    /// Records which Delta table is at the path, so that a later one can be told from it.
     pub(crate) async fn identify(
         &self,
         sharing: &Arc<Pipeline>,
         options: &mut TableOptions,
     ) -> Result<(), AdminError> {
-        if !options.by_name || self.state.is_some() {
+        if self.state.is_some() {
             return Ok(());
         }
-        let id = match bound_table(&options.schema_binding) {
+        let numbered = options.numbering.as_ref().map(|numbering| numbering.table_id.clone());
+        let id = match bound_table(&options.schema_binding).or(numbered) {
             Some(id) => id,
             None => {
                 let found = sharing.validator.identify(&self.table, options).await;
@@ -220,7 +222,7 @@ impl Source {
         opened.map_err(|error| self.unreadable(&error))
     }
 
-    /// Opens the latest version without any filter, and checks it.
+    /// Opens the latest version as a share without options serves it, and checks it.
     pub(crate) async fn open(
         &self,
         reader: &Arc<TableReader>,

@@ -61,11 +61,11 @@ async function deltaHistory(table, latest) {
 }
 
 function clients(description) {
-  const verdict = ({ readable }) => (readable ? badge("reads it", "good") : badge(readable === false ? "needs plain Parquet" : "may need plain Parquet", "warn"));
+  const verdict = ({ readable }) => (readable ? badge("reads it", "good") : badge(readable === false ? "can't read it" : "may not read it", "warn"));
   return card(null, [
     grid("clients", [
       { title: "Client", cell: ({ client }) => client },
-      { title: "As stored", cell: verdict },
+      { title: "When shared", cell: verdict },
       { title: "Reason", cell: ({ reason }) => reason },
     ], description.clients ?? []),
     description.warnings.map((warning) => notice("warn", inClicks(warning, description.diagnostics))),

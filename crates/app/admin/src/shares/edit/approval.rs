@@ -63,7 +63,7 @@ impl Edit<'_> {
         new.options.schema_binding.clear();
         let check = Box::pin(self.read(&source, Some(table), change, &mut new)).await?;
         self.checks.push(check);
-        self.estimate(&name, &table.source, &new.options).await;
+        self.estimate(&name, &table.source, &new).await;
         self.expose(name, &new);
         self.push_alteration(table, &new);
         Ok(())

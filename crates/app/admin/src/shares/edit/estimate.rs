@@ -60,13 +60,13 @@ impl Edit<'_> {
         let n_deleted_before = count.estimate.n_with_deleted_rows;
         let began = Instant::now();
         let left = ESTIMATING_MAX.saturating_sub(copies.spent);
-        let counting = self.admin.sharing.validator.estimate_copies(
-            table,
-            options,
-            shares_all_history,
-            &mut count.estimate,
-        );
-        if left.is_zero() || !matches!(timeout(left, counting).await, Ok(Ok(()))) {
+        let validator = &self.admin.sharing.validator;
+        let is_counted = !left.is_zero() && {
+            let counting =
+                validator.estimate_copies(table, options, shares_all_history, &mut count.estimate);
+            matches!(timeout(left, counting).await, Ok(Ok(())))
+        };
+        if !is_counted {
             copies.uncounted.push(name.to_owned());
         }
         copies.spent += began.elapsed();
