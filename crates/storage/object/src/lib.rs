@@ -90,7 +90,7 @@ pub use ranges::{RangeSelector, query_by_key};
 pub use recovery::{RECOVERY_WINDOW_MAX, RecoveryWindow, TableSearch, folders_of, has_delta_log};
 pub use replica::{ArrivedBody, StoredBody};
 pub use restore::{PastObject, RestoreRequest};
-pub use retained::{RetainPolicy, RetainedName, RetainedPage};
+pub use retained::{Keeps, RetainPolicy, RetainedName, RetainedPage};
 pub use server_writes::{ServerWriteError, WritePolicy};
 pub use settings::Settings;
 pub use spool::Spool;

@@ -30,4 +30,22 @@ impl Engine {
     ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
         self.list_by_version(query::Kind::ListOverwritten, bucket, prefix, after)
     }
+
+    /// A page of the deleted objects whose checksums a bucket keeps. Linearizable.
+    pub fn list_checksums<'a>(
+        &'a self,
+        bucket: &'a BucketHandle,
+        after: Option<&'a RetainedName>,
+    ) -> BoxFuture<'a, Result<RetainedPage, Error>> {
+        self.list_by_version(query::Kind::ListChecksums, bucket, "", after)
+    }
+
+    /// Removes the checksums of deleted objects. It is safe to repeat.
+    pub async fn forget_checksums(
+        &self,
+        bucket: &BucketHandle,
+        names: &[RetainedName],
+    ) -> Result<(), Error> {
+        self.release_all(bucket, names, true).await.map(drop)
+    }
 }

@@ -14,6 +14,15 @@ use lakeport_proto::index::{self, Precondition, Retained, answer, command, outco
 use lakeport_types::{BucketName, IndexGroupId, ReadView};
 use std::sync::Weak;
 
+/// What a key keeps of an object that a delete or an overwrite removes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Keeps {
+    /// The object is retained.
+    pub object: bool,
+    /// The key's next object lists the deleted one in its [`ObjectInfo::contents`].
+    pub checksum: bool,
+}
+
 /// Decides which keys retain what a delete or an overwrite removes.
 pub trait RetainPolicy: Send + Sync {
     /// Is asked before each write and delete in a user's bucket, so it must be cheap. An error fails the request, which
@@ -22,7 +31,7 @@ pub trait RetainPolicy: Send + Sync {
         &'a self,
         bucket: &'a BucketHandle,
         key: &'a str,
-    ) -> BoxFuture<'a, Result<bool, Error>>;
+    ) -> BoxFuture<'a, Result<Keeps, Error>>;
 }
 
 /// Names a retained object within its bucket.
@@ -65,9 +74,11 @@ pub(crate) fn removing_key(command: &mut command::Kind) -> Option<String> {
 }
 
 /// Makes a command retain what it removes.
-pub(crate) fn retain(command: &mut command::Kind) {
+pub(crate) fn retain(command: &mut command::Kind, keeps: Keeps) {
     if let Some((_, precondition)) = removal_of(command) {
-        precondition.get_or_insert_default().retain = true;
+        let precondition = precondition.get_or_insert_default();
+        precondition.retain |= keeps.object;
+        precondition.keeps_checksum = keeps.checksum;
     }
 }
 
@@ -77,12 +88,12 @@ impl Engine {
         self.retain_policy().get_or_init(|| policy);
     }
 
-    pub(crate) async fn retains(&self, bucket: &BucketHandle, key: &str) -> Result<bool, Error> {
+    pub(crate) async fn retains(&self, bucket: &BucketHandle, key: &str) -> Result<Keeps, Error> {
         match self.retain_policy().get().and_then(Weak::upgrade) {
             Some(policy) if !BucketName::is_internal(bucket.name.as_str()) => {
                 policy.retains(bucket, key).await
             }
-            _ => Ok(false),
+            _ => Ok(Keeps::default()),
         }
     }
 
@@ -171,11 +182,21 @@ impl Engine {
         bucket: &'a BucketHandle,
         names: &'a [RetainedName],
     ) -> BoxFuture<'a, Result<Retained, Error>> {
+        self.release_all(bucket, names, false)
+    }
+
+    /// Removes retained objects, or with `is_checksum` the checksums of deleted ones.
+    pub(crate) fn release_all<'a>(
+        &'a self,
+        bucket: &'a BucketHandle,
+        names: &'a [RetainedName],
+        is_checksum: bool,
+    ) -> BoxFuture<'a, Result<Retained, Error>> {
         Box::pin(async move {
             let mut sum = Retained::default();
             for batch in names.chunks(DELETES_AT_ONCE) {
                 let releases: Vec<_> =
-                    batch.iter().map(|name| self.release(bucket, name)).collect();
+                    batch.iter().map(|name| self.release(bucket, name, is_checksum)).collect();
                 for released in try_join_all(releases).await? {
                     sum += released;
                 }
@@ -185,13 +206,19 @@ impl Engine {
         })
     }
 
-    async fn release(&self, bucket: &BucketHandle, name: &RetainedName) -> Result<Retained, Error> {
+    async fn release(
+        &self,
+        bucket: &BucketHandle,
+        name: &RetainedName,
+        is_checksum: bool,
+    ) -> Result<Retained, Error> {
         let make = |range_epoch| {
             command::Kind::ReleaseRetained(index::ReleaseRetained {
                 bucket_id: bucket.id.0,
                 range_epoch,
                 key: name.key.clone(),
                 commit_order: name.commit_order,
+                is_checksum,
             })
         };
         match self.commit(bucket, None, make).await? {

@@ -2,6 +2,7 @@
 
 import io
 import json
+import time
 import uuid
 
 import pyarrow as pa
@@ -117,19 +118,65 @@ def test_encrypting_a_file_in_place_changes_nothing_but_other_bytes_do(new_store
     file.assert_refused()
 
 
-@pytest.mark.parametrize("kept_by", ["stream", "versioning"])
-def test_a_file_that_is_deleted_and_uploaded_again_is_compared_with_its_original(new_store, kept_by):
-    file = DataFile(new_store(), "d")
+def without_recovery_window(file):
+    file.owner.store.cli("admin", "recovery-window", "set", file.owner.path, "off", "--yes")
+    return file
+
+
+@pytest.mark.parametrize(("table", "kept_by"), [pytest.param("d", "nothing", marks=pytest.mark.ci), ("i", "nothing"), ("d", "stream"),
+                                                ("d", "versioning"), ("d", "another range")])
+def test_a_file_that_is_deleted_and_uploaded_again_is_compared_with_its_original(new_store, table, kept_by):
+    file = without_recovery_window(DataFile(store := new_store(), table))
     if kept_by == "stream":
         assert file.changes().ok
-    else:
+    elif kept_by == "versioning":
         file.s3.put_bucket_versioning(Bucket=file.owner.name, VersioningConfiguration={"Status": "Enabled"})
+    file.owner.delete("id = 1")
     file.s3.delete_object(**file.where)
+    if kept_by == "another range":
+        store.cli("admin", "range", "split", file.owner.path, "--at", file.where["Key"], "--wait")
     file.write(2)
     file.assert_refused()
+    assert "overwritten" in file.changes().text
+    if table == "i":
+        with pytest.raises(OSError):
+            file.reader.iceberg("i").scan(snapshot_id=file.owner.iceberg().snapshots()[0].snapshot_id).to_arrow()
+    if kept_by != "another range":
+        file.s3.delete_object(**file.where)
+        file.write(1)
+        file.assert_served()
+
+
+def test_a_checksum_outlasts_the_history_window_while_the_log_names_its_file(new_store):
+    file = without_recovery_window(DataFile(store := new_store(), "d"))
+    store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s")
+    file.owner.delete("id = 1")
     file.s3.delete_object(**file.where)
-    file.write(1)
-    file.assert_served()
+    # The window passes, and the job makes two rounds.
+    time.sleep(6)
+    file.write(2)
+    file.assert_refused()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_reused", [True, False], ids=["reused", "copied"])
+def test_a_late_file_belongs_to_the_last_commit_that_adds_its_name(new_store, is_reused):
+    """The log comes first, so the store never has the file of version 0."""
+    owner = Owner(store := new_store(), rows(1))
+    s3 = store.s3()
+    pq.write_table(rows(1), body := io.BytesIO())
+    first = s3.get_object(Bucket=owner.name, Key=f"d/_delta_log/{0:020}.json")["Body"].read().splitlines()
+    add = {"add": {"path": "daily.parquet", "partitionValues": {}, "size": body.tell(), "modificationTime": 1, "dataChange": True}}
+    commits = [[*(action for action in map(json.loads, first) if "add" not in action), add],
+               [{"remove": {"path": "daily.parquet", "dataChange": True}}], [add if is_reused else {"commitInfo": {}}]]
+    for version, commit in enumerate(commits):
+        s3.put_object(Bucket=owner.name, Key=f"t/_delta_log/{version:020}.json", Body="\n".join(map(json.dumps, commit)))
+    s3.put_object(Bucket=owner.name, Key="t/daily.parquet", Body=body.getvalue())
+    store.cli("share", "create", owner.path, "s", f"t:delta:{owner.name}:t", "--history", "on")
+    reader = owner.recipient()
+    for asked in {"version": 0}, {"startingVersion": 0, "endingVersion": 0}:
+        assert ("overwritten" in reader.ask("t", **asked).text) == is_reused
+    assert reader.ask("t", startingVersion=2).ok
 
 
 @TABLES

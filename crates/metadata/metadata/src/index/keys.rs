@@ -26,6 +26,7 @@ pub(super) mod table {
     pub(crate) const RETAINED: u8 = 0x23;
     pub(crate) const RECOVERABLE: u8 = 0x24;
     pub(crate) const OVERWRITTEN: u8 = 0x25;
+    pub(crate) const CHECKSUM: u8 = 0x26;
     pub(crate) const UPLOAD: u8 = 0x28;
     pub(crate) const PART: u8 = 0x29;
     pub(crate) const ADOPTED: u8 = 0x2a;
@@ -130,6 +131,13 @@ pub(super) fn retained(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> 
 pub(super) fn recoverable(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
     let mut row = older(bucket_id, key, commit_order);
     row[0] = table::RECOVERABLE;
+    row
+}
+
+/// The kept checksum of a deleted object.
+pub(super) fn checksum(bucket_id: u64, key: &str, commit_order: u64) -> Vec<u8> {
+    let mut row = older(bucket_id, key, commit_order);
+    row[0] = table::CHECKSUM;
     row
 }
 

@@ -1,6 +1,6 @@
 //! The rows that move with a key range, and what they hold.
 //!
-//! These are versions, also retained ones, null pointers, uploads with their parts, and remembered outcomes. A part is stored under its upload
+//! These are versions, also retained ones, checksums of deleted objects, null pointers, uploads with their parts, and remembered outcomes. A part is stored under its upload
 //! id alone, so it moves under the key of its upload's row followed by its number. Rows of writes and part sets never move.
 
 use super::keys::{self, BUCKET_HEAD_LEN, UPLOAD_ID_LEN, UploadId, table};
@@ -15,12 +15,13 @@ use prost::Message;
 use std::ops::Bound;
 
 /// Their tables, in key order. All but the last are ordered by bucket and object key.
-pub(super) const TABLES: [u8; 7] = [
+pub(super) const TABLES: [u8; 8] = [
     table::CURRENT,
     table::OLDER,
     table::NULL_AMONG_OLDER,
     table::RETAINED,
     table::RECOVERABLE,
+    table::CHECKSUM,
     table::UPLOAD,
     table::REMEMBERED,
 ];
@@ -29,6 +30,7 @@ pub(super) const TABLES: [u8; 7] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowKind<'k> {
     Version,
+    Checksum,
     NullPointer,
     Upload(UploadId),
     /// With the key of its upload's row.
@@ -46,6 +48,7 @@ impl<'k> RowKind<'k> {
             table::CURRENT | table::OLDER | table::RETAINED | table::RECOVERABLE => {
                 Some(Self::Version)
             }
+            table::CHECKSUM => Some(Self::Checksum),
             table::NULL_AMONG_OLDER => Some(Self::NullPointer),
             table::REMEMBERED => key[1..].try_into().ok().map(Self::Remembered),
             table::UPLOAD => {

@@ -362,6 +362,7 @@ pub(super) fn level_14() -> Vec<Kind> {
         })
     }));
     script.push(Kind::ReleaseRetained(ReleaseRetained {
+        is_checksum: false,
         bucket_id: PLAIN,
         range_epoch: INITIAL_RANGE_EPOCH,
         key: "k".into(),

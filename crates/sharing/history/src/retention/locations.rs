@@ -4,8 +4,10 @@ use crate::retention::error::not_now;
 use futures::future::BoxFuture;
 use lakeport_gateway::Gateway;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, SharedTable, TableLocations, TableSource};
-use lakeport_object::{BucketHandle, RetainPolicy};
+use lakeport_metadata::control::{
+    ControlView, DELETED_CHECKSUMS, SharedTable, TableLocations, TableSource,
+};
+use lakeport_object::{BucketHandle, Keeps, RetainPolicy};
 use lakeport_sharing_policy::delta_table_ref;
 use lakeport_table_read::low_level::NeededFiles;
 use lakeport_table_read::{Error, TableRef};
@@ -106,7 +108,10 @@ pub(super) fn table_by_id(view: &ControlView, id: Uuid) -> Result<Option<SharedT
     }
 }
 
-fn has_promises(view: &ControlView, tables: &[Uuid], key: &str) -> Result<bool, Error> {
+/// Decides what these shared tables need of an object that is deleted or replaced.
+fn keeps(view: &ControlView, tables: &[Uuid], key: &str) -> Result<Keeps, Error> {
+    let mut keeps = Keeps::default();
+    let has_checksums = view.has_level(DELETED_CHECKSUMS)?;
     for id in tables {
         let Some(table) = table_by_id(view, *id)? else {
             continue;
@@ -117,11 +122,20 @@ fn has_promises(view: &ControlView, tables: &[Uuid], key: &str) -> Result<bool, 
             }
             TableSource::Uniform(_) => !key.contains(RECORDS),
         };
-        if may_need && !view.promised(&table)?.is_empty() {
-            return Ok(true);
+        let may_be_data = may_need && !is_table_metadata(key);
+        keeps.object = keeps.object || may_need && !view.promised(&table)?.is_empty();
+        keeps.checksum |= has_checksums && table.history && may_be_data;
+        if keeps.object && (keeps.checksum || !may_be_data) {
+            break;
         }
     }
-    Ok(false)
+    Ok(keeps)
+}
+
+/// Whether a key is in a Delta log, or is a metadata file or manifest of an Iceberg table.
+fn is_table_metadata(key: &str) -> bool {
+    let folder = key.rsplit('/').nth(1);
+    key.contains("_delta_log/") || folder == Some("metadata") && !key.ends_with(".parquet")
 }
 
 /// Finds the shared tables around an object, and tells the engine which deletes to retain.
@@ -160,8 +174,9 @@ impl RetainPolicy for LocationIndex {
         &'a self,
         bucket: &'a BucketHandle,
         key: &'a str,
-    ) -> BoxFuture<'a, Result<bool, lakeport_object::Error>> {
+    ) -> BoxFuture<'a, Result<Keeps, lakeport_object::Error>> {
         Box::pin(async move {
+            let mut found = Keeps::default();
             // Another node may have made the table's first promise just now.
             for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
                 let view = self.gateway.metadata().control(freshness).await?;
@@ -170,11 +185,12 @@ impl RetainPolicy for LocationIndex {
                 if tables.is_empty() {
                     break;
                 }
-                if has_promises(&view, &tables, key).map_err(not_now)? {
-                    return Ok(true);
+                found = keeps(&view, &tables, key).map_err(not_now)?;
+                if found.object {
+                    break;
                 }
             }
-            Ok(false)
+            Ok(found)
         })
     }
 }

@@ -10,6 +10,7 @@
 //! of a share that publishes every commit is read from live objects.
 
 pub(crate) mod chains;
+mod checksums;
 mod erased;
 mod error;
 pub(crate) mod locations;

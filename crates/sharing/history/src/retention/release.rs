@@ -2,6 +2,7 @@
 
 use crate::reads::Reads;
 use crate::retention::chains::Chains;
+use crate::retention::checksums::ChecksumSweep;
 use crate::retention::error::unavailable;
 use crate::retention::locations::{LocationIndex, locations_of};
 use crate::retention::needs::PromisedFiles;
@@ -11,7 +12,7 @@ use futures::future::BoxFuture;
 use lakeport_gateway::Gateway;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, PROMISE_RENEWALS, TableSource};
+use lakeport_metadata::control::{ControlView, DELETED_CHECKSUMS, PROMISE_RENEWALS, TableSource};
 use lakeport_object::{BucketHandle, Engine, Retained, RetainedName};
 use lakeport_sharing_files::{Erased, folder_of};
 use lakeport_table_read::Error;
@@ -120,7 +121,22 @@ impl Retention {
         }
         if last.forgot.is_none_or(|at| at.elapsed() >= every) {
             self.reads.forget_history().await?;
+            Box::pin(self.forget_checksums()).await?;
             last.forgot = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn forget_checksums(&self) -> Result<(), Error> {
+        let view = self.versions.catalog().await?;
+        if !view.has_level(DELETED_CHECKSUMS)? {
+            return Ok(());
+        }
+        let mut sweep = ChecksumSweep::new(&self.versions).await?;
+        for bucket in view.buckets("", None, usize::MAX)? {
+            if let Some(bucket) = self.existing_bucket(&bucket.name).await? {
+                sweep.run(&self.engine, &bucket).await?;
+            }
         }
         Ok(())
     }

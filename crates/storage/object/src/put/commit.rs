@@ -4,7 +4,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::overwritten::precondition_of_write;
 use crate::ranges::Via;
-use crate::retained::{removing_key, retain};
+use crate::retained::{Keeps, removing_key, retain};
 use crate::stripes::Stripes;
 use lakeport_metadata::{Freshness, MetadataError};
 use lakeport_proto::index::{
@@ -36,17 +36,17 @@ impl Engine {
             (removing_key(&mut command), precondition_of_write(&mut command).is_some())
         };
         let records = is_write && !lakeport_types::BucketName::is_internal(bucket.name.as_str());
-        let retains = match key {
+        let keeps = match key {
             Some(key) => {
                 self.protect_table(bucket, &key, is_write).await?;
                 self.retains(bucket, &key).await?
             }
-            None => false,
+            None => Keeps::default(),
         };
         let make = move |epoch| {
             let mut command = make(epoch);
-            if retains {
-                retain(&mut command);
+            if keeps != Keeps::default() {
+                retain(&mut command, keeps);
             }
             if records && let Some(precondition) = precondition_of_write(&mut command) {
                 precondition.get_or_insert_default().records_contents = true;

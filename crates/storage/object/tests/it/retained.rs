@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_object::maintenance::MovedCopies;
 use lakeport_object::{
-    BucketHandle, DeleteItem, Error, ListObjects, RangeSelector, ReadView, RetainPolicy, Retained,
-    SettingsChange,
+    BucketHandle, DeleteItem, Error, Keeps, ListObjects, RangeSelector, ReadView, RetainPolicy,
+    Retained, SettingsChange,
 };
 use lakeport_types::PlacementGroupId;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ impl RetainPolicy for Table {
         &'a self,
         _: &'a BucketHandle,
         key: &'a str,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
+    ) -> BoxFuture<'a, Result<Keeps, Error>> {
         Box::pin(async move {
             match key {
                 "undecided" => Err(Error::Unavailable { what: "no policy".to_owned() }),
-                _ => Ok(key.starts_with("t/")),
+                _ => Ok(Keeps { object: key.starts_with("t/"), checksum: false }),
             }
         })
     }

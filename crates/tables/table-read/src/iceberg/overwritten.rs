@@ -35,6 +35,8 @@ pub(crate) struct CurrentManifests {
     /// Of its manifests and its manifest list.
     keys: HashSet<Digest>,
     columns: Vec<(i32, String)>,
+    /// The timestamps of all snapshots.
+    snapshots_ms: Vec<i64>,
 }
 
 /// Equal for the entries of a file that stayed in the table while its manifest was rewritten.
@@ -116,7 +118,15 @@ impl CurrentManifests {
             let paths = manifests.iter().map(|one| &*one.path).chain(snapshot.manifest_list());
             keys.extend(paths.map(|path| digest(&files.key(path).ok())));
         }
-        Ok(Self { keys, columns: integer_columns(&table) })
+        let snapshots_ms = table.snapshots().iter().map(|one| one.timestamp_ms).collect();
+        Ok(Self { keys, columns: integer_columns(&table), snapshots_ms })
+    }
+
+    /// Whether a manifest was written with a snapshot, and so was not copied here after it.
+    fn is_original(&self, written_ms: u64) -> bool {
+        let is_close =
+            |ms: &i64| ms.abs_diff(written_ms.cast_signed()) <= COPIED_AFTER_MS.cast_unsigned();
+        self.snapshots_ms.iter().any(is_close)
     }
 
     fn contains(&self, key: Option<&str>) -> bool {
@@ -225,7 +235,13 @@ impl TableReader {
                         files_to_check(&files, manifest, &location, &current.columns, |key| {
                             lookups.has_changed(key) || !is_list && !has_uuid_in_name(key)
                         })?;
-                    if !listed.is_empty() && lookups.has_overwritten(&lister, &listed, false)? {
+                    let (unique, adopted): (Vec<_>, Vec<_>) =
+                        listed.into_iter().partition(|file| file.has_unique_name);
+                    let is_original = current.is_original(lister.since_ms);
+                    if !adopted.is_empty()
+                        && lookups.has_overwritten(&lister, &adopted, is_original)?
+                        || !unique.is_empty() && lookups.has_overwritten(&lister, &unique, false)?
+                    {
                         return Ok(true);
                     }
                 }

@@ -12,9 +12,11 @@ use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
 use crate::store::{KeyContent, ListFrom};
 use crate::table_ref::TableRef;
+use delta_kernel::Engine;
 use futures::future::BoxFuture;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -26,6 +28,8 @@ struct DeltaCheck {
     buckets: Vec<Lookups>,
     /// Whether it has met a file without a UUID in its name.
     has_reusable_names: bool,
+    /// By the hash of its key, the first version that has a file which arrived after its commit, and whose original is unknown.
+    late: HashMap<u64, u64>,
 }
 
 impl TableReader {
@@ -58,13 +62,13 @@ impl TableReader {
                 }
                 let mut found = Ok(false);
                 scan_files(&*log.engine, log.kernel.clone(), cancel, |batch| {
-                    found = check.has_overwritten(&batch, |_| Ok(Some(commit)));
+                    found = check.has_overwritten(&batch, version, |_| Ok(Some(commit)));
                     matches!(found, Ok(false))
                 })?;
                 if matches!(found, Ok(false)) && !check.has_reusable_names {
                     known.insert(name, ());
                 }
-                found
+                Ok(found? || check.find_reused(&*log.engine, cancel)?.is_some())
             };
             let _permit = self.scan_limits.take(client).await?;
             if self.pool.run(COMMITS_DEADLINE, scan).await? {
@@ -110,12 +114,17 @@ impl TableReader {
                                 _ => check.lister_of(version),
                             }
                         };
-                        if check.has_overwritten(&batch, lister)? {
+                        let listed_in = version.saturating_sub(is_removed.into());
+                        if check.has_overwritten(&batch, listed_in, lister)? {
                             return Err(changes_overwritten(version));
                         }
                     }
                     Ok(true)
-                })
+                })?;
+                match check.find_reused(&*engine, cancel)? {
+                    Some(version) => Err(changes_overwritten(version.max(versions[0]))),
+                    None => Ok(()),
+                }
             };
             let _permit = self.scan_limits.take(client).await?;
             self.pool.run(COMMITS_DEADLINE, scan).await
@@ -135,6 +144,7 @@ impl TableReader {
             log: self.files_in(table.with_views(table.log_view, table.log_view)),
             buckets: [own].into_iter().chain(others).collect(),
             has_reusable_names: false,
+            late: HashMap::new(),
         }
     }
 
@@ -176,6 +186,7 @@ impl DeltaCheck {
     fn has_overwritten(
         &mut self,
         batch: &FileBatch,
+        version: u64,
         lister: impl FnOnce(&Self) -> Result<Option<KeyContent>, Error>,
     ) -> Result<bool, Error> {
         let mut listed: Vec<Vec<ListedFile>> = self.buckets.iter().map(|_| Vec::new()).collect();
@@ -195,8 +206,42 @@ impl DeltaCheck {
             if !listed.is_empty() && lookups.has_overwritten(&lister, &listed, false)? {
                 return Ok(true);
             }
+            for key in lookups.late.drain(..) {
+                let hash = self.late.hasher().hash_one(key.as_str());
+                self.late.entry(hash).or_insert(version);
+            }
         }
         Ok(false)
+    }
+
+    /// Finds a version with a late file whose name a later commit adds again. The object then belongs to that commit.
+    fn find_reused(&self, engine: &dyn Engine, cancel: &Cancel) -> Result<Option<u64>, Error> {
+        let Some(first) = self.late.values().min() else {
+            return Ok(None);
+        };
+        let mut later = Vec::new();
+        for version in first + 1.. {
+            if written(&self.log, &self.log.table.key(&commit_path(version)))?.is_none() {
+                break;
+            }
+            later.push(version);
+        }
+        let mut reused = None;
+        read_commit_files(engine, &later, cancel, |at, lines| {
+            let Some(batch) = FileBatch::of_action(lines, FileAction::Add)? else {
+                return Ok(true);
+            };
+            // A commit that deletes rows with a vector adds the same file again.
+            let added = batch.rows().filter(|row| row.deletion_vector().is_none());
+            reused = added
+                .filter_map(|row| self.locate(row.path()))
+                .filter_map(|(_, key)| {
+                    self.late.get(&self.late.hasher().hash_one(key.as_str())).copied()
+                })
+                .find(|version| *version < later[at]);
+            Ok(reused.is_none())
+        })?;
+        Ok(reused)
     }
 
     /// The index in `buckets` and the key of a path. `None` if it is outside the table, which the query itself reports.

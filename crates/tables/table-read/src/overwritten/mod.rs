@@ -2,7 +2,7 @@
 //! are lost, so the changes and the past versions that consist of them can't be served.
 //!
 //! The store records what each key has held, and lists the keys whose content has changed. It knows nothing of a file that was
-//! deleted for good before its name was used again, so names that writers may reuse are looked up too.
+//! deleted for good before its table was shared, so names that writers may reuse are looked up too.
 
 mod delta;
 mod footer;
@@ -10,6 +10,7 @@ mod verdict;
 
 use crate::error::Error;
 use crate::iceberg::files::{Files, explain_store};
+use crate::reader::TableReader;
 use crate::store::{KeyContent, StoreError};
 use crate::table_ref::TableRef;
 use footer::has_other_footer;
@@ -49,6 +50,8 @@ pub(crate) struct Lookups {
     /// Hashes of the keys that [`Self::find_changed`] has found. A collision only costs a lookup.
     changed: HashSet<u64>,
     n_footers_left: usize,
+    /// The keys of the last [`Self::has_overwritten`] that arrived after their lister, and whose originals are unknown.
+    late: Vec<String>,
 }
 
 /// Whether a file is in the table's location and has a UUID in its name, as the files that engines write do.
@@ -69,10 +72,36 @@ pub(crate) fn changes_overwritten(version: u64) -> Error {
     Error::ChangesUnavailable { version, why: why.to_owned() }
 }
 
+impl TableReader {
+    /// Whether a Parquet file outside Delta logs has held other bytes, in one of these buckets and prefixes.
+    pub async fn has_overwritten_files(
+        &self,
+        locations: &[(String, String)],
+    ) -> Result<bool, Error> {
+        let mut is_found = false;
+        let mut note = |key: String, _: KeyContent| {
+            is_found |= key.contains(".parquet") && !key.contains("_delta_log/")
+        };
+        for (bucket, prefix) in locations {
+            match self.table_store().list_overwritten(bucket, prefix, &mut note).await {
+                Ok(()) | Err(StoreError::NotFound { .. }) => {}
+                Err(error) => return Err(explain_store(error)),
+            }
+        }
+        Ok(is_found)
+    }
+}
+
 impl Lookups {
     pub(crate) fn new(files: Files) -> Self {
         let changed = HashSet::new();
-        Self { files, is_in_other_bucket: false, changed, n_footers_left: FOOTERS_MAX }
+        Self {
+            files,
+            is_in_other_bucket: false,
+            changed,
+            n_footers_left: FOOTERS_MAX,
+            late: Vec::new(),
+        }
     }
 
     /// Whether the commit orders of the files can be compared with those of their listers.
@@ -124,6 +153,7 @@ impl Lookups {
             WriteOrder { lister, is_exact: self.has_exact_order()?, is_trusted: trusts_order };
         let files = &self.files;
         let mut candidates = Vec::new();
+        self.late.clear();
         let histories = stream::iter(listed).map(|file| contents(files, &file.key));
         let found: Result<Vec<_>, _> =
             files.wait(histories.buffered(LOOKUPS_AT_ONCE).try_collect());
@@ -131,7 +161,15 @@ impl Lookups {
             match order.verdict(file, &contents) {
                 Verdict::Unchanged => {}
                 Verdict::Overwritten => return Ok(true),
-                Verdict::Unknown => candidates.push(file),
+                Verdict::Unknown => {
+                    if contents
+                        .last()
+                        .is_some_and(|served| is_later(served, lister, order.is_exact))
+                    {
+                        self.late.push(file.key.clone());
+                    }
+                    candidates.push(file);
+                }
             }
         }
         candidates.truncate(self.n_footers_left);
@@ -159,7 +197,7 @@ pub(crate) fn written(files: &Files, key: &str) -> Result<Option<KeyContent>, Er
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reader::{Settings, TableReader};
+    use crate::reader::Settings;
     use crate::store::MemoryTableStore;
     use arrow::array::{ArrayRef, Int64Array, RecordBatch};
     use lakeport_types::TimestampMs;

@@ -217,6 +217,11 @@ pub(super) fn drop(tx: &mut Tx<'_, '_>, c: &DropBucket) -> Step<Outcome> {
             return Ok(Outcome::Retained(released));
         }
     }
+    let objects =
+        super::contents::forget_checksums(tx, &keys::of_bucket(table::CHECKSUM, c.bucket_id))?;
+    if objects > 0 {
+        return Ok(Outcome::Retained(lakeport_proto::index::Retained { objects, bytes: 0 }));
+    }
     forget_usage(tx, c.bucket_id)?;
     tx.delete(keys::of_bucket(table::BUCKET, c.bucket_id));
     tx.delete(keys::of_bucket(table::BUCKET_DETAILS, c.bucket_id));

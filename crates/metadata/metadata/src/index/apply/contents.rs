@@ -3,10 +3,12 @@
 //!
 //! The history is part of the version, so it is moved, replicated and backed up with it. A second table has a row for each
 //! current or retained version whose key has held other bytes, which finds them without a scan of the table's files.
+//! A third keeps the history of a shared table's deleted files, until their keys are written again or no version needs it.
 
 use super::buckets::Bucket;
 use super::{Step, Tx};
 use crate::index::keys::{self, table};
+use crate::index::limits::MAX_PAGE;
 use crate::index::rows::scan_prefix;
 use crate::index::version_row::VersionRow;
 use bytes::Bytes;
@@ -54,7 +56,43 @@ fn content_of(object: &ObjectVersion) -> Content {
     }
 }
 
-/// The key's current object, or else the newest one that a delete marker hides or a share retains.
+/// Keeps the contents of an object that is deleted, if the command asks for that.
+pub(super) fn keep_checksum(
+    tx: &mut Tx<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    row: &VersionRow,
+) -> Step<()> {
+    if !tx.keeps_checksum || row.is_delete_marker() {
+        return Ok(());
+    }
+    let object = row.full()?;
+    let kept = ObjectVersion {
+        commit_order: object.commit_order,
+        modified_ms: object.modified_ms,
+        removed_ms: tx.stamp_ms,
+        size: object.size,
+        etag: object.etag,
+        crc64nvme: object.crc64nvme,
+        has_crc64nvme: object.has_crc64nvme,
+        contents: object.contents,
+        ..ObjectVersion::default()
+    };
+    tx.put_raw(keys::checksum(bucket.id, key, kept.commit_order), VersionRow::encode(kept));
+    Ok(())
+}
+
+/// Removes one page of the kept checksums whose rows have this prefix, and returns their number.
+pub(super) fn forget_checksums(tx: &mut Tx<'_, '_>, prefix: &[u8]) -> Step<u64> {
+    let page = scan_prefix(tx.rows(), prefix).take(MAX_PAGE);
+    let page: Vec<Bytes> = page.map(|row| row.map(|(key, _)| key)).collect::<Result<_, _>>()?;
+    for row_key in &page {
+        tx.delete(row_key.to_vec());
+    }
+    Ok(page.len() as u64)
+}
+
+/// Finds the key's current object, or else the newest one of which the index has a record.
 fn predecessor(
     tx: &Tx<'_, '_>,
     bucket: &Bucket,
@@ -65,7 +103,12 @@ fn predecessor(
         return Ok(Some(row.full()?));
     }
     let mut found = Vec::new();
-    for (table, may_have) in [(table::OLDER, current.is_some()), (table::RETAINED, tx.retains)] {
+    for (table, may_have) in [
+        (table::OLDER, current.is_some()),
+        (table::RETAINED, tx.retains),
+        (table::CHECKSUM, tx.keeps_checksum),
+        (table::RECOVERABLE, tx.keeps_checksum),
+    ] {
         if may_have {
             found.extend(newest_object(tx, &keys::versions_in(table, bucket.id, key))?);
         }

@@ -58,6 +58,7 @@ pub(super) fn run(tx: &mut Tx<'_, '_>, command: Command) -> Step<Outcome> {
     (tx.retains, tx.keeps_time, tx.records_contents) = precondition::of(&command)
         .map(|asked| (asked.retain, asked.keeps_time, asked.records_contents))
         .unwrap_or_default();
+    tx.keeps_checksum = precondition::of(&command).is_some_and(|asked| asked.keeps_checksum);
     tx.origin = origin::of(tx, &command)?;
     match command {
         Command::OpenIncarnation(c) => incarnations::open(tx, &c),

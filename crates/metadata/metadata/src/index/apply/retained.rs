@@ -70,6 +70,10 @@ pub(super) fn hold(tx: &mut Tx<'_, '_>, version: &ObjectVersion) -> Step<()> {
 pub(super) fn apply_release(tx: &mut Tx<'_, '_>, c: &ReleaseRetained) -> Step<Outcome> {
     let bucket = buckets::open(tx, c.bucket_id, c.range_epoch, &c.key)?;
     validate::key(&c.key)?;
+    if c.is_checksum {
+        tx.delete(keys::checksum(bucket.id, &c.key, c.commit_order));
+        return Ok(Outcome::Retained(Retained::default()));
+    }
     release(tx, &bucket, &c.key, c.commit_order).map(Outcome::Retained)
 }
 

@@ -77,6 +77,8 @@ pub(crate) struct Tx<'t, 'o> {
     pub(super) keeps_time: bool,
     /// Whether a new version records the contents that its key has held.
     pub(super) records_contents: bool,
+    /// Whether a deleted object leaves its checksum, and a new version looks for one.
+    pub(super) keeps_checksum: bool,
     /// On a standby, the time of the version that replaces the null version.
     pub(super) replaced_ms: Option<u64>,
     before: GroupRow,
@@ -115,6 +117,7 @@ impl<'t, 'o> Tx<'t, 'o> {
             retains: false,
             keeps_time: false,
             records_contents: false,
+            keeps_checksum: false,
             replaced_ms: None,
         })
     }

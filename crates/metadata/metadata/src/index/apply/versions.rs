@@ -105,6 +105,12 @@ pub(super) fn put(
     }
     if tx.records_contents && !object.delete_marker {
         object.contents = contents::of_new(tx, bucket, key, &object, current.as_ref())?;
+        if tx.keeps_checksum {
+            contents::forget_checksums(
+                tx,
+                &keys::versions_in(keys::table::CHECKSUM, bucket.id, key),
+            )?;
+        }
     }
     change_log::record_new(tx, bucket, key, &object);
     put_newest(tx, bucket, key, object, current.as_ref())
@@ -120,6 +126,9 @@ pub(super) fn put_newest(
 ) -> Step<Committed> {
     if let Some(row) = current {
         retained::retain(tx, bucket, key, row)?;
+        if object.delete_marker {
+            contents::keep_checksum(tx, bucket, key, row)?;
+        }
     }
     let was_live = current.is_some_and(|row| !row.is_delete_marker());
     if was_live {
@@ -263,6 +272,9 @@ pub(super) fn remove(
         VersionSlot::Current => {
             retained::retain(tx, bucket, key, row)?;
             let is_live = promote(tx, bucket.id, key, row)?;
+            if !is_live {
+                contents::keep_checksum(tx, bucket, key, row)?;
+            }
             tx.cause.is_undelete = is_live && row.is_delete_marker();
             quota::count_current(tx, bucket, key, !row.is_delete_marker(), is_live)?;
             release(tx, bucket, key, row)
@@ -278,6 +290,7 @@ pub(super) fn remove_only(
     row: &VersionRow,
 ) -> Step<()> {
     retained::retain(tx, bucket, key, row)?;
+    contents::keep_checksum(tx, bucket, key, row)?;
     count_log_change(tx, bucket.id, key, true)?;
     set_current(tx, bucket.id, key, Some(row), None)?;
     quota::count_current(tx, bucket, key, !row.is_delete_marker(), false)?;

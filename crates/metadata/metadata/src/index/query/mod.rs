@@ -50,6 +50,7 @@ pub(super) fn run(
         QueryKind::Lookup(q) => lookup::run(rows, &q).map(encode),
         QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),
         QueryKind::ListRetained(q) => retained::list(rows, &q).map(encode),
+        QueryKind::ListChecksums(q) => retained::checksums(rows, &q).map(encode),
         QueryKind::ListOverwritten(q) => retained::overwritten(rows, &q).map(encode),
         QueryKind::RetainedUsage(bucket_id) => retained::usage(rows, bucket_id).map(encode),
         QueryKind::MeasureSpace(q) => space::measure(rows, q.rows_max as usize).map(encode),

@@ -1,4 +1,4 @@
-//! The retained versions of a bucket and their sum, and the versions whose keys were overwritten.
+//! The retained versions of a bucket and their sum, the versions whose keys were overwritten, and the checksums of deleted objects.
 
 use super::cursor::Cursor;
 use super::missing;
@@ -20,6 +20,10 @@ pub(super) fn list(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, Appl
 
 pub(super) fn overwritten(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, ApplyError> {
     page_of(rows, table::OVERWRITTEN, q)
+}
+
+pub(super) fn checksums(rows: &dyn Rows, q: &ListRetained) -> Result<AnswerKind, ApplyError> {
+    page_of(rows, table::CHECKSUM, q)
 }
 
 /// One page, within the owned span that contains its first key.

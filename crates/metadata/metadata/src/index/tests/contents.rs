@@ -53,6 +53,56 @@ fn only_other_bytes_add_an_entry_and_the_oldest_are_merged() {
     assert_eq!(group.overwritten(), [("k".to_owned(), group.contents("k"))]);
 }
 
+impl Group {
+    fn put_keeping(&mut self, key: &str, crc64nvme: u64) -> u64 {
+        let write = self.write();
+        let mut put = self.put_command(key, "etag", &write);
+        put.precondition = Some(Precondition {
+            records_contents: true,
+            keeps_checksum: true,
+            ..Precondition::default()
+        });
+        let object = put.object.as_mut().unwrap();
+        object.crc64nvme = crc64nvme;
+        object.has_crc64nvme = true;
+        self.committed(Command::CommitVersion(put)).commit_order
+    }
+
+    fn delete_keeping(&mut self, key: &str) {
+        let precondition = Some(Precondition { keeps_checksum: true, ..Precondition::default() });
+        let delete = DeleteObject { precondition, ..self.delete_command(key, "") };
+        self.ok(Command::DeleteObject(delete));
+    }
+
+    fn checksums(&self) -> Vec<String> {
+        let ask = ListRetained { bucket_id: BUCKET, ..ListRetained::default() };
+        let Answer::RetainedPage(page) = self.query(Query::ListChecksums(ask)) else { panic!() };
+        page.versions.into_iter().map(|one| one.key).collect()
+    }
+}
+
+#[test]
+fn a_kept_checksum_lasts_until_its_key_is_written_or_it_is_released() {
+    let mut group = Group::new();
+    let first = (group.put_keeping("k", 1), Some(1));
+    group.delete_keeping("k");
+    assert_eq!(group.checksums(), ["k"]);
+    group.put_keeping("k", 1);
+    assert_eq!((group.history("k"), group.checksums()), (vec![first], vec![]));
+
+    group.delete_keeping("k");
+    let second = (group.put_keeping("k", 2), Some(2));
+    assert_eq!(group.history("k"), [first, second]);
+    assert_eq!(group.overwritten().len(), 1);
+
+    group.delete_keeping("k");
+    let Command::ReleaseRetained(named) = release("k", second.0) else { panic!() };
+    group.ok(Command::ReleaseRetained(ReleaseRetained { is_checksum: true, ..named }));
+    assert!(group.checksums().is_empty());
+    group.put_keeping("k", 3);
+    assert_eq!(group.history("k"), []);
+}
+
 #[test]
 fn a_deleted_object_counts_while_it_is_retained_or_noncurrent() {
     let mut group = Group::new();

@@ -24,6 +24,7 @@ pub(super) fn release(key: &str, commit_order: u64) -> Command {
         range_epoch: INITIAL_RANGE_EPOCH,
         key: key.to_owned(),
         commit_order,
+        is_checksum: false,
     })
 }
 
