@@ -57,7 +57,8 @@ pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};
 pub use files::converted_files::{CONVERTED_FOLDER, FileNames};
 pub use files::current_files::{
-    CurrentFiles, GENERATED_FOLDER, GeneratedFile, is_generated_metadata, split_generated,
+    CurrentFiles, GENERATED_FOLDER, GeneratedFile, is_generated_metadata, is_served_from_copies,
+    split_generated,
 };
 pub use files::data_files::DataFiles;
 pub use files::directories::{Directory, SharedAsset};

@@ -5,11 +5,15 @@
 //! would open those files. So recipients get copies of such manifests without the deleted entries,
 //! and their credentials open only the files of the snapshot that they were issued for and of the
 //! latest ones. Streams read only the files that a snapshot added, so the copies add all of them.
+//! They list a splice or a copy for each file with deleted rows or dropped columns, and no delete files.
 //! Format: `docs/internals/formats/current-snapshots.md`.
 
 use crate::chain::SnapshotChain;
 use crate::endpoint::Endpoint;
-use crate::errors::no_such_file;
+use crate::errors::{no_such_file, unnamed, unreplaced};
+use crate::forms::{Evidence, FileForms, SourceVersion};
+use crate::published::last_version_with;
+use crate::replacements::{Form, Replacements};
 use crate::served::Served;
 use bytes::Bytes;
 use lakeport_catalog::extension::{
@@ -21,6 +25,7 @@ use lakeport_iceberg_format::{
     Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestList,
     Snapshot, TableMetadata, read_listed_manifests,
 };
+use lakeport_metadata::control::ControlView;
 use lakeport_object::{
     BucketHandle, Exemption, GetRequest, ListObjects, ObjectInfo, PutRequest, ReadView,
     SourceEncryption, body_of,
@@ -92,31 +97,35 @@ pub(crate) async fn served(
     list: &str,
     origin: Origin,
 ) -> Result<Arc<Served>, Error> {
-    let folder = folder_of(site.location, list)?;
-    let key = folder.url();
+    let key = folder_of(site.location, list)?.url();
     let read = async move {
         let permit = api.conversions.acquire().await;
         let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
         let retained = site.bucket.with_view(ReadView::WITH_RETAINED);
         let bucket = site.location.bucket();
         let site = Site { bucket: &retained, ..site };
-        let mut copies = Vec::new();
-        let mut files = Vec::new();
+        let all = manifests(site, list).await?;
+        let n_manifests = all.len();
+        let mut n_copies = 1;
+        let mut data_files = Vec::new();
+        let mut other_files = Vec::new();
         let mut has_delete_files = false;
-        for (index, listed) in manifests(site, list).await?.into_iter().enumerate() {
-            has_delete_files |= listed.manifest.has_deletes && !listed.manifest.is_empty();
+        for listed in all {
+            let has_deletes = listed.manifest.has_deletes;
+            has_delete_files |= has_deletes && !listed.manifest.is_empty();
             if origin == Origin::Iceberg && needs_copy(&listed) {
-                copies.push(copy_name(index));
+                n_copies += 1;
             } else {
-                files.extend(key_in(bucket, &listed.manifest.path).map(name_of));
+                other_files.extend(key_in(bucket, &listed.manifest.path).map(name_of));
             }
             let bucket = bucket.to_owned();
             let live = move |entry: &Entry<'_>| {
                 let key = key_in(&bucket, entry.file.path);
                 key.filter(|_| entry.status != EntryStatus::Deleted).map(name_of)
             };
+            let files = if has_deletes { &mut other_files } else { &mut data_files };
             files.extend(site.pick_entries(listed.manifest, live).await?);
-            if files.len() > FILES_MAX {
+            if data_files.len() + other_files.len() > FILES_MAX {
                 return Err(Error::new(
                     Kind::Forbidden,
                     format!(
@@ -126,22 +135,97 @@ pub(crate) async fn served(
                 ));
             }
         }
-        match origin {
-            Origin::Iceberg => copies.push(LIST.to_owned()),
-            Origin::Converted => files.extend(key_in(bucket, list).map(name_of)),
+        if origin == Origin::Converted {
+            other_files.extend(key_in(bucket, list).map(name_of));
         }
-        files.extend(copies.iter().map(|name| name_of(&format!("{}/{name}", folder.key()))));
-        files.sort_unstable();
-        files.shrink_to_fit();
-        Ok(Arc::new(Served { folder, copies, files, has_delete_files }))
+        for files in [&mut data_files, &mut other_files] {
+            files.sort_unstable();
+            files.shrink_to_fit();
+        }
+        Ok(Arc::new(Served { n_manifests, n_copies, data_files, other_files, has_delete_files }))
     };
     api.served.get_or_insert_async(&key, Box::pin(read)).await
+}
+
+/// A snapshot of an Iceberg table as recipients get it without its history.
+pub(crate) struct ServedSnapshot {
+    served: Arc<Served>,
+    /// The folder of the manifest copies.
+    pub(crate) folder: Location,
+    /// `None` if the copies list the stored data and delete files.
+    pub(crate) replaced: Option<Replaced>,
+}
+
+pub(crate) struct Replaced {
+    pub(crate) version: SourceVersion,
+    /// The schema whose columns the replacements have.
+    schema_id: i32,
+    pub(crate) files: Arc<Replacements>,
+}
+
+impl ServedSnapshot {
+    /// Reads the snapshot's manifests, and makes the copies of data files that it needs. Returns
+    /// `None` if it is damaged, or no version that recipients may read has it.
+    pub(crate) async fn open(
+        api: &Endpoint,
+        view: &ControlView,
+        forms: &FileForms,
+        site: Site<'_>,
+        table: &TableMetadata,
+        snapshot: &Snapshot,
+    ) -> Result<Option<Self>, Error> {
+        let Some(list) = snapshot.manifest_list() else {
+            return Ok(None);
+        };
+        let served = match served(api, site, list, Origin::Iceberg).await {
+            Err(error) if error.kind == Kind::Forbidden => return Err(error),
+            read => if_readable(read).map_err(unnamed)?,
+        };
+        let Some(served) = served else {
+            return Ok(None);
+        };
+        let folder = folder_of(site.location, list)?;
+        let Some(evidence) = Evidence::of(view, &forms.table, table, served.has_delete_files)
+        else {
+            return Ok(Some(Self { served, folder, replaced: None }));
+        };
+        let Some(last) = last_version_with(api, view, &forms.table, snapshot.id).await? else {
+            return Ok(None);
+        };
+        let version = SourceVersion::of_iceberg(last.number, list, last.schema_id, evidence);
+        let files = forms.replacements(&version).await.map_err(unreplaced)?;
+        if files.is_empty() && !served.has_delete_files {
+            return Ok(Some(Self { served, folder, replaced: None }));
+        }
+        let key = format!("{}-replaced{}", folder.key(), files.digest());
+        let folder = Location::new(folder.bucket(), &key)?;
+        let replaced = Some(Replaced { version, schema_id: last.schema_id, files });
+        Ok(Some(Self { served, folder, replaced }))
+    }
+
+    /// Whether recipients can reach the stored file or the manifest copy with this key.
+    pub(crate) fn has_file(&self, key: &str) -> bool {
+        let inside = key.strip_prefix(self.folder.key()).and_then(|rest| rest.strip_prefix('/'));
+        if let Some(name) = inside {
+            let index = name.strip_suffix(".avro").and_then(|index| index.parse::<usize>().ok());
+            return name == LIST || index.is_some_and(|index| index < self.served.n_manifests);
+        }
+        match &self.replaced {
+            None => self.served.contains(name_of(key)),
+            Some(replaced) => {
+                self.served.data_files.binary_search(&name_of(key)).is_ok()
+                    && matches!(replaced.files.form_of(key), Form::Stored)
+            }
+        }
+    }
 }
 
 /// Returns the metadata of an Iceberg table for recipients of its current snapshot. `json` is the
 /// output of [`TableMetadata::for_readers`].
 pub(crate) async fn metadata(
     api: &Endpoint,
+    view: &ControlView,
+    forms: &FileForms,
     warehouse: &Warehouse,
     table: &TableMetadata,
     json: &str,
@@ -160,29 +244,49 @@ pub(crate) async fn metadata(
                        Use Delta Sharing, with the endpoint in the same profile";
         return Err(Error::new(Kind::Forbidden, message));
     };
-    let bucket = api.catalog.bucket(warehouse).await?;
-    let location = Location::parse(table.location())?;
+    let bucket = api.catalog.bucket(warehouse).await.map_err(unnamed)?;
+    let location = Location::parse(table.location()).map_err(unnamed)?;
     let site = site(api, &bucket, &location);
-    let served = match served(api, site, list, Origin::Iceberg).await {
-        Err(error) if error.kind == Kind::Forbidden => return Err(error),
-        // The metadata of a damaged snapshot is still served, but its credentials open no files.
-        read => if_readable(read)?,
+    // The metadata of a damaged snapshot is still served, but its credentials open no files.
+    let Some(served) = ServedSnapshot::open(api, view, forms, site, table, snapshot).await? else {
+        return Ok(json.to_string());
     };
-    if let Some(served) = served {
-        let copies = ManifestCopies { site, table, snapshot, list };
-        let folder = if Box::pin(copies.store(api, &served)).await? {
-            served.folder.clone()
-        } else {
-            copies.generated_folder()?
-        };
-        json["snapshots"][0]["manifest-list"] =
-            with_scheme_of(table.location(), &format!("{}/{LIST}", folder.url())).into();
-        make_first_snapshot(&mut json, copies.snapshot_id(), served.has_delete_files);
-        if served.has_delete_files {
-            refuse_streams(&mut json, copies.snapshot_id() ^ 1, &location);
-        }
+    // With an earlier schema, a column that the replacements lack would be read as nulls.
+    if served.replaced.as_ref().is_some_and(|one| one.schema_id != table.current_schema().id()) {
+        return Err(Error::new(Kind::Gone, "the table changed while it was loaded"));
+    }
+    let copies = ManifestCopies { site, table, snapshot, list, served: &served };
+    let folder = if Box::pin(copies.store(api)).await.map_err(unnamed)? {
+        served.folder.clone()
+    } else {
+        copies.generated_folder().map_err(unnamed)?
+    };
+    json["snapshots"][0]["manifest-list"] =
+        with_scheme_of(table.location(), &format!("{}/{LIST}", folder.url())).into();
+    let has_delete_files = served.served.has_delete_files;
+    let serves_delete_files = has_delete_files && served.replaced.is_none();
+    make_first_snapshot(&mut json, copies.snapshot_id(), serves_delete_files);
+    if served.replaced.is_some() {
+        correct_totals(&mut json["snapshots"][0]["summary"], has_delete_files);
+    }
+    if serves_delete_files {
+        refuse_streams(&mut json, copies.snapshot_id() ^ 1, &location);
     }
     Ok(json.to_string())
+}
+
+/// Removes the totals that replacements change from a snapshot's summary.
+fn correct_totals(summary: &mut Value, has_delete_files: bool) {
+    let is_kept = |name: &str| {
+        name == "operation"
+            || !has_delete_files && matches!(name, "total-records" | "total-data-files")
+    };
+    if let Some(fields) = summary.as_object_mut() {
+        fields.retain(|name, _| is_kept(name));
+    }
+    for name in ["total-delete-files", "total-position-deletes", "total-equality-deletes"] {
+        summary[name] = "0".into();
+    }
 }
 
 /// Turns the only snapshot of a table's metadata into its first one.
@@ -210,6 +314,7 @@ fn make_first_snapshot(table: &mut Value, id: i64, has_delete_files: bool) {
 }
 
 /// An incremental scan skips an `overwrite` without an error. This gives it a parent on which the scan fails.
+/// Delete files are served only while the cluster's feature level is too low to replace files.
 fn refuse_streams(table: &mut Value, id: i64, location: &Location) {
     let mut current = table["snapshots"][0].take();
     let list = format!("{}/{GENERATED_FOLDER}/{}{id}.avro", location.url(), SnapshotChain::REFUSAL);
@@ -241,6 +346,7 @@ pub(crate) struct ManifestCopies<'a> {
     pub(crate) table: &'a TableMetadata,
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) list: &'a str,
+    pub(crate) served: &'a ServedSnapshot,
 }
 
 impl ManifestCopies<'_> {
@@ -250,10 +356,11 @@ impl ManifestCopies<'_> {
         (fingerprint(self.list.as_bytes()) >> 1).cast_signed()
     }
 
-    async fn are_stored(&self, served: &Served) -> Result<bool, Error> {
+    async fn are_stored(&self) -> Result<bool, Error> {
+        let served = self.served;
         let stored = objects(self.site, &served.folder).await?;
         let list = served.folder.join(LIST)?;
-        if stored.len() >= served.copies.len() {
+        if stored.len() >= served.served.n_copies {
             return Ok(true);
         }
         if !stored.iter().any(|object| object.key == list.key()) {
@@ -266,10 +373,10 @@ impl ManifestCopies<'_> {
     }
 
     /// Writes the copies unless they exist, and returns whether they are stored.
-    async fn store(&self, api: &Endpoint, served: &Served) -> Result<bool, Error> {
+    async fn store(&self, api: &Endpoint) -> Result<bool, Error> {
         let site = self.site;
-        let folder = &served.folder;
-        if self.are_stored(served).await? {
+        let folder = &self.served.folder;
+        if self.are_stored().await? {
             return Ok(true);
         }
         if api.generated.is_paused(site.location) {
@@ -296,8 +403,7 @@ impl ManifestCopies<'_> {
     fn generated_folder(&self) -> Result<Location, Error> {
         let format = self.table.format_version();
         let schema = self.table.current_schema().id();
-        let folder = folder_of(self.site.location, self.list)?;
-        folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
+        self.served.folder.join(&format!("{GENERATED_FOLDER}/v{format}-{schema}"))
     }
 
     /// Generates the copy that has this key in the virtual folder.
@@ -308,10 +414,17 @@ impl ManifestCopies<'_> {
         if name == LIST {
             return self.manifest_list(&folder, false).await;
         }
-        let all = manifests(self.site, self.list).await?;
+        let all = self.originals().await?;
         let is_named = |at: &usize| copy_name(*at) == name && needs_copy(&all[*at]);
         let first = (0..all.len()).find(is_named).ok_or_else(no_such_file)?;
         Ok(self.manifest(&all, first).await?.0)
+    }
+
+    /// Reads the manifest list, without the delete manifests if their deletes are applied.
+    async fn originals(&self) -> Result<Vec<ListedManifest>, Error> {
+        let mut all = manifests(self.site, self.list).await?;
+        all.retain(|listed| self.served.replaced.is_none() || !listed.manifest.has_deletes);
+        Ok(all)
     }
 
     fn sync(&self) -> [u8; 16] {
@@ -330,6 +443,9 @@ impl ManifestCopies<'_> {
         // Where delete files apply, each manifest keeps its own sequence number.
         let merges = !all.iter().any(|listed| listed.manifest.has_deletes);
         let mut copier = ManifestCopier::new(self.table, self.snapshot_id(), true, self.sync());
+        if let Some(replaced) = &self.served.replaced {
+            replaced.files.apply_to(&mut copier, self.table);
+        }
         let mut n_copied = 0;
         for listed in all[first..].iter().take(if merges { usize::MAX } else { 1 }) {
             let path = &listed.manifest.path;
@@ -350,7 +466,7 @@ impl ManifestCopies<'_> {
     /// Builds the manifest list for the copies in `folder`. It contains their lengths, so all of
     /// them are generated. With `stores` they are also written.
     async fn manifest_list(&self, folder: &Location, stores: bool) -> Result<Vec<u8>, Error> {
-        let originals = manifests(self.site, self.list).await?;
+        let originals = self.originals().await?;
         let mut all = Vec::new();
         let mut index = 0;
         while let Some(listed) = originals.get(index) {

@@ -5,9 +5,10 @@ use crate::delta::{
     Conversion, DeltaTable, InMemory, NOT_NOW, Record, odd_folder, refused, unreadable,
 };
 use crate::endpoint::Endpoint;
+use crate::forms::{FileForms, SourceVersion};
+use crate::replacements::Replacements;
 use lakeport_catalog::extension::{Error, Kind, Location};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::SharedTable;
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::{
     At, Error as TableError, StoreError, TableRef, TableSnapshot, commit_path,
@@ -29,17 +30,26 @@ const EARLIER_VERSIONS: u64 = 400;
 
 const PAGE: u32 = 1_000;
 
-/// The latest or the published version of a shared Delta table.
+/// A shared Delta table at its latest or published version.
+pub(crate) struct DeltaSource<'a> {
+    table: DeltaTable,
+    forms: &'a FileForms,
+    pub(crate) latest: Arc<TableSnapshot>,
+}
+
+/// One version of a shared Delta table, with the files that one kind of client gets.
 pub(crate) struct DeltaVersion {
     table: DeltaTable,
     snapshot: Arc<TableSnapshot>,
+    replacements: Arc<Replacements>,
     converted: ConvertedTable,
     location: Location,
-    /// The location of this version's record.
+    /// The location of this version's record, as long as it is the latest.
     file: Location,
-    /// Whether this is the published version of a share that holds commits back. It is converted in
-    /// memory, because stored manifests are deleted after a later version is converted.
-    pub(crate) is_held_back: bool,
+    is_latest: bool,
+    /// Whether its share holds commits back. It is then converted in memory, because stored
+    /// manifests are deleted after a later version is converted.
+    is_held_back: bool,
 }
 
 async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
@@ -57,91 +67,95 @@ async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<Converted
     })
 }
 
-impl DeltaVersion {
-    /// Opens the version of a shared table that recipients get. Fails if the table can't be served
-    /// to Iceberg clients.
-    pub(crate) async fn of(
+impl<'a> DeltaSource<'a> {
+    /// Opens the version of a shared table that recipients get.
+    pub(crate) async fn open(
         api: &Endpoint,
-        table: &DeltaTable,
-        shared: &SharedTable,
+        table: DeltaTable,
+        forms: &'a FileForms,
     ) -> Result<Self, Error> {
-        let location = table.converted_folder()?;
-        let start_version = shared.start_version;
+        let shared = &forms.table;
+        let versions = &api.pipeline.history.versions;
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
         let source = source.map_err(|error| unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-        let head = api
-            .pipeline
-            .history
-            .versions
-            .head(&view, shared)
-            .await
-            .map_err(|error| unreadable(&error))?;
+        let head = versions.head(&view, shared).await.map_err(|error| unreadable(&error))?;
         let source = head.as_ref().map_or(source.clone(), |head| head.locate_in_bucket(source));
-        let snapshot = api
-            .reader
-            .open(&source, head.map_or(At::Latest, |head| At::Version(head.version)))
-            .await;
-        let snapshot = snapshot.map_err(|error| unreadable(&error))?;
+        let at = head.map_or(At::Latest, |head| At::Version(head.version));
+        let latest = api.reader.open(&source, at).await.map_err(|error| unreadable(&error))?;
         if shared
             .published
             .as_ref()
-            .is_some_and(|published| published.table_id != snapshot.metadata.id)
+            .is_some_and(|published| published.table_id != latest.metadata.id)
         {
             return Err(refused("it was replaced since its share was published"));
         }
-        let is_renumbered = || api.reader.is_renumbered(&snapshot, &shared.options);
-        if snapshot.version < start_version
-            && !is_renumbered().await.map_err(|error| unreadable(&error))?
-        {
+        versions.identities.check(shared, &latest).await.map_err(|error| unreadable(&error))?;
+        if latest.version < shared.start_version {
             return Err(refused(&format!(
-                "it is shared from version {start_version}, and its latest version is {}",
-                snapshot.version
+                "it is shared from version {}, and its latest version is {}",
+                shared.start_version, latest.version
             )));
         }
+        Ok(Self { table, forms, latest })
+    }
+
+    pub(crate) async fn snapshot(
+        &self,
+        api: &Endpoint,
+        version: u64,
+    ) -> Result<Arc<TableSnapshot>, Error> {
+        if version == self.latest.version {
+            return Ok(Arc::clone(&self.latest));
+        }
+        let opened = api.reader.open(&self.latest.table, At::Version(version)).await;
+        opened.map_err(|error| unreadable(&error))
+    }
+
+    /// Opens the latest or an earlier version, and makes the copies that it needs.
+    pub(crate) async fn version(
+        &self,
+        api: &Endpoint,
+        version: u64,
+    ) -> Result<DeltaVersion, Error> {
+        let location = self.table.converted_folder()?;
+        let snapshot = self.snapshot(api, version).await?;
         let converted = converted(api, &snapshot).await?;
+        let replacements = self.forms.replacements(&SourceVersion::of_delta(&snapshot)).await;
+        let replacements = replacements.map_err(|error| unreadable(&error))?;
+        let converted = converted.with_replacements(&replacements);
         let file = location.join(&format!("{}.json", converted.name()));
-        Ok(Self {
-            table: table.clone(),
+        Ok(DeltaVersion {
+            table: self.table.clone(),
             file: file.map_err(|_| odd_folder())?,
-            is_held_back: shared.is_held_back(),
+            is_latest: version == self.latest.version,
+            is_held_back: self.forms.table.is_held_back(),
             snapshot,
+            replacements,
             converted,
             location,
         })
     }
+}
 
-    pub(crate) fn version(&self) -> u64 {
+impl DeltaVersion {
+    fn version(&self) -> u64 {
         self.snapshot.version
     }
 
-    /// Returns the stored manifest list of this or an earlier version, if a client has loaded that
-    /// version.
-    pub(crate) async fn manifest_list(
-        &self,
-        api: &Endpoint,
-        bucket: &BucketHandle,
-        version: u64,
-    ) -> Result<Option<String>, Error> {
-        let record = self.stored_record(api, bucket, version).await?;
-        Ok(record.and_then(|record| record.manifest_list().map(str::to_owned)))
-    }
-
-    /// Returns the stored record of this or an earlier version, if a client has loaded that
-    /// version.
+    /// Returns the stored record, if a client has loaded this version.
     pub(crate) async fn stored_record(
         &self,
         api: &Endpoint,
         bucket: &BucketHandle,
-        version: u64,
     ) -> Result<Option<Record>, Error> {
-        if version == self.version() {
+        if self.is_latest {
             return Record::read(&api.catalog, bucket, &self.file).await;
         }
         let folder = format!("{}/", self.location.key());
         let request = ListObjects {
             bucket,
-            prefix: format!("{folder}{version:020}-"),
+            prefix: format!("{folder}{:020}-", self.version()),
             delimiter: "/".to_owned(),
             after: String::new(),
             max_keys: PAGE,
@@ -149,12 +163,15 @@ impl DeltaVersion {
         let page = api.engine.list_objects(&request).await;
         let mut records = page.map_err(|error| Error::of_file(&error, &folder))?.objects;
         records.sort_by_key(|object| object.commit_order);
-        let Some(name) = records.last().and_then(|object| object.key.strip_prefix(&folder)) else {
+        let mut names =
+            records.iter().filter_map(|one| one.key.strip_prefix(&folder)?.strip_suffix(".json"));
+        let Some(name) = names.rfind(|name| self.converted.has_replacements_of(name)) else {
             return Ok(None);
         };
         // An earlier table in this folder may have left a record of the same version.
         let id = self.snapshot.metadata.id.as_str();
-        let record = Record::read(&api.catalog, bucket, &self.location.join(name)?).await?;
+        let file = self.location.join(&format!("{name}.json"))?;
+        let record = Record::read(&api.catalog, bucket, &file).await?;
         Ok(record.filter(|record| self.converted.follows(name) || record.table_uuid() == Some(id)))
     }
 
@@ -201,26 +218,16 @@ impl DeltaVersion {
             }
         }
         // If the table caused the failure, and not the write, this fails too.
-        let conversion = Box::pin(self.conversion(api, self.version())).await?;
+        let conversion = Box::pin(self.conversion(api)).await?;
         if let Some(failure) = &failure {
             api.generated.pause(&self.location, failure);
         }
         Ok(conversion.record.clone())
     }
 
-    /// Converts this or an earlier version in memory.
-    pub(crate) async fn conversion(
-        &self,
-        api: &Endpoint,
-        version: u64,
-    ) -> Result<Arc<Conversion>, Error> {
-        let snapshot = if version == self.version() {
-            Ok(Arc::clone(&self.snapshot))
-        } else {
-            let opened = api.reader.open(&self.snapshot.table, At::Version(version));
-            opened.await
-        };
-        let snapshot = snapshot.map_err(|error| unreadable(&error))?;
+    /// Converts this version in memory.
+    pub(crate) async fn conversion(&self, api: &Endpoint) -> Result<Arc<Conversion>, Error> {
+        let version = self.version();
         // A cached conversion must not be served after the log's encryption key was revoked.
         let store = api.reader.table_store();
         let commit = self.commit_key(version);
@@ -228,7 +235,7 @@ impl DeltaVersion {
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
             return Err(unreadable(&error.into()));
         }
-        let table = converted(api, &snapshot).await?.reproducible();
+        let table = self.converted.clone().reproducible();
         let key = format!("{}/{}", self.location.url(), table.name());
         let conversions = &api.generated.conversions;
         if conversions.get(&key).is_some_and(|old| old.has_expired()) {
@@ -244,10 +251,11 @@ impl DeltaVersion {
                 earlier: None,
                 earlier_mapping: None,
                 name_of: self.name_of(api),
+                replacements: Arc::clone(&self.replacements),
                 store: Arc::new(FileIo::new(written.clone())),
             };
             let conversion =
-                match write_iceberg_metadata(&api.reader, &snapshot, table, options).await {
+                match write_iceberg_metadata(&api.reader, &self.snapshot, table, options).await {
                     Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
                     Err(error) => return Err(unreadable(&error)),
@@ -296,6 +304,7 @@ impl DeltaVersion {
             earlier,
             earlier_mapping,
             name_of: self.name_of(api),
+            replacements: Arc::clone(&self.replacements),
             store: Arc::new(store),
         };
         let converted =

@@ -2,7 +2,7 @@
 
 use crate::generated::Generated;
 use crate::listings::Listings;
-use crate::served::{ServedCache, new_cache};
+use crate::served::{HistoryCache, ServedCache, new_cache, new_history_cache};
 use async_trait::async_trait;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, RetainedFiles};
 use lakeport_gateway::Gateway;
@@ -26,9 +26,11 @@ pub(crate) struct Endpoint {
     pub(crate) conversions: Semaphore,
     /// Caches the file lists of snapshots that are shared without history.
     pub(crate) served: ServedCache,
+    /// Caches the file lists of tables that are shared with all their history.
+    pub(crate) histories: HistoryCache,
     /// Holds the manifests that could not be written to the store.
     pub(crate) generated: Generated,
-    /// Caches the manifests of copies and of chains.
+    /// Caches the manifests of copies and of chains, and the replacements of versions.
     pub(crate) listings: Arc<Listings>,
 }
 
@@ -40,6 +42,7 @@ impl Endpoint {
             reader: Arc::clone(catalog.reader()),
             conversions: Semaphore::new(CONVERSIONS_AT_ONCE),
             served: new_cache(),
+            histories: new_history_cache(),
             generated: Generated::new(),
             listings: Arc::new(Listings::new(Arc::clone(&pipeline))),
             catalog,

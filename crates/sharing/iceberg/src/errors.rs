@@ -10,10 +10,15 @@ use lakeport_types::{ErrorClass, HasClass};
 pub(crate) fn explain(error: TableError) -> Error {
     let (kind, message) = match (&error, error.class()) {
         (TableError::Parameter { .. }, _) => return Error::new(Kind::Forbidden, error.to_string()),
-        (TableError::NotPublished { .. }, _) => {
+        (TableError::NotPublished { .. } | TableError::Replaced, _) => {
             return Error::new(Kind::NoSuchTable, error.to_string());
         }
-        (TableError::FilesOverwritten { .. } | TableError::ChangesUnavailable { .. }, _) => {
+        (
+            TableError::FilesOverwritten { .. }
+            | TableError::CopyRefused { .. }
+            | TableError::ChangesUnavailable { .. },
+            _,
+        ) => {
             return Error::new(Kind::Invalid, error.to_string());
         }
         (TableError::Deadline, _) => {
@@ -34,6 +39,17 @@ pub(crate) fn explain(error: TableError) -> Error {
     };
     tracing::warn!(%error, "a shared table can't be served to Iceberg clients");
     Error::new(kind, message)
+}
+
+/// Translates a failure to replace the files of an unrestricted Iceberg table.
+pub(crate) fn unreplaced(error: TableError) -> Error {
+    match error {
+        TableError::Unsupported { what } => Error::invalid(format!(
+            "the table's deleted rows or dropped columns can't be left out of its files: {what}. Ask its provider \
+             to compact the table, or to share all its history"
+        )),
+        error => explain(error),
+    }
 }
 
 /// Removes the table's name and location from an error. The original is logged.

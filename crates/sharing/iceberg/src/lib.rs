@@ -8,28 +8,34 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `routes`, `lists`, `load`, `request` | the REST routes |
-//! | `session_files` | decides which files vended credentials open, and generates those that are not stored |
+//! | `session_files`, `history_files` | decides which files vended credentials open, and generates those that are not stored |
+//! | `forms`, `replacements`, `client` | asks the pipeline which files of an unrestricted table are replaced by a splice or a copy |
 //! | `current` | the manifests of an Iceberg table without its history |
 //! | `converted`, `delta`, `delta_version` | Iceberg metadata for a Delta table |
-//! | `restricted` | the copies of a table with a column list, masks or filters |
+//! | `restricted` | the copies of a table with a column list, masks or filters, and of a Delta table that can't be converted |
 //! | `chain`, `streams` | the snapshots that streams follow |
 //!
-//! **Invariant:** A recipient can't distinguish what does not exist from what is not granted.
+//! **Invariants:** A recipient can't distinguish what does not exist from what is not granted. Its
+//! credentials open only files that the shared snapshots name.
 
 mod chain;
+mod client;
 pub mod converted;
 mod current;
 mod delta;
 mod delta_version;
 mod endpoint;
 mod errors;
+mod forms;
 mod generated;
+mod history_files;
 mod listings;
 mod lists;
 mod load;
 mod metadata_file;
 mod names;
 mod published;
+mod replacements;
 mod request;
 mod restricted;
 mod routes;
@@ -38,4 +44,5 @@ mod session_files;
 mod streams;
 
 pub use delta::ConvertedCleanup;
+pub use replacements::Replacements;
 pub use routes::routes;

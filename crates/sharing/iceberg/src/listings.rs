@@ -1,5 +1,6 @@
 //! The cache of generated manifests, and the limits on generating them.
 
+use crate::replacements::Replacements;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::ListedManifest;
@@ -26,6 +27,9 @@ const LISTINGS_AT_ONCE: usize = 4;
 /// How many listings of copies run at once while they are small. They mostly wait for rewrites.
 const COPYING_AT_ONCE: usize = 64;
 
+/// A listing of copies needs a permit to grow beyond this size.
+pub(crate) const SMALL_BYTES_MAX: usize = 2 << 20;
+
 /// How many requests may wait for a listing.
 const WAITING_MAX: usize = 1_024;
 
@@ -48,6 +52,8 @@ pub(crate) struct Listing {
     pub(crate) own_files: HashSet<blake3::Hash>,
     /// The files that some of a table's own snapshots name.
     pub(crate) reachable: IcebergFiles,
+    /// The replaced files of an unrestricted table.
+    pub(crate) replacements: Arc<Replacements>,
     pub(crate) made: Instant,
 }
 
@@ -61,6 +67,7 @@ impl Listing {
             manifests: Vec::new(),
             own_files: HashSet::new(),
             reachable: IcebergFiles::default(),
+            replacements: Arc::default(),
             made: Instant::now(),
         }
     }
@@ -93,7 +100,7 @@ struct ByBytes;
 impl Weighter<ListingId, Arc<Listing>> for ByBytes {
     fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
         let names = listing.path_bytes + 200 * listing.copies.len() + 64 * listing.own_files.len();
-        let names = names + 16 * listing.reachable.n_files();
+        let names = names + 16 * listing.reachable.n_files() + listing.replacements.n_bytes();
         (1_024 + names + listing.generated.values().map(Bytes::len).sum::<usize>()) as u64
     }
 }

@@ -1,11 +1,13 @@
 //! Loading the tables of a share.
 
 use crate::chain::SnapshotChain;
-use crate::delta::DeltaTable;
-use crate::delta_version::DeltaVersion;
+use crate::converted::ConvertedTable;
+use crate::delta::{DeltaTable, refused};
+use crate::delta_version::DeltaSource;
 use crate::errors::{explain, unnamed};
+use crate::forms::FileForms;
 use crate::metadata_file::{MetadataFile, for_recipients};
-use crate::request::{FoundTable, ShareRequest, Source, has_history, serves_own_manifests};
+use crate::request::{FoundTable, ShareRequest, Source, serves_own_manifests};
 use crate::restricted::IcebergCopies;
 use crate::{published, streams};
 use axum::response::Response;
@@ -18,9 +20,10 @@ use lakeport_catalog::protocol::{
 };
 use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::audit;
-use lakeport_metadata::control::{ControlView, TableLocations};
+use lakeport_metadata::control::{ControlView, Rewrite, TableLocations};
 use lakeport_proto::control::EntryRow;
-use lakeport_table_read::{At, IcebergState};
+use lakeport_table_read::{At, Error as TableError, IcebergState};
+use serde_json::Value;
 
 /// `GET …/tables/{table}`
 pub(crate) async fn load_table(req: ShareRequest) -> Result<Response, Error> {
@@ -64,12 +67,13 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     }
     let history = serves_own_manifests(&view, &found.table);
     let only_refs = snapshots == "refs";
-    let json = for_recipients(&req.api, warehouse, &loaded, history, only_refs).await?;
-    let mut json = with_chain(req, &view, &found, version, json, &mut start).await?;
+    let forms = req.forms(&view, &found);
+    let json = for_recipients(&req.api, &view, &forms, warehouse, &loaded, only_refs).await?;
+    let mut json = with_chain(req, &view, &forms, version, json, &mut start).await?;
     if history && only_refs {
         json = streams::only_current(&json)?;
     }
-    let generated = MetadataFile { api: &req.api, shared: &found.table, version };
+    let generated = MetadataFile { api: &req.api, forms: &forms, version };
     Ok(table_response(&TableResponse {
         file: Some(&generated.url(loaded.metadata.location(), file)),
         json: &json,
@@ -97,14 +101,13 @@ fn etag_suffix(req: &ShareRequest, found: &FoundTable, chain_start: Option<u64>)
 async fn with_chain(
     req: &ShareRequest,
     view: &ControlView,
-    found: &FoundTable,
+    forms: &FileForms,
     version: u64,
     json: String,
     start: &mut Option<u64>,
 ) -> Result<Bytes, Error> {
     let recipient = req.recipient()?.recipient_id;
-    let chain =
-        streams::open(&req.api, view, found.share, recipient, &found.table, At::Version(version));
+    let chain = streams::open(&req.api, view, forms, recipient, At::Version(version));
     streams::extend(req, Box::pin(chain).await?, json.into(), start).await
 }
 
@@ -131,6 +134,50 @@ async fn load_copies(
     }))
 }
 
+/// The way in which a client gets the latest version of an unrestricted Delta table.
+enum DeltaForm {
+    /// Its own files or their replacements, in its partitions.
+    Converted(Converted),
+    /// Copies of all files, because the client would misread the stored ones for this reason.
+    Copies(String),
+}
+
+struct Converted {
+    version: u64,
+    /// The URL of its record.
+    url: String,
+    /// The identity of its record.
+    identity: String,
+    metadata: Value,
+}
+
+async fn delta_form(
+    req: &ShareRequest,
+    forms: &FileForms,
+    table: &DeltaTable,
+) -> Result<DeltaForm, Error> {
+    let copies = |why: String| {
+        if Rewrite::of(&forms.table.options) == Rewrite::Never {
+            let refusal = TableError::CopyRefused { cause: "Iceberg clients would misread it" };
+            return Err(Error::invalid(format!("{refusal} ({why})")));
+        }
+        Ok(DeltaForm::Copies(why))
+    };
+    let source = DeltaSource::open(&req.api, table.clone(), forms).await?;
+    if let Err(TableError::Unsupported { what }) = ConvertedTable::of(&source.latest) {
+        return copies(what);
+    }
+    let version = source.latest.version;
+    let opened = source.version(&req.api, version).await?;
+    let url = opened.url();
+    let record = opened.record(&req.api).await?;
+    let identity = record.identity();
+    match record.metadata_for(req.client_has(Quirk::MisreadsDeltaFiles)) {
+        Ok(metadata) => Ok(DeltaForm::Converted(Converted { version, url, identity, metadata })),
+        Err(why) => copies(why),
+    }
+}
+
 /// Loads a Delta table. The `snapshots` parameter has no effect.
 async fn load_delta(
     req: &ShareRequest,
@@ -138,26 +185,32 @@ async fn load_delta(
     found: &FoundTable,
     table: &DeltaTable,
 ) -> Result<Response, Error> {
-    let state = DeltaVersion::of(&req.api, table, &found.table).await?;
-    audit::version(state.version());
-    let file = state.url();
+    let forms = req.forms(view, found);
+    let converted = match Box::pin(delta_form(req, &forms, table)).await? {
+        DeltaForm::Converted(converted) => converted,
+        DeltaForm::Copies(why) => {
+            let loaded = Box::pin(load_copies(req, view, found)).await;
+            return loaded
+                .map_err(|error| if error.kind == Kind::Invalid { refused(&why) } else { error });
+        }
+    };
+    let Converted { version, url, identity, metadata } = converted;
+    audit::version(version);
     let is_duckdb = req.client_has(Quirk::MisreadsDeltaFiles);
     let id = found.table.id;
     let generation = found.table.generation;
     let mut start = chain_start(req, view, found)?;
     let tag = |start| {
         let suffix = etag_suffix(req, found, start);
-        tag(&file, "all", &format!("{id} {generation} {is_duckdb} {suffix}"))
+        tag(&url, "all", &format!("{id} {generation} {is_duckdb} {suffix}"))
     };
     if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
     }
-    let access = access(req, view, found, state.version(), found.locations()?).await?;
-    let generated = MetadataFile { api: &req.api, shared: &found.table, version: state.version() };
-    let record = state.record(&req.api).await?;
-    let file = generated.url(&table.converted_folder()?.url(), &record.identity());
-    let json = record.metadata_for(is_duckdb)?.to_string();
-    let json = with_chain(req, view, found, generated.version, json, &mut start).await?;
+    let access = access(req, view, found, forms.defects.pin(version), found.locations()?).await?;
+    let generated = MetadataFile { api: &req.api, forms: &forms, version };
+    let file = generated.url(&table.converted_folder()?.url(), &identity);
+    let json = with_chain(req, view, &forms, version, metadata.to_string(), &mut start).await?;
     let tag = Some(tag(start));
     Ok(table_response(&TableResponse { file: Some(&file), json: &json, access, tag }))
 }
@@ -172,21 +225,26 @@ pub(crate) async fn table_exists(req: ShareRequest) -> Result<Response, Error> {
 /// `GET …/tables/{table}/credentials`
 pub(crate) async fn load_credentials(req: ShareRequest) -> Result<Response, Error> {
     let (view, found) = req.table_to_read().await?;
-    let mut locations = None;
     let pin = match &found.source {
-        _ if found.table.is_filtered() => {
-            let copies = open_copies(&req, &view, &found).await?;
-            locations = Some(TableLocations::single(copies.location()));
-            copies.pin()
-        }
-        _ if has_history(&found.table) => 0,
+        _ if found.table.is_filtered() => None,
         Source::Iceberg { row, .. } => {
-            pin_of(row, published::state(&req.api, &view, &found.table, At::Latest).await?.as_ref())
+            let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
+            Some(pin_of(row, state.as_ref()))
         }
-        Source::Delta(table) => DeltaVersion::of(&req.api, table, &found.table).await?.version(),
+        Source::Delta(table) => {
+            let forms = req.forms(&view, &found);
+            match Box::pin(delta_form(&req, &forms, table)).await? {
+                DeltaForm::Converted(converted) => Some(forms.defects.pin(converted.version)),
+                DeltaForm::Copies(_) => None,
+            }
+        }
     };
-    let locations = locations.map_or_else(|| found.locations(), Ok)?;
-    let access = access(&req, &view, &found, pin, locations).await?;
+    let access = if let Some(pin) = pin {
+        access(&req, &view, &found, pin, found.locations()?).await?
+    } else {
+        let copies = open_copies(&req, &view, &found).await?;
+        access(&req, &view, &found, copies.pin(), TableLocations::single(copies.location())).await?
+    };
     Ok(json(&access.credentials_response()))
 }
 
@@ -210,11 +268,7 @@ async fn access(
     let recipient = req.recipient()?;
     let gateway = &req.api.gateway;
     let context = req.caller.context();
-    let made = if found.table.shares_everything() {
-        gateway.vend_shared(recipient, &context, found.share, &found.table)
-    } else {
-        gateway.vend_pinned(recipient, &context, found.share, &found.table, pin)
-    };
+    let made = gateway.vend_shared(recipient, &context, found.share, &found.table, pin);
     let renewal = renewal(req, "shares/", req.param("table"));
     let config = credentials_config(req, view, &made.await?, &renewal);
     Ok(Access::with(req, config, &locations))

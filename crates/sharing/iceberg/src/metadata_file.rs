@@ -7,17 +7,18 @@
 //! `docs/internals/formats/current-snapshots.md`.
 
 use crate::delta::{DeltaTable, Record};
-use crate::delta_version::DeltaVersion;
+use crate::delta_version::DeltaSource;
 use crate::endpoint::Endpoint;
-use crate::errors::{explain, no_such_file, unnamed};
+use crate::errors::{explain, no_such_file};
+use crate::forms::FileForms;
 use crate::request::serves_own_manifests;
 use crate::{current, published, streams};
 use bytes::Bytes;
-use lakeport_catalog::extension::{Error, Kind, Loaded, Warehouse, file_of};
+use lakeport_catalog::extension::{Error, Loaded, Warehouse, file_of};
 use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_gateway::{GENERATED_FOLDER, Grant, split_generated};
 use lakeport_iceberg_format::TableMetadata;
-use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_table_read::At;
 use serde_json::Value;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use uuid::Uuid;
 /// A metadata file of one version of a shared table.
 pub(crate) struct MetadataFile<'a> {
     pub(crate) api: &'a Endpoint,
-    pub(crate) shared: &'a SharedTable,
+    pub(crate) forms: &'a FileForms,
     pub(crate) version: u64,
 }
 
@@ -47,8 +48,8 @@ impl MetadataFile<'_> {
 
     fn hash(&self, source: &str) -> u64 {
         let key = self.api.gateway.sealer().derive("shared metadata files");
-        let id = self.shared.id;
-        let generation = self.shared.generation;
+        let id = self.forms.table.id;
+        let generation = self.forms.table.generation;
         let text = format!("{id} {generation} {} {source}", self.version);
         let hash = blake3::keyed_hash(key.expose(), text.as_bytes());
         let [a, b, c, d, e, f, g, h, ..] = *hash.as_bytes();
@@ -57,7 +58,7 @@ impl MetadataFile<'_> {
 
     async fn generate(&self, view: &ControlView, name: &str) -> Result<String, Error> {
         let api = self.api;
-        let shared = self.shared;
+        let shared = &self.forms.table;
         if let TableSource::Delta { bucket, location } = &shared.source {
             let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
             return self.of_delta(&table, name).await;
@@ -77,21 +78,22 @@ impl MetadataFile<'_> {
             let file = entry.ok_or_else(no_such_file)?.file.to_string();
             loaded = api.catalog.earlier_table(&warehouse, &row, &file).await?;
         }
-        for_recipients(api, &warehouse, &loaded, serves_own_manifests(view, shared), false).await
+        for_recipients(api, view, self.forms, &warehouse, &loaded, false).await
     }
 
     async fn of_delta(&self, table: &DeltaTable, name: &str) -> Result<String, Error> {
         let api = self.api;
-        let state = DeltaVersion::of(api, table, self.shared).await?;
+        let source = DeltaSource::open(api, table.clone(), self.forms).await?;
+        let version = source.version(api, self.version).await?;
         let is_named = |record: &Record| self.name(&record.identity()) == name;
         let bucket = table.handle(&api.catalog).await?;
-        let stored = state.stored_record(api, &bucket, self.version).await?;
+        let stored = version.stored_record(api, &bucket).await?;
         let record = match stored.filter(is_named) {
             Some(record) => record,
-            None => state.conversion(api, self.version).await?.record.clone(),
+            None => version.conversion(api).await?.record.clone(),
         };
         if is_named(&record) {
-            Ok(record.metadata_for(false)?.to_string())
+            Ok(record.metadata_for(false).map_err(|_| no_such_file())?.to_string())
         } else {
             Err(no_such_file())
         }
@@ -103,26 +105,28 @@ pub(crate) async fn generate(
     api: &Endpoint,
     view: &ControlView,
     grant: &Grant,
-    shared: &SharedTable,
+    forms: &FileForms,
     key: &str,
 ) -> Result<Bytes, Error> {
     let (_, name) = split_generated(key).ok_or_else(no_such_file)?;
     let (version, id) = parse(name).ok_or_else(no_such_file)?;
-    let file = MetadataFile { api, shared, version };
+    let file = MetadataFile { api, forms, version };
     if id.as_u64_pair().0 != file.hash("") {
         return Err(no_such_file());
     }
     let json = file.generate(view, name).await?;
-    match streams::of_grant(api, view, grant, shared, At::Version(version)).await? {
+    match streams::of_grant(api, view, grant, forms, At::Version(version)).await? {
         Some(chain) => chain.add_to_file(json.as_bytes()).map_err(explain),
         None => Ok(json.into()),
     }
 }
 
-/// Whether a client would read wrong rows with this metadata. The files of Delta tables lack their partition columns.
-pub(crate) fn is_misread(shared: &SharedTable, json: &[u8], user_agent: &str) -> bool {
+/// Whether a client would read wrong rows with metadata that was loaded for another, because the
+/// files of a Delta table then lack their partition columns.
+pub(crate) fn is_misread(forms: &FileForms, json: &[u8], user_agent: &str) -> bool {
     Client::of(user_agent).has(Quirk::IgnoresPartitionValues)
-        && matches!(shared.source, TableSource::Delta { .. })
+        && !forms.defects.ignores_partition_values
+        && matches!(forms.table.source, TableSource::Delta { .. })
         && serde_json::from_slice::<Value>(json)
             .is_ok_and(|table| table["partition-specs"][0]["fields"][0].is_object())
 }
@@ -136,9 +140,10 @@ fn parse(name: &str) -> Option<(u64, Uuid)> {
 /// that `main` refers to.
 pub(crate) async fn for_recipients(
     api: &Endpoint,
+    view: &ControlView,
+    forms: &FileForms,
     warehouse: &Warehouse,
     loaded: &Arc<Loaded<TableMetadata>>,
-    has_history: bool,
     only_refs: bool,
 ) -> Result<String, Error> {
     let table = &loaded.metadata;
@@ -146,6 +151,7 @@ pub(crate) async fn for_recipients(
     if !table.encryption_keys().is_empty() || table.properties().contains_key("encryption.key-id") {
         return Err(Error::invalid("the table is encrypted, and can't be shared"));
     }
+    let has_history = serves_own_manifests(view, &forms.table);
     let whole = Arc::clone(loaded);
     let render = move || {
         let filtered = whole.metadata.for_readers(has_history);
@@ -155,9 +161,5 @@ pub(crate) async fn for_recipients(
     if has_history {
         return Ok(json);
     }
-    let served = Box::pin(current::metadata(api, warehouse, table, &json)).await;
-    served.map_err(|error| match error.kind {
-        Kind::Forbidden => error,
-        _ => unnamed(error),
-    })
+    Box::pin(current::metadata(api, view, forms, warehouse, table, &json)).await
 }

@@ -6,7 +6,7 @@ use crate::errors::explain;
 use lakeport_catalog::extension::{Error, Kind, Loaded, Warehouse, file_of};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
-use lakeport_proto::control::EntryRow;
+use lakeport_proto::control::{DeltaVersionRow, EntryRow};
 use lakeport_table_read::{At, Error as TableError, Head, IcebergState};
 use lakeport_table_store::CatalogTable;
 use std::sync::Arc;
@@ -25,6 +25,38 @@ pub(crate) async fn state(
     let head = api.pipeline.history.versions.head(view, table).await.map_err(explain)?;
     let found = CatalogTable::find_published(view, source).map_err(explain)?.ok_or_else(missing)?;
     found.with_head(head.as_ref()).state(at).map(Some).map_err(|_| missing())
+}
+
+/// The last version of a table that had some snapshot.
+pub(crate) struct LastVersion {
+    pub(crate) number: u64,
+    pub(crate) schema_id: i32,
+}
+
+/// Finds the last version that recipients may read among those with this snapshot.
+pub(crate) async fn last_version_with(
+    api: &Endpoint,
+    view: &ControlView,
+    table: &SharedTable,
+    snapshot_id: i64,
+) -> Result<Option<LastVersion>, Error> {
+    let TableSource::Uniform(source) = &table.source else {
+        return Ok(None);
+    };
+    let head = api.pipeline.history.versions.head(view, table).await.map_err(explain)?;
+    let if_it = |number: u64, row: &DeltaVersionRow| {
+        let schema_id = row.schema_id;
+        (row.snapshot_id == Some(snapshot_id)).then_some(LastVersion { number, schema_id })
+    };
+    if let Some(head) = head.as_ref().filter(|head| head.is_reference) {
+        return Ok(head.states.iter().rev().find_map(|(number, row)| if_it(*number, row)));
+    }
+    let found = CatalogTable::find_published(view, source).map_err(explain)?.ok_or_else(missing)?;
+    let found = found.with_head(head.as_ref());
+    let latest = head.map_or(found.latest(), |head| head.version);
+    let numbers = (latest.saturating_sub(SnapshotChain::VERSIONS_MAX)..=latest).rev();
+    let mut rows = numbers.map_while(|number| Some((number, found.row(number).ok()?)));
+    Ok(rows.find_map(|(number, row)| if_it(number, &row)))
 }
 
 /// Loads the latest metadata of a shared table, with the expired snapshots of its promised versions.

@@ -1,7 +1,9 @@
 //! Looks up shares, schemas and tables on behalf of a recipient.
 
+use crate::client::Defects;
 use crate::delta::DeltaTable;
 use crate::endpoint::Endpoint;
+use crate::forms::FileForms;
 use lakeport_catalog::extension::{CatalogRequest, Error, Kind, Warehouse, no_such_namespace};
 use lakeport_gateway::{Principal, RecipientInfo, Resource};
 use lakeport_metadata::control::{
@@ -51,6 +53,16 @@ impl ShareRequest {
             return Err(Error::new(Kind::Forbidden, message));
         };
         Ok(recipient)
+    }
+
+    /// Returns the forms in which the sender gets the files of an unrestricted table.
+    pub(crate) fn forms(&self, view: &ControlView, found: &FoundTable) -> FileForms {
+        FileForms {
+            listings: Arc::clone(&self.api.listings),
+            share: found.share,
+            table: found.table.clone(),
+            defects: Defects::of(self, view, &found.table),
+        }
     }
 
     /// Looks up a share by name or ID, and authorises the route's action on it. A share that does
@@ -154,12 +166,7 @@ impl FoundTable {
     }
 }
 
-/// Whether the table's whole history is shared.
-pub(crate) fn has_history(table: &SharedTable) -> bool {
-    table.has_all_versions()
-}
-
 /// Whether recipients of an unrestricted Iceberg table read its own manifests.
 pub(crate) fn serves_own_manifests(view: &ControlView, table: &SharedTable) -> bool {
-    has_history(table) || has_own_snapshots(view, table)
+    table.has_all_versions() || has_own_snapshots(view, table)
 }

@@ -1,4 +1,5 @@
-//! Restricted tables for Iceberg clients: the current snapshot of a recipient's copies.
+//! Restricted tables for Iceberg clients: the current snapshot of a recipient's copies. A Delta table
+//! whose own files they would misread is served in the same way.
 //!
 //! Its manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
 //! A load copies nothing. The manifest list waits for all copies, because it states their exact totals.
@@ -7,7 +8,7 @@ use crate::chain::{Head, PREFIX, SnapshotChain, Source};
 use crate::converted::CopiedTable;
 use crate::endpoint::Endpoint;
 use crate::errors::is_transient;
-use crate::listings::{KEPT, Listing, Listings, check_size};
+use crate::listings::{KEPT, Listing, Listings, SMALL_BYTES_MAX, check_size};
 use crate::names::{Load, Names};
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
@@ -26,8 +27,6 @@ use std::time::Duration;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// A listing of copies needs a permit to grow beyond this size.
-const SMALL_BYTES_MAX: usize = 2 << 20;
 /// A source of this size is copied within a few seconds.
 const QUICK_FILES_MAX: u64 = 128;
 const QUICK_BYTES_MAX: u64 = 64 << 20;
@@ -86,7 +85,7 @@ impl IcebergCopies {
         Box::pin(async move {
             table.rules = table.rules.for_iceberg();
             let source = api.pipeline.tables.open(&table, at).await?;
-            if source.version() < table.start_version && !source.is_renumbered().await? {
+            if source.version() < table.start_version {
                 return Err(Error::NotPublished { why: "it is shared from a later version" });
             }
             let load = Load {

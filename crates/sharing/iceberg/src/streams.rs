@@ -3,6 +3,7 @@
 use crate::chain::{IcebergHistory, SnapshotChain};
 use crate::endpoint::Endpoint;
 use crate::errors::{explain, no_such_file, unnamed};
+use crate::forms::FileForms;
 use crate::published;
 use crate::request::ShareRequest;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use lakeport_catalog::extension::{Error, Kind, Warehouse};
 use lakeport_catalog::protocol::if_readable;
 use lakeport_diagnostics::clients::Quirk;
 use lakeport_gateway::Grant;
-use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_sharing_history::{has_own_snapshots, has_snapshot_chain};
 use lakeport_table_read::At;
 use serde_json::Value;
@@ -21,11 +22,11 @@ use uuid::Uuid;
 pub(crate) async fn open(
     api: &Endpoint,
     view: &ControlView,
-    share: Uuid,
+    forms: &FileForms,
     recipient: Uuid,
-    table: &SharedTable,
     mut at: At,
 ) -> Result<Option<SnapshotChain>, Error> {
+    let table = &forms.table;
     if !has_snapshot_chain(view, table) {
         return Ok(None);
     }
@@ -49,9 +50,7 @@ pub(crate) async fn open(
         }
         iceberg = Some(IcebergHistory { metadata: Arc::new(loaded.metadata.clone()), live });
     }
-    SnapshotChain::of_stored_files(api, view, share, recipient, table, iceberg, at)
-        .await
-        .map_err(explain)
+    SnapshotChain::of_stored_files(forms, view, recipient, iceberg, at).await.map_err(explain)
 }
 
 /// Opens the chain for the holder of a table's credentials.
@@ -59,11 +58,11 @@ pub(crate) async fn of_grant(
     api: &Endpoint,
     view: &ControlView,
     grant: &Grant,
-    table: &SharedTable,
+    forms: &FileForms,
     at: At,
 ) -> Result<Option<SnapshotChain>, Error> {
     let token = view.token(grant.token_id)?.ok_or_else(no_such_file)?;
-    Box::pin(open(api, view, grant.share_id, token.recipient, table, at)).await
+    Box::pin(open(api, view, forms, token.recipient, at)).await
 }
 
 /// Records a load in the chain, and adds the chain to the metadata. If nothing can be recorded, the

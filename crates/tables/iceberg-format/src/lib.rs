@@ -55,8 +55,8 @@ pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
     ColumnFacts, DataFile, DeletedAs, Entry, EntryStatus, FieldSummary, FileContent, IdentityField,
     ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead, ManifestList,
-    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, count_manifests,
-    read_listed_manifests, read_manifest_list, redact_manifest,
+    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, Substitute, count_manifests,
+    deletes_nothing, read_listed_manifests, read_manifest_list, redact_manifest,
 };
 pub use partition::{PartitionField, PartitionSpec};
 pub use refs::{MAIN, SnapshotRef};

@@ -1,5 +1,6 @@
-//! Which files the credentials for a table open when its history is withheld, and its files that are no objects.
+//! Decides which files the credentials for a shared table open, and serves those that are no objects.
 
+use crate::files::converted_files::CONVERTED_FOLDER;
 use crate::files::grant::Grant;
 use crate::files::shared_files::table_of;
 use crate::files::virtual_files::VirtualFile;
@@ -26,6 +27,14 @@ pub fn is_generated_metadata(key: &str) -> bool {
     split_generated(key).is_some_and(|(_, name)| name.ends_with(".metadata.json"))
 }
 
+/// Whether a key can only be that of a generated file of the table's copies. A restricted table has
+/// no other files, and a Delta table has them if Iceberg clients would misread its own.
+pub fn is_served_from_copies(table: &SharedTable, key: &str) -> bool {
+    let folder = split_generated(key).and_then(|(folder, _)| folder.strip_prefix(CONVERTED_FOLDER));
+    let id = folder.and_then(|folder| folder.strip_prefix('/'));
+    table.is_filtered() || id.is_some_and(|id| id.parse() == Ok(table.id))
+}
+
 /// A file in a [`GENERATED_FOLDER`].
 pub enum GeneratedFile {
     /// Metadata, a manifest or a manifest list.
@@ -38,11 +47,11 @@ pub enum GeneratedFile {
     },
 }
 
-/// Knows the files of a table's snapshots. The catalog implements it, because it takes reading manifests.
+/// Knows the files of a table's snapshots. The Iceberg endpoint implements it, because it takes reading manifests.
 #[async_trait]
 pub trait CurrentFiles: Send + Sync {
-    /// Whether an object of the table's bucket belongs to the Iceberg snapshot or Delta version that the grant pins, or to one of the
-    /// latest after it. `None` if that can't be found out now.
+    /// Whether an object of the table's bucket is named by a snapshot that the grant's holder may read. Without history, that is
+    /// the one that the grant pins, or one of the latest after it. `None` if that can't be found out now.
     async fn contains(
         &self,
         view: &ControlView,
@@ -64,7 +73,7 @@ pub trait CurrentFiles: Send + Sync {
 }
 
 impl Gateway {
-    /// Until this is called, credentials for a table whose history is withheld open nothing.
+    /// Until this is called, credentials for a shared table open no object.
     pub fn set_current_files(&self, files: Weak<dyn CurrentFiles>) {
         *self.current_files.write() = Some(files);
     }
@@ -91,15 +100,15 @@ impl Gateway {
         })
     }
 
-    /// As [`CurrentFiles::contains`]; always true if the whole history is shared.
-    pub(crate) async fn is_in_shared_history(
+    /// Asks [`CurrentFiles::contains`], unless the key is verified when its file is generated.
+    pub(crate) async fn is_in_shared_snapshot(
         &self,
         view: &ControlView,
         table: &SharedTable,
         grant: &Grant,
         key: &str,
     ) -> Option<bool> {
-        if table.has_all_versions() || table.is_filtered() || is_generated_metadata(key) {
+        if is_served_from_copies(table, key) || is_generated_metadata(key) {
             return Some(true);
         }
         let files = self.current_files.read().as_ref().and_then(Weak::upgrade);

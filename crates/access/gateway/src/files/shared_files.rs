@@ -16,7 +16,7 @@ use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::authz::vending::{VendError, counted};
 use crate::files::converted_files::{FileNames, converted_part};
-use crate::files::current_files::{is_generated_metadata, split_generated};
+use crate::files::current_files::{is_generated_metadata, is_served_from_copies, split_generated};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
@@ -31,20 +31,9 @@ impl Gateway {
     /// Makes credentials with which a recipient reads the files of a table in a share, good for an hour
     /// unless their token ends before.
     ///
-    /// `context` is that of the request ([`crate::Caller::context`]). Each error is counted.
+    /// `context` is that of the request ([`crate::Caller::context`]). `pin` is passed to
+    /// [`crate::CurrentFiles`], in the commit order of the grant. Each error is counted.
     pub fn vend_shared<'a>(
-        &'a self,
-        recipient: &'a RecipientInfo,
-        context: &'a Context,
-        share: Uuid,
-        table: &'a SharedTable,
-    ) -> BoxFuture<'a, Result<TemporaryCredentials, VendError>> {
-        self.vend_pinned(recipient, context, share, table, 0)
-    }
-
-    /// As [`Self::vend_shared`], for a table whose history is withheld: see [`crate::CurrentFiles`]
-    /// for `pin`. Each error is counted.
-    pub fn vend_pinned<'a>(
         &'a self,
         recipient: &'a RecipientInfo,
         context: &'a Context,
@@ -137,7 +126,10 @@ impl Gateway {
             let unknown = || Denied::unavailable("failed to read table metadata");
             if is_file.map_err(|_| unknown())?
                 && let Some(table) = table_of(&view, grant).map_err(|_| unknown())?
-                && self.is_in_shared_history(&view, &table, grant, key).await.ok_or_else(unknown)?
+                && self
+                    .is_in_shared_snapshot(&view, &table, grant, key)
+                    .await
+                    .ok_or_else(unknown)?
             {
                 return Ok(());
             }
@@ -155,7 +147,7 @@ fn is_file_of(
     names: &FileNames,
 ) -> Result<bool, ReadError> {
     let table = table_of(view, grant)?;
-    if let Some(table) = table.as_ref().filter(|table| table.is_filtered()) {
+    if let Some(table) = table.as_ref().filter(|table| is_served_from_copies(table, key)) {
         // No object is read for such a key. The name of a copy is verified when it is served.
         return Ok(bucket == table.source.bucket() && split_generated(key).is_some());
     }
@@ -208,7 +200,7 @@ fn is_visible(names: &FileNames, bucket: &str, table: &str, key: &str) -> bool {
     is_part
         && (names.key_of(bucket, key).is_some()
             || key.ends_with(".avro")
-            || is_generated_metadata(key))
+            || split_generated(key).is_some())
 }
 
 /// Whether an object has the name of a metadata file, of now or of before, packed or not.

@@ -4,16 +4,18 @@ use crate::world::{ROOT, World, info};
 use bytes::Bytes;
 use http::HeaderMap;
 use lakeport_gateway::{
-    AuthError, Principal, RecipientInfo, Resource, SessionError, TemporaryCredentials, VendError,
-    token_hash,
+    AuthError, CurrentFiles, GeneratedFile, Grant, Principal, RecipientInfo, Resource,
+    SessionError, TemporaryCredentials, VendError, token_hash,
 };
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::SharedTable;
+use lakeport_metadata::control::{ControlView, SharedTable};
 use lakeport_proto::control::{
     AlterTable, CreateRecipient, CreateShare, CreateToken, DeltaSource, GrantShare, NewTable,
     RemoveToken, RevokeShare, TableName, UniformSource, UpdateShare, command, new_table,
 };
+use lakeport_types::ErrorClass;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -21,6 +23,35 @@ const TOKEN: &str = "dapi0000000000000000000000000000000000000000000000000000000
 const SHARE: u128 = 1;
 const TOKEN_ID: u128 = 2;
 const RECIPIENT: u128 = 3;
+
+static SNAPSHOTS: LazyLock<Arc<Snapshots>> = LazyLock::new(|| Arc::new(Snapshots));
+
+/// Snapshots that name every file but an orphan.
+struct Snapshots;
+
+#[async_trait::async_trait]
+impl CurrentFiles for Snapshots {
+    async fn contains(
+        &self,
+        _: &ControlView,
+        _: &SharedTable,
+        _: &Grant,
+        key: &str,
+    ) -> Option<bool> {
+        Some(!key.contains("orphan"))
+    }
+
+    async fn generate(
+        &self,
+        _: &ControlView,
+        _: &Grant,
+        _: &SharedTable,
+        _: &str,
+        _: &str,
+    ) -> Result<GeneratedFile, ErrorClass> {
+        Err(ErrorClass::NotFound)
+    }
+}
 
 fn id(number: u128) -> Bytes {
     Bytes::copy_from_slice(Uuid::from_u128(number).as_bytes())
@@ -41,6 +72,8 @@ fn table(number: u128, name: &str, source: new_table::Source) -> NewTable {
 /// table in the same bucket.
 async fn lake() -> World {
     let world = World::new().await;
+    let files = Arc::downgrade(&*SNAPSHOTS);
+    world.gateway.set_current_files(files);
     world.bucket("lake", true).await;
     world.table("lake", "orders").await;
     world.table("lake", "people").await;
@@ -109,7 +142,7 @@ async fn vend(world: &World, name: &str) -> Result<TemporaryCredentials, VendErr
     let share = Uuid::from_u128(SHARE);
     let context = world.context();
     let gateway = &world.gateway;
-    gateway.vend_shared(&recipient, &context, share, &table).await
+    gateway.vend_shared(&recipient, &context, share, &table, 0).await
 }
 
 async fn prove(world: &World, made: &TemporaryCredentials) -> Result<Principal, AuthError> {
@@ -139,6 +172,7 @@ async fn they_read_the_files_of_one_table() {
         // Everything that the table ever was.
         ("lake", "orders/metadata/0.metadata.json"),
         ("lake", "orders/metadata/00001-x.gz.metadata.json"),
+        ("lake", "orders/data/orphan.parquet"),
         ("lake", "orders"),
         ("lake", "orders2/x"),
         ("lake", "people/x"),
@@ -277,7 +311,7 @@ async fn refusals() {
     let other_share = Uuid::from_u128(99);
     let context = world.context();
     let gateway = &world.gateway;
-    let elsewhere = gateway.vend_shared(&known, &context, other_share, &table);
+    let elsewhere = gateway.vend_shared(&known, &context, other_share, &table, 0);
     let error = elsewhere.await.unwrap_err();
     assert!(matches!(error, VendError::Denied), "{error:?}");
 
@@ -286,6 +320,6 @@ async fn refusals() {
     assert!(matches!(error, VendError::Insecure), "{error:?}");
     let secure = gateway.context(&info(true));
     let share = Uuid::from_u128(SHARE);
-    let made = gateway.vend_shared(&known, &secure, share, &table).await;
+    let made = gateway.vend_shared(&known, &secure, share, &table, 0).await;
     assert!(made.is_ok());
 }

@@ -17,7 +17,8 @@ impl Site<'_> {
         on_own_thread(list, move || count_manifests(&*bytes, MANIFESTS_MAX)).await
     }
 
-    pub(crate) async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
+    /// Lists the manifests of a snapshot.
+    pub async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
         let Some(list) = snapshot.manifest_list() else {
             let paths = snapshot.manifests().into_iter();
             return Ok(paths.map(ManifestFile::without_list).collect());

@@ -3,16 +3,20 @@
 
 use super::links::Append;
 use super::state::{PREFIX, SnapshotChain, Source, rows_in_scope};
-use crate::converted::{AddedManifests, NameOfFile};
+use crate::converted::{AddedManifests, FileNames, NameOfFile};
 use crate::errors::{is_transient, removes_rows};
+use crate::forms::{Evidence, FileForms, SourceVersion};
 use crate::listings::{KEPT, Listing, check_size};
+use crate::replacements::{Collector, Replacements};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_gateway::CONVERTED_FOLDER;
 use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestCopier, ManifestList, ManifestReader, Snapshot,
     TableMetadata, read_listed_manifests,
 };
 use lakeport_sharing_files::{ChangesView, Placeholder, Plan, SourceFile, gone};
+use lakeport_sharing_history::locations_of;
 use lakeport_sharing_pipeline::{SourceBatch, SourceItem, TableView};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::{Cancel, MANIFESTS_MAX, SHOW_DEADLINE, explain, split_uri};
@@ -49,6 +53,7 @@ impl SnapshotChain {
             let listing = self.listing(of, KEPT).await?;
             return listing.generated.get(name).cloned().ok_or_else(|| gone(name));
         }
+        Box::pin(self.check_not_overwritten(of.version)).await?;
         let mut manifests = Vec::new();
         for append in appends {
             manifests.extend_from_slice(&self.listing(*append, KEPT).await?.manifests);
@@ -65,6 +70,25 @@ impl SnapshotChain {
         Ok(list.write(&manifests, of.sync()).map_err(internal)?.into())
     }
 
+    /// Refuses a past version with an overwritten file. Its listing may be cached from before the overwrite.
+    async fn check_not_overwritten(&self, version: u64) -> Result<(), Error> {
+        let locations = locations_of(&self.view, &self.table)?;
+        if !self.pipeline.reader.has_overwritten_files(&locations).await? {
+            return Ok(());
+        }
+        let check =
+            async { self.open(version).await?.check_not_overwritten(self.reader.recipient).await };
+        match check.await {
+            Err(error)
+                if matches!(error, Error::FilesOverwritten { .. }) || is_transient(&error) =>
+            {
+                Err(error)
+            }
+            // Iceberg clients can read some tables that can't be opened as Delta.
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) async fn listing(
         &self,
         append: Append,
@@ -75,20 +99,26 @@ impl SnapshotChain {
         }
         let key = self.pipeline.gateway.file_names().rotated_key().unwrap_or_default();
         let erased_below = self.table.timeline.erased_below;
-        let name = self.uri(append, &format!("{} {key} {erased_below}", append.id));
+        let forms = format!("{} {}", self.table.generation, self.defects.pin(0));
+        let name = self.uri(append, &format!("{} {key} {erased_below} {forms}", append.id));
         let hash = blake3::hash(name.as_bytes());
         let id = std::array::from_fn(|at| hash.as_bytes()[at]);
         let is_of_copies = matches!(self.source, Source::Copies { .. });
         self.listings
-            .get_or_list(id, is_of_copies, age_max, || Box::pin(self.clone().list(append)))
+            .get_or_list(id, is_of_copies, age_max, || {
+                Box::pin(self.clone().list(append, age_max.is_zero()))
+            })
             .await
     }
 
-    async fn list(self, append: Append) -> Result<Listing, Error> {
+    /// Generates the manifests of an append. With `relists`, no cached replacements are used.
+    async fn list(self, append: Append, relists: bool) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         let manifests = match &self.source {
-            Source::Delta(_) => self.of_delta(append).await,
-            Source::Iceberg(metadata) => Ok(self.of_iceberg(append, metadata).await?),
+            Source::Delta(_) => self.of_delta(append, &mut listing).await,
+            Source::Iceberg(metadata) => {
+                Ok(Box::pin(self.of_iceberg(append, metadata, relists, &mut listing)).await?)
+            }
             Source::Copies { .. } => self.of_copies(append, &mut listing).await,
         };
         let manifests = match manifests {
@@ -103,7 +133,7 @@ impl SnapshotChain {
                 let name =
                     format!("{PREFIX}{}-{}.avro", append.id, &blake3::hash(&bytes).to_hex()[..32]);
                 listed.manifest.path = self.uri(append, &name);
-                if !self.table.is_filtered() && self.lineage.is_none() {
+                if !matches!(self.source, Source::Copies { .. }) && self.lineage.is_none() {
                     listing.add_own_files(&bytes, &listed).map_err(internal)?;
                 }
                 listing.manifests.push(listed);
@@ -175,21 +205,44 @@ impl SnapshotChain {
         Ok(())
     }
 
-    async fn of_delta(&self, append: Append) -> Result<Manifests, Error> {
+    /// Asks the pipeline for the forms of the files in some slots.
+    async fn replacements_of(
+        &self,
+        view: &TableView,
+        slots: &[Slot],
+    ) -> Result<Arc<Replacements>, Error> {
+        let mut collector = Collector::default();
+        if view.may_replace_files() {
+            // Every row of a batch has a slot.
+            for (batch, at) in slots {
+                if *at == 0 {
+                    collector.add(view, batch).await?;
+                }
+            }
+        }
+        collector.finish(self.table.rules.needs).map(Arc::new)
+    }
+
+    async fn of_delta(&self, append: Append, listing: &mut Listing) -> Result<Manifests, Error> {
         let (view, slots) = self.slots(append).await?;
+        let replacements = self.replacements_of(&view, &slots).await?;
+        listing.replacements = Arc::clone(&replacements);
         let reader = &self.pipeline.reader;
         let files = reader.files_in(view.source().table.clone());
         let names = Arc::clone(self.pipeline.gateway.file_names());
         let bucket = files.table.bucket.clone();
         let folder = self.folder().unwrap_or_default().to_owned();
+        let location = format!("s3://{bucket}/{}", self.delta_key(CONVERTED_FOLDER));
         let name_of: NameOfFile = Arc::new(move |key: &str| {
             Some(format!("s3://{bucket}/{}", names.name_of(&bucket, &folder, key)?))
         });
         let write = move |cancel: &Cancel| {
             let mut added = AddedManifests::new(view.source(), append.id, append.sync())?;
+            let names =
+                FileNames { name_of: &name_of, replacements: &replacements, location: &location };
             for slots in slots.chunks(FILES_AT_ONCE) {
                 let rows: Vec<_> = slots.iter().map(|(batch, at)| batch.files.row(*at)).collect();
-                added.add_files(&files.until(cancel), &name_of, &rows)?;
+                added.add_files(&files.until(cancel), names, &rows)?;
                 check_size(added.bytes())?;
             }
             Ok(added.finish())
@@ -276,8 +329,60 @@ impl SnapshotChain {
         Ok((snapshots, state))
     }
 
+    /// Returns the replacements for an append of an Iceberg table, or `None` if it lists the stored
+    /// files. `table` and `state` are those of its version.
+    async fn iceberg_replacements(
+        &self,
+        append: Append,
+        table: &TableMetadata,
+        state: &IcebergState,
+        relists: bool,
+    ) -> Result<Option<Arc<Replacements>>, Error> {
+        let evidence =
+            |has_delete_files| Evidence::of(&self.view, &self.table, table, has_delete_files);
+        let list = table.current_snapshot().and_then(Snapshot::manifest_list);
+        let Some(list) = list.filter(|_| evidence(true).is_some()) else {
+            return Ok(None);
+        };
+        if append.after.is_some() {
+            if evidence(false).is_none() {
+                return Ok(None);
+            }
+            let (view, slots) = self.slots(append).await?;
+            return self.replacements_of(&view, &slots).await.map(Some);
+        }
+        let files = self.pipeline.reader.files_in(state.table_ref()?);
+        let path = list.to_owned();
+        let read = move |cancel: &Cancel| {
+            let all = read_listed_manifests(files.until(cancel).open(&path)?, MANIFESTS_MAX);
+            let all = all.map_err(|error| explain(&path, error))?;
+            Ok(all.iter().any(|one| one.manifest.has_deletes && !one.manifest.is_empty()))
+        };
+        let Some(evidence) =
+            evidence(self.pipeline.reader.run_blocking(SHOW_DEADLINE, read).await?)
+        else {
+            return Ok(None);
+        };
+        let forms = FileForms {
+            listings: Arc::clone(&self.listings),
+            share: self.reader.share,
+            table: self.table.table.clone(),
+            defects: self.defects,
+        };
+        let version = SourceVersion::of_iceberg(append.version, list, state.schema_id, evidence);
+        let replacements =
+            if relists { forms.relist(&version).await } else { forms.replacements(&version).await };
+        replacements.map(Some)
+    }
+
     /// Copies entries in the order of the source's manifests, which never change.
-    async fn of_iceberg(&self, append: Append, table: &TableMetadata) -> Result<Manifests, Error> {
+    async fn of_iceberg(
+        &self,
+        append: Append,
+        table: &TableMetadata,
+        relists: bool,
+        listing: &mut Listing,
+    ) -> Result<Manifests, Error> {
         let Append { id, after, version, .. } = append;
         let (snapshots, state) = self.sources(append, table).await?;
         // A manifest's header has a schema, which must not be an unpublished one.
@@ -287,6 +392,12 @@ impl SnapshotChain {
         if self.lineage.is_some() && snapshots[0].operation() == Some("append") {
             copier.skip_added_by(snapshots[0].id);
         }
+        let replacements = self.iceberg_replacements(append, &table, &state, relists).await?;
+        let applies_deletes = replacements.is_some() && after.is_none();
+        if let Some(replacements) = replacements {
+            replacements.apply_to(&mut copier, &table);
+            listing.replacements = replacements;
+        }
         let files = self.pipeline.reader.files_in(state.table_ref()?);
         let write = move |cancel: &Cancel| {
             let files = files.until(cancel);
@@ -295,7 +406,8 @@ impl SnapshotChain {
                 let list = snapshot.manifest_list().ok_or_else(|| removes_rows(version))?;
                 let all = read_listed_manifests(files.open(list)?, MANIFESTS_MAX);
                 let added_by = after.map(|_| snapshot.id);
-                let all = all.map_err(|error| explain(list, error))?;
+                let mut all = all.map_err(|error| explain(list, error))?;
+                all.retain(|one| !(applies_deletes && one.manifest.has_deletes));
                 // Where delete files apply, each manifest keeps its own sequence number.
                 let merges = !append.is_state || !all.iter().any(|one| one.manifest.has_deletes);
                 for listed in all {

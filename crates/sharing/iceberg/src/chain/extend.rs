@@ -217,7 +217,8 @@ impl SnapshotChain {
         let view = head.view(None).await?;
         let [before, after] = [&earlier, &view].map(|view| &view.snapshot().metadata);
         if !ConvertedTable::is_compatible(before, after)?
-            || !(view.is_identity() || keeps_values(earlier.source(), view.source())?)
+            || !(matches!(self.source, Source::Delta(_))
+                || keeps_values(earlier.source(), view.source())?)
         {
             return Ok(None);
         }

@@ -62,7 +62,14 @@ impl Lineage {
             .filter_map(|(n, row)| commit(n, row.snapshot_id, row.timestamp_ms.cast_signed()))
             .collect();
         let head = commit(version, state.snapshot_id, state.timestamp);
-        let ancestors = head.map_or_else(Vec::new, |head| ancestors_of(&metadata, &commits, head));
+        let mut ancestors =
+            head.map_or_else(Vec::new, |head| ancestors_of(&metadata, &commits, head));
+        // A stream would take the new rows of an append that deletes rows, and miss its deletes.
+        let line = Vec::from_iter(ancestors.iter().map(|one| &one.snapshot));
+        let false_appends = chain.pipeline.reader.false_appends(&state, &metadata, &line).await?;
+        for one in ancestors.iter_mut().filter(|one| false_appends.contains(&one.snapshot.id)) {
+            one.snapshot = one.snapshot.as_overwrite();
+        }
         Ok(Self { metadata, state, ancestors, live })
     }
 

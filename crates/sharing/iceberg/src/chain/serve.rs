@@ -4,14 +4,13 @@ use super::ancestors::Lineage;
 use super::erased::ERASED;
 use super::links::{self, Append, hash_of};
 use super::state::{Head, PREFIX, SnapshotChain, Source, is_append, state_at};
-use crate::endpoint::Endpoint;
 use crate::errors::is_transient;
+use crate::forms::FileForms;
 use crate::listings::KEPT;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_gateway::Attributes;
 use lakeport_iceberg_format::TableMetadata;
-use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{AppendSize, PromiseKind, ReaderRow};
 use lakeport_sharing_files::gone;
 use lakeport_sharing_history::{
@@ -23,6 +22,7 @@ use lakeport_types::TimestampMs;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 use uuid::Uuid;
 
 /// How many sizes of appends are recorded. Several streams of one recipient can be at different appends.
@@ -39,21 +39,18 @@ pub(crate) struct IcebergHistory {
 impl SnapshotChain {
     /// Opens the chain of a table without restrictions. Returns `None` if the table has none.
     pub(crate) fn of_stored_files<'a>(
-        api: &'a Endpoint,
+        forms: &'a FileForms,
         view: &'a ControlView,
-        share: Uuid,
         recipient: Uuid,
-        table: &'a SharedTable,
         iceberg: Option<IcebergHistory>,
         at: At,
     ) -> BoxFuture<'a, Result<Option<Self>, Error>> {
         Box::pin(async move {
-            if table.is_filtered() || !has_snapshot_chain(view, table) {
+            if forms.table.is_filtered() || !has_snapshot_chain(view, &forms.table) {
                 return Ok(None);
             }
-            let pipeline = &api.pipeline;
-            let table =
-                pipeline.tables.resolve(view, share, table.clone(), &Attributes::default()).await?;
+            let pipeline = &forms.listings.pipeline;
+            let table = forms.resolve(view).await?;
             let (head, source) = if let Some(iceberg) = &iceberg {
                 let state = state_at(pipeline, &table, at).await?;
                 let head = Head { version: state.version, committed_ms: state.timestamp };
@@ -63,8 +60,9 @@ impl SnapshotChain {
                 (Head::of(&snapshot), Source::Delta(snapshot))
             };
             let own = iceberg.filter(|_| has_own_snapshots(view, &table));
-            let reader = Reader::find(view, share, recipient)?;
-            let mut chain = Self::new(&api.listings, view, reader, Arc::new(table), head, source)?;
+            let reader = Reader::find(view, forms.share, recipient)?;
+            let chain = Self::new(&forms.listings, view, reader, Arc::new(table), head, source)?;
+            let mut chain = chain.map(|chain| Self { defects: forms.defects, ..chain });
             if let Some((chain, own)) = chain.as_mut().zip(own) {
                 chain.identity = hash_of(&json!([chain.identity, "own"]));
                 let lineage = Lineage::open(chain, own.metadata, own.live, head.version).await?;
@@ -153,6 +151,25 @@ impl SnapshotChain {
             }
             Ok(false)
         })
+    }
+
+    /// Returns the path that downloads the replacement with this name, if an append lists it.
+    /// `relists` first restores the entries that the rewrite cache has lost.
+    pub(crate) async fn replacement(
+        &self,
+        name: &str,
+        relists: bool,
+    ) -> Result<Option<String>, Error> {
+        for append in self.appends().into_iter().rev().filter(|_| self.lineage.is_none()) {
+            let mut listing = self.listing(append, KEPT).await?;
+            if listing.replacements.path_of(name).is_some() {
+                if relists {
+                    listing = self.listing(append, Duration::ZERO).await?;
+                }
+                return Ok(listing.replacements.path_of(name).map(str::to_owned));
+            }
+        }
+        Ok(None)
     }
 
     /// Records how many files an append has. Fails if they were erased before that, since no position in it is known to be its end.

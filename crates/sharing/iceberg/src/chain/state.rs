@@ -2,6 +2,7 @@
 
 use super::ancestors::Lineage;
 use super::links::{self, Append, hash_of};
+use crate::client::Defects;
 use crate::errors::removes_rows;
 use crate::listings::Listings;
 use crate::names::{Load, Names};
@@ -51,6 +52,8 @@ pub(crate) struct SnapshotChain {
     pub(super) table: Arc<ResolvedTable>,
     pub(super) reader: Reader,
     pub(super) source: Source,
+    /// The defects for which the files of an unrestricted table are replaced.
+    pub(super) defects: Defects,
     pub(super) view: ControlView,
     pub(super) lineage: Option<Arc<Lineage>>,
     pub(super) head: Head,
@@ -60,7 +63,7 @@ pub(crate) struct SnapshotChain {
     /// The chain as it is in control state, where it may have another identity or later versions.
     pub(super) recorded: IcebergChain,
     /// When one of its generated files was last read.
-    read_ms: u64,
+    pub(super) read_ms: u64,
     /// Whether the shared table was edited after the reader's row was written.
     pub(super) is_edited: bool,
 }
@@ -69,7 +72,7 @@ impl SnapshotChain {
     /// The name prefix for the files of a base with delete files, which incremental readers would ignore. The base's id
     /// follows. Its manifest can't be read, and clients report only that name.
     pub(crate) const REFUSAL: &'static str =
-        "chain-cannot-start-with-delete-files-ask-the-provider-to-share-with-rewrite-on-";
+        "chain-cannot-start-with-delete-files-read-the-table-and-stream-from-a-later-time-";
 
     /// A table that publishes every commit is served with the expired snapshots of so many versions, about 6 MB of metadata.
     pub(crate) const VERSIONS_MAX: u64 = 10_000;
@@ -143,6 +146,7 @@ impl SnapshotChain {
             reader,
             source,
             view,
+            defects: Defects::default(),
             lineage: None,
             head,
             identity,
@@ -284,14 +288,20 @@ impl SnapshotChain {
     ) -> Result<Vec<Snapshot>, Error> {
         let state = |version| self.state_at(At::Version(version));
         let from = state(after).await?.snapshot_id;
-        let to = state(version).await?.snapshot_id;
+        let mut last = state(version).await?;
         let is_known = |one: &&Snapshot| {
             matches!(one.operation(), Some("append" | "replace" | "delete" | "overwrite"))
         };
-        match metadata.snapshots_between(from, to) {
-            Some((_, all)) if all.iter().all(is_known) => Ok(all.into_iter().cloned().collect()),
-            _ => Err(removes_rows(version)),
-        }
+        let between = metadata.snapshots_between(from, last.snapshot_id).map(|(_, all)| all);
+        let all =
+            between.filter(|all| all.iter().all(is_known)).ok_or_else(|| removes_rows(version))?;
+        // Expired snapshots may only be retained.
+        last.earlier.get_or_insert_default();
+        let false_appends = self.pipeline.reader.false_appends(&last, metadata, &all).await?;
+        let corrected = |one: &Snapshot| {
+            if false_appends.contains(&one.id) { one.as_overwrite() } else { one.clone() }
+        };
+        Ok(all.into_iter().map(corrected).collect())
     }
 
     pub(super) async fn open(&self, version: u64) -> Result<SourceTable, Error> {

@@ -4,8 +4,8 @@
 use super::footer::AT_ONCE;
 use super::hidden::HiddenColumns;
 use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
-use super::table::{ConvertedTable, NameOfFile};
-use super::write::{NewFile, describe};
+use super::table::ConvertedTable;
+use super::write::{FileNames, NewFile, describe};
 use lakeport_iceberg_format::{ListedManifest, ManifestWriter, NewDataFile};
 use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{Error, FileRow, TableSnapshot};
@@ -42,15 +42,16 @@ impl AddedManifests {
     pub(crate) fn add_files(
         &mut self,
         files: &Files,
-        name_of: &NameOfFile,
+        names: FileNames<'_>,
         rows: &[FileRow<'_>],
     ) -> Result<(), Error> {
         for rows in rows.chunks(AT_ONCE) {
-            let new = rows.iter().map(|row| {
-                NewFile::of(files, &self.table, name_of, row).map(|file| file.with_stats(row))
-            });
+            let new = rows
+                .iter()
+                .filter_map(|row| NewFile::of(files, &self.table, names, row).transpose());
             let new = new.collect::<Result<Vec<_>, _>>()?;
-            let described = describe(files, &self.table, &new, &mut HiddenColumns::default())?;
+            let mut hidden = HiddenColumns::default();
+            let described = describe(files, &self.table, &new, names.replacements, &mut hidden)?;
             for (file, (facts, _)) in new.iter().zip(described) {
                 self.add(&facts, &file.partition)?;
             }

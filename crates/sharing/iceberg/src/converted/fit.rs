@@ -18,8 +18,7 @@ use std::collections::HashMap;
 
 const INCOMPATIBLE: &str = "some files store it with an incompatible Parquet type";
 
-const UNANNOTATED: &str = "some files lack Parquet's annotation for the type variant; share the table with a column \
-                           list, which makes copies that have it, or with `--rewrite on` for JSON text";
+const UNANNOTATED: &str = "some files lack Parquet's annotation for the type variant";
 
 const FOREIGN_IDS: &str = "some files have field ids that differ from the table's";
 
@@ -29,8 +28,10 @@ const MEASURED_MAX: usize = 100;
 /// A file that Iceberg readers read correctly.
 #[derive(Debug, Default)]
 pub(super) struct Fit {
-    /// Whether it has timestamps that are INT96, or whose `isAdjustedToUTC` contradicts the table. Most engines go by
-    /// the column's type, but `DuckDB` reads them in its session's time zone.
+    /// Whether it has INT96 timestamps. Most engines go by the column's type, but `DuckDB` reads them in its session's
+    /// time zone.
+    pub(super) has_int96: bool,
+    /// Whether it has timestamps whose `isAdjustedToUTC` contradicts the table, which `DuckDB` misreads too.
     pub(super) has_vague_times: bool,
     /// Columns with statistics that mean the same to Iceberg, by their path in the file: their ids and types.
     pub(super) measured: HashMap<Vec<String>, (i32, SimpleType)>,
@@ -88,6 +89,8 @@ enum Stored {
     Narrower,
     /// See [`Fit::has_vague_times`].
     VagueTime,
+    /// See [`Fit::has_int96`].
+    Int96,
 }
 
 fn wrongly_read(column: &Field, why: &str) -> Error {
@@ -141,6 +144,7 @@ impl Check {
                 let (id, kind) = column.id.zip(iceberg_type(column)).ok_or_else(incompatible)?;
                 let stored = stored(kind, field).map_err(|why| wrongly_read(column, why))?;
                 self.fit.has_vague_times |= stored == Stored::VagueTime;
+                self.fit.has_int96 |= stored == Stored::Int96;
                 let measured = &mut self.fit.measured;
                 if let Some(parent) = parent
                     && stored == Stored::Same
@@ -182,6 +186,7 @@ impl Check {
         let mut inner = Self { fit: Fit::default(), ..*self };
         inner.fields(columns, group, &[])?;
         self.fit.has_vague_times |= inner.fit.has_vague_times;
+        self.fit.has_int96 |= inner.fit.has_int96;
         Ok(())
     }
 
@@ -260,7 +265,7 @@ fn stored(kind: SimpleType, field: &Type) -> Result<Stored, &'static str> {
             }
         }
         // Spark's default.
-        (SimpleType::TimestampTz, Physical::INT96, _) => Stored::VagueTime,
+        (SimpleType::TimestampTz, Physical::INT96, _) => Stored::Int96,
         // Spark's vectorized reader takes the length from the schema, and there it has none.
         (SimpleType::Decimal { .. }, Physical::BYTE_ARRAY, ConvertedType::DECIMAL) => {
             return Err("some files store its decimals as BYTE_ARRAY, which Spark can't read");

@@ -1,5 +1,5 @@
 //! Converts a version of a Delta table to Iceberg metadata: a schema, a partition spec, and
-//! manifests that name its data files.
+//! manifests that name its data files or their replacements.
 //!
 //! Iceberg clients get the rows that Delta clients get, or the table is refused with the reason. The
 //! log alone can't guarantee that, so the footer of each data file is read once. Later versions
@@ -9,7 +9,6 @@
 //! manifests and a few footers in memory.
 
 mod added;
-mod calendar;
 mod copies;
 mod fit;
 mod footer;
@@ -23,4 +22,5 @@ mod write;
 pub(crate) use added::AddedManifests;
 pub(crate) use copies::CopiedTable;
 pub use table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile};
+pub(crate) use write::FileNames;
 pub use write::write_iceberg_metadata;

@@ -1,6 +1,7 @@
 //! The schema, partitioning and names of one converted version.
 
 use super::partitions::Partitions;
+use crate::replacements::Replacements;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{ColumnMapping, Error, TableMetadata, TableSnapshot};
 use lakeport_table_write::FileIo;
@@ -20,6 +21,8 @@ const CONVERSION_RULES: &str = "2";
 pub struct ConvertedTable {
     pub(super) layout: String,
     pub(super) head: String,
+    /// The digest of its replacements, after a dash. It is empty if all files are served as stored.
+    pub(super) variant: String,
     /// The Delta version.
     pub(super) version: u64,
     pub(super) timestamp: i64,
@@ -52,6 +55,8 @@ pub struct ConversionOptions {
     pub earlier_mapping: Option<String>,
     /// Names the data files.
     pub name_of: NameOfFile,
+    /// The files that are not served as stored.
+    pub replacements: Arc<Replacements>,
     /// The store for the new manifests.
     pub store: Arc<FileIo>,
 }
@@ -97,6 +102,7 @@ impl ConvertedTable {
             last_column_id,
             // Ids are not negative.
             snapshot_id: (number(&head) >> 1).cast_signed(),
+            variant: String::new(),
             is_reproducible: false,
             partition_type: partitions.avro_type(),
             columns,
@@ -133,6 +139,17 @@ impl ConvertedTable {
         Self { layout, ..self }
     }
 
+    /// Gives the conversion a name of its own if some files are replaced.
+    pub(crate) fn with_replacements(self, replacements: &Replacements) -> Self {
+        let dash = if replacements.is_empty() { "" } else { "-" };
+        Self { variant: format!("{dash}{}", replacements.digest()), ..self }
+    }
+
+    /// Whether the conversion with this name has the same replacements.
+    pub(crate) fn has_replacements_of(&self, name: &str) -> bool {
+        name.split('-').nth(3) == self.variant.strip_prefix('-')
+    }
+
     /// Makes the snapshot id independent of whether this is still the latest version, so that the manifests
     /// can be generated again later.
     #[must_use]
@@ -161,7 +178,7 @@ impl ConvertedTable {
 
     /// Returns the name of the conversion's record and folder. It is unique, equal on all nodes, and sorts by version.
     pub fn name(&self) -> String {
-        format!("{:020}-{}-{}", self.version, self.layout, self.head)
+        format!("{:020}-{}-{}{}", self.version, self.layout, self.head, self.variant)
     }
 
     /// Returns the name prefix of the version that is `versions` before this one.

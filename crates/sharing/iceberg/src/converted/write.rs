@@ -1,17 +1,21 @@
 //! Scans the files of a Delta table, and writes its Iceberg manifests.
 
-use super::calendar::ModernColumns;
-use super::fit::{check, check_note};
+use super::fit::{Fit, check, check_note};
 use super::footer::{AT_ONCE, DataFile, read_footers};
 use super::hidden::HiddenColumns;
 use super::manifests::{Manifests, for_each_earlier};
 use super::metadata::metadata;
 use super::table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile, digest, number};
+use crate::replacements::{Form, Replacement, Replacements};
 use futures::future::BoxFuture;
-use lakeport_iceberg_format::NewDataFile;
-use lakeport_table_read::low_level::{Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, explain_store};
-use lakeport_table_read::{Error, FileBatch, FileRow, TableReader, TableSnapshot};
+use lakeport_iceberg_format::{NewDataFile, SimpleType};
+use lakeport_table_read::low_level::{
+    Calendar, Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, any_id, explain_store,
+};
+use lakeport_table_read::{ColumnMapping, Error, FileBatch, FileRow, TableReader, TableSnapshot};
+use lakeport_table_write::FileStats;
 use lakeport_table_write::iceberg_schema::stored_entry;
+use parquet::file::metadata::ParquetMetaData;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -128,43 +132,75 @@ struct Walk<'a> {
     /// The files whose entries are reused.
     kept: HashSet<FileHash>,
     /// Files whose footers have yet to be read.
-    new: Vec<NewFile>,
+    new: Vec<NewFile<'a>>,
     hidden: HiddenColumns,
 }
 
-/// A file that no earlier version had.
-pub(super) struct NewFile {
-    key: String,
-    uri: String,
-    size: u64,
-    pub(super) partition: Vec<u8>,
-    modern: ModernColumns,
+/// Finds the URI under which clients read each data file.
+#[derive(Clone, Copy)]
+pub(crate) struct FileNames<'a> {
+    pub(crate) name_of: &'a NameOfFile,
+    pub(crate) replacements: &'a Replacements,
+    /// The location of the converted table.
+    pub(crate) location: &'a str,
 }
 
-impl NewFile {
+/// A file that no earlier version had.
+pub(super) struct NewFile<'a> {
+    key: String,
+    size: u64,
+    /// The URI of the file or of its replacement.
+    uri: String,
+    replacement: Option<&'a Replacement>,
+    pub(super) partition: Vec<u8>,
+}
+
+impl<'a> NewFile<'a> {
+    /// Returns `None` for a file whose rows are all deleted.
     pub(super) fn of(
         files: &Files,
         table: &ConvertedTable,
-        name_of: &NameOfFile,
+        names: FileNames<'a>,
         row: &FileRow<'_>,
-    ) -> Result<Self, Error> {
-        if row.deletion_vector().is_some() {
-            return Err(Error::Unsupported {
-                what: "some of its rows are deleted by deletion vectors".to_owned(),
-            });
-        }
+    ) -> Result<Option<Self>, Error> {
+        let unsupported = |what: &str| Error::Unsupported { what: what.to_owned() };
         let key = files.table.resolve(row.path())?;
-        let size = row.size();
-        let uri = name_of(&key).ok_or_else(|| Error::Unsupported {
-            what: "the names of some files are too long".to_owned(),
-        })?;
-        let modern = ModernColumns::default();
-        Ok(Self { partition: table.partitions.of_file(row)?, key, uri, size, modern })
+        let replacement = match names.replacements.form_of(&key) {
+            Form::Omitted => return Ok(None),
+            Form::Replaced(replacement) => Some(replacement),
+            Form::Stored if row.deletion_vector().is_none() => None,
+            Form::Stored => {
+                return Err(unsupported("some of its rows are deleted by deletion vectors"));
+            }
+        };
+        let uri = replacement.map(|one| one.uri(names.location)).or_else(|| (names.name_of)(&key));
+        let uri = uri.ok_or_else(|| unsupported("the names of some files are too long"))?;
+        let partition = table.partitions.of_file(row)?;
+        Ok(Some(Self { key, size: row.size(), uri, replacement, partition }))
     }
 
-    /// Adds what the log's statistics can save when the file is checked.
-    pub(super) fn with_stats(self, row: &FileRow<'_>) -> Self {
-        Self { modern: ModernColumns::of(row.stats()), ..self }
+    fn served_size(&self) -> u64 {
+        self.replacement.map_or(self.size, |replacement| replacement.size)
+    }
+
+    /// Builds its manifest entry. A replacement has the Parquet types of the file with this footer.
+    fn entry(&self, footer: &ParquetMetaData, fit: Fit) -> Result<NewDataFile, Error> {
+        let uri = self.uri.clone();
+        let mut measured = fit.measured;
+        let Some(replacement) = self.replacement else {
+            return Ok(stored_entry(uri, self.size, &FileStats::of(footer), measured));
+        };
+        if let Some(stats) = replacement.stats()? {
+            return Ok(stored_entry(uri, replacement.size, &stats, measured));
+        }
+        if Calendar::of(footer).is_legacy() {
+            // The replacement may have converted these values.
+            measured.retain(|_, (_, kind)| {
+                !matches!(kind, SimpleType::Date | SimpleType::Timestamp | SimpleType::TimestampTz)
+            });
+        }
+        let entry = stored_entry(uri, replacement.size, &FileStats::of(footer), measured);
+        Ok(NewDataFile { split_offsets: Vec::new(), ..entry })
     }
 }
 
@@ -173,32 +209,42 @@ impl NewFile {
 pub(super) fn describe(
     files: &Files,
     table: &ConvertedTable,
-    new: &[NewFile],
+    new: &[NewFile<'_>],
+    replacements: &Replacements,
     hidden: &mut HiddenColumns,
 ) -> Result<Vec<(NewDataFile, bool)>, Error> {
     let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
     let footers = read_footers(files, &wanted.collect::<Vec<_>>())?;
     let described = new.iter().zip(&footers).map(|(file, footer)| {
         let root = footer.file_metadata().schema_descr().root_schema();
-        file.modern.check(files, &file.key, file.size, footer)?;
         let fit = check(&table.columns, table.mapping, root)?;
         check_note(footer.file_metadata())?;
         hidden.add_file(&table.columns, footer.file_metadata().schema_descr())?;
-        let facts = stored_entry(file.uri.clone(), file.size, footer, fit.measured);
-        Ok((facts, fit.has_vague_times))
+        let needs = file.replacement.map(|_| replacements.needs).unwrap_or_default();
+        let gains_columns = needs.ignores_partition_values && !file.partition.is_empty();
+        if gains_columns && table.mapping == ColumnMapping::None && any_id(root) {
+            let what = "its files have field ids, and its partition columns have none".to_owned();
+            return Err(Error::Unsupported { what });
+        }
+        let is_vague = fit.has_vague_times || fit.has_int96 && !needs.misreads_int96_zone;
+        Ok((file.entry(footer, fit)?, is_vague))
     });
     described.collect()
 }
 
 impl Walk<'_> {
     fn add(&mut self, batch: &FileBatch) -> Result<(), Error> {
+        let ConversionOptions { name_of, replacements, location, .. } = self.options;
+        let names = FileNames { name_of, replacements, location };
         for row in batch.rows() {
-            let file = NewFile::of(self.files, self.table, &self.options.name_of, &row)?;
-            let hash = hash(&file.uri, file.size);
+            let Some(file) = NewFile::of(self.files, self.table, names, &row)? else {
+                continue;
+            };
+            let hash = hash(&file.uri, file.served_size());
             if self.known.contains(&hash) {
                 self.kept.insert(hash);
             } else {
-                self.new.push(file.with_stats(&row));
+                self.new.push(file);
             }
         }
         // A checkpoint changes the order of the log's files, but not a reproducible snapshot id.
@@ -212,7 +258,13 @@ impl Walk<'_> {
 
     fn add_new(&mut self) -> Result<(), Error> {
         for new in std::mem::take(&mut self.new).chunks(AT_ONCE) {
-            let described = describe(self.files, self.table, new, &mut self.hidden)?;
+            let described = describe(
+                self.files,
+                self.table,
+                new,
+                &self.options.replacements,
+                &mut self.hidden,
+            )?;
             // Manifests have the bounds of these files, so they take their encryption.
             let bucket = &self.files.table.bucket;
             let uris = new.iter().map(|file| format!("s3://{bucket}/{}", file.key));

@@ -211,8 +211,18 @@ fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
     let recorded = written.iter().filter_map(|(name, w)| Some((w.record_ms?, name.as_str())));
     let mut recorded: Vec<(u64, &str)> = recorded.collect();
     recorded.sort_unstable();
-    // Each conversion was served until the next one was written.
-    let replaced = recorded.windows(2).map(|pair| (pair[1].0, pair[0].1));
+    // A conversion was served until the next one of another version was written. Those of one
+    // version are for different clients.
+    let mut replaced = Vec::new();
+    let mut next = None;
+    let versions = recorded.chunk_by(|a, b| a.1.split('-').take(3).eq(b.1.split('-').take(3)));
+    for version in versions.rev() {
+        replaced.extend(
+            next.into_iter().flat_map(|ms| version.iter().rev().map(move |(_, name)| (ms, *name))),
+        );
+        next = Some(version[0].0);
+    }
+    let replaced = replaced.into_iter().rev();
     let unfinished = written.iter().filter(|(_, w)| w.record_ms.is_none());
     let unfinished = unfinished.map(|(name, w)| (w.last_ms, name.as_str()));
     let is_past = |(since_ms, _): &(u64, &str)| since_ms.saturating_add(ms(KEPT)) <= now_ms;
@@ -223,6 +233,16 @@ fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn conversions_of_one_version_expire_together() {
+        let written =
+            |name: &str, ms| (name.to_owned(), Written { record_ms: Some(ms), last_ms: ms });
+        let mut all = BTreeMap::from([written("1-l-h", 10), written("1-l-h-d", 20)]);
+        assert_eq!(old(&all, u64::MAX), Vec::<&str>::new());
+        all.extend([written("2-l-i", 30)]);
+        assert_eq!(old(&all, u64::MAX), ["1-l-h", "1-l-h-d"]);
+    }
 
     #[test]
     fn superseded_and_unfinished_conversions_expire() {

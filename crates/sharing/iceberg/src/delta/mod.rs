@@ -2,10 +2,10 @@
 //!
 //! The first load of a version converts it ([`crate::converted::ConvertedTable`]) into a hidden
 //! folder of the table ([`lakeport_gateway::CONVERTED_FOLDER`]). The result is a set of manifests
-//! that reference the existing data files, and a [record] with the Iceberg metadata or the reason
+//! that name the data files or their replacements, and a [record] with the Iceberg metadata or the reason
 //! why there is none. All nodes use the stored result, and [`ConvertedCleanup`] deletes it a few
-//! hours after it was superseded. A table that a client would read incorrectly is refused, and must
-//! be read through Delta Sharing. While the folder can't be written, each node converts the table
+//! hours after it was superseded. A table whose files a client would misread is served from copies
+//! instead, like a restricted one. While the folder can't be written, each node converts the table
 //! in memory ([`conversion`]).
 
 mod cleanup;

@@ -1,7 +1,7 @@
 //! The record that is stored next to the manifests of a converted Delta version.
 
 use super::duckdb::adapted;
-use super::table::{NOT_NOW, refused};
+use super::table::NOT_NOW;
 use crate::converted::ConvertedFiles;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, Location};
 use lakeport_iceberg_format::METADATA_BYTES_MAX;
@@ -33,15 +33,14 @@ impl Record {
         Self { refusal: Some(why), metadata: Value::Null, has_vague_times: false }
     }
 
-    /// Returns the metadata, adapted to the client. Fails with [`Kind::Invalid`] if
-    /// the client would read the table incorrectly.
-    pub(crate) fn metadata_for(self, is_duckdb: bool) -> Result<Value, Error> {
+    /// Returns the metadata, adapted to the client, or the reason why the client would misread the
+    /// files that it names.
+    pub(crate) fn metadata_for(self, is_duckdb: bool) -> Result<Value, String> {
         match self {
-            Self { refusal: Some(why), .. } => Err(refused(&why)),
-            Self { has_vague_times: true, .. } if is_duckdb => Err(refused(
-                "its files have timestamps with an ambiguous time zone, such as the INT96 that Spark writes, \
-                 and DuckDB would read them as local times",
-            )),
+            Self { refusal: Some(why), .. } => Err(why),
+            Self { has_vague_times: true, .. } if is_duckdb => Err(
+                "its files have timestamps with an ambiguous time zone, which DuckDB would read as local times".to_owned(),
+            ),
             _ if is_duckdb => Ok(adapted(self.metadata)),
             _ => Ok(self.metadata),
         }

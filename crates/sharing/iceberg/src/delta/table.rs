@@ -59,7 +59,11 @@ pub(crate) fn unreadable(error: &lakeport_table_read::Error) -> Error {
     match error {
         Tables::Unsupported { what } | Tables::InvalidView { what } => refused(what),
         Tables::OutsidePath { .. } => refused("it has files outside of its own folder"),
-        Tables::NotPublished { .. } => Error::new(Kind::NoSuchTable, error.to_string()),
+        Tables::NotPublished { .. } | Tables::Replaced => {
+            Error::new(Kind::NoSuchTable, error.to_string())
+        }
+        Tables::CopyRefused { .. } => Error::invalid(error.to_string()),
+        Tables::Deadline => Error::new(Kind::NotNow, NOT_NOW),
         Tables::NotATable { .. } => Error::new(Kind::NoSuchTable, NO_DATA),
         _ => match error.class() {
             ErrorClass::InvalidInput => Error::invalid("the log or a file of the table is damaged"),

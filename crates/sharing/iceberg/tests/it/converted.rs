@@ -77,6 +77,7 @@ async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<Converted
         id: Uuid::from_u128(snapshot.version.into()),
         earlier: earlier.map(list),
         earlier_mapping: None,
+        replacements: Arc::default(),
         name_of: Arc::new(|key: &str| {
             let is_short = key.len() < 100;
             is_short.then(|| format!("{LOCATION}/files/{key}"))

@@ -1,11 +1,12 @@
 //! Copies the live entries of manifests, for readers who must not see a table's own snapshots.
 
-use super::entry::EntryStatus;
+use super::entry::{Entry, EntryStatus};
 use super::list::ListedManifest;
 use super::reader::ManifestReader;
+use super::write::NewDataFile;
 use super::writer::{ManifestHead, ManifestWriter};
 use crate::{FileError, Json, TableMetadata};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io::Read;
 
 /// Whether a manifest lists delete files, its partition spec's id, and its partition type.
@@ -13,6 +14,29 @@ type ManifestKind = (bool, i32, String);
 
 /// Manifests are merged up to this size, which is the default target of Iceberg's writers.
 const MERGED_BYTES: i64 = 8 << 20;
+
+/// The file that a copy lists in place of a stored one.
+pub enum Substitute {
+    /// The stored file itself.
+    Stored,
+    /// None, because all its rows are deleted.
+    Omitted,
+    /// A file with the same rows and fewer columns, so that the remaining metrics still hold.
+    Spliced { path: String, size: u64 },
+    /// A file with fewer rows.
+    Copied(NewDataFile),
+}
+
+type SubstituteOf = Box<dyn Fn(&str) -> Result<Substitute, FileError> + Send>;
+
+/// Keeps deleted rows and dropped columns out of the entries of a copy.
+struct Withholding {
+    substitute_of: SubstituteOf,
+    /// The field ids of the table's schema.
+    columns: HashSet<i32>,
+    /// The ids of the partition fields whose source column was dropped, by partition spec.
+    dropped_fields: BTreeMap<i32, Vec<i32>>,
+}
 
 /// Writes one copy at a time, of one manifest or of several in a row. Entries keep their order and
 /// their sequence numbers, and the same input gives the same bytes.
@@ -26,6 +50,7 @@ pub struct ManifestCopier {
     adds_files: bool,
     sync: [u8; 16],
     skipped: Option<i64>,
+    withholding: Option<Withholding>,
     open: Option<OpenCopy>,
 }
 
@@ -35,6 +60,51 @@ struct OpenCopy {
     kind: ManifestKind,
     /// The entries of its sources in their manifest list, merged.
     source: ListedManifest,
+}
+
+impl OpenCopy {
+    fn write(&mut self, entry: &Entry<'_>, is_added: bool) {
+        if is_added { self.writer.add_again(entry) } else { self.writer.keep(entry) }
+    }
+}
+
+impl Withholding {
+    fn write(
+        &self,
+        entry: Entry<'_>,
+        copy: &mut OpenCopy,
+        is_added: bool,
+    ) -> Result<(), FileError> {
+        let substitute = (self.substitute_of)(entry.file.path)?;
+        let dropped = self.dropped_fields.get(&copy.kind.1).filter(|ids| !ids.is_empty());
+        let partition = dropped.map(|ids| entry.file.partition_without(ids)).transpose()?;
+        // This binding may borrow from the values above.
+        let mut entry = entry;
+        match &substitute {
+            Substitute::Stored => {}
+            Substitute::Omitted => {
+                copy.source.partitions = None;
+                return Ok(());
+            }
+            Substitute::Spliced { path, size } => {
+                entry.file.path = path;
+                entry.file.size = *size;
+                entry.file.split_offsets.clear();
+            }
+            Substitute::Copied(file) => {
+                entry.file = entry.file.replaced_by(file);
+                // Its rows have other positions, so it must not inherit row ids.
+                copy.source.manifest.first_row_id = None;
+            }
+        }
+        if let Some(partition) = &partition {
+            entry.file.set_partition(partition);
+            copy.source.partitions = None;
+        }
+        entry.file.retain_metrics(&self.columns);
+        copy.write(&entry, is_added);
+        Ok(())
+    }
 }
 
 impl ManifestCopier {
@@ -53,6 +123,7 @@ impl ManifestCopier {
             adds_files,
             sync,
             skipped: None,
+            withholding: None,
             open: None,
         }
     }
@@ -60,6 +131,24 @@ impl ManifestCopier {
     /// Leaves out the entries that this snapshot added.
     pub fn skip_added_by(&mut self, snapshot_id: i64) {
         self.skipped = Some(snapshot_id);
+    }
+
+    /// Lists `substitute_of(path)` for each data file, without the metrics and partition values of
+    /// columns that `table` has dropped. The caller must leave out the delete manifests.
+    pub fn substitute(
+        &mut self,
+        table: &TableMetadata,
+        substitute_of: impl Fn(&str) -> Result<Substitute, FileError> + Send + 'static,
+    ) {
+        let columns: HashSet<i32> = table.current_schema().columns().iter().map(|c| c.id).collect();
+        let dropped_fields = table.partition_specs().iter().map(|spec| {
+            let fields = spec.fields().iter();
+            let dropped = fields.filter(|f| f.source_ids.iter().any(|id| !columns.contains(id)));
+            (spec.id(), dropped.map(|field| field.id).collect())
+        });
+        let dropped_fields = dropped_fields.collect();
+        let substitute_of = Box::new(substitute_of);
+        self.withholding = Some(Withholding { substitute_of, columns, dropped_fields });
     }
 
     /// Copies the live entries of a manifest, or only those that the snapshot `added_by` added.
@@ -93,11 +182,11 @@ impl ManifestCopier {
                 Some(id) => is_added_by(id),
                 None => entry.is_live() && !self.skipped.is_some_and(is_added_by),
             };
-            match (is_wanted, self.adds_files) {
-                (true, true) => open.writer.add_again(&entry),
-                (true, false) => open.writer.keep(&entry),
+            match &self.withholding {
                 // Partition summaries also cover the entries that are left out.
-                (false, _) => open.source.partitions = None,
+                _ if !is_wanted => open.source.partitions = None,
+                Some(withholding) => withholding.write(entry, &mut open, self.adds_files)?,
+                None => open.write(&entry, self.adds_files),
             }
         }
         self.open = Some(open);

@@ -1,8 +1,9 @@
 use super::partition_key::PartitionKey;
 use super::reader::Inherited;
 use super::write::{ColumnFacts, NewDataFile};
-use crate::avro::{Cursor, Field, NodeId, Schema};
+use crate::avro::{Cursor, Field, Node, NodeId, Schema, write_long};
 use crate::file_error::FileError;
+use std::collections::HashSet;
 
 /// The `status` of a manifest entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +125,52 @@ impl<'a> DataFile<'a> {
         values.sort_by_key(|(id, _)| *id);
         let values: Vec<u8> = values.into_iter().flat_map(|(_, value)| value).collect();
         Ok(PartitionKey::from_bytes(values))
+    }
+
+    /// Encodes its partition tuple with nulls for the partition fields with these ids.
+    pub(super) fn partition_without(&self, ids: &[i32]) -> Result<Vec<u8>, FileError> {
+        let RawPartition { schema, fields, bytes } = self.partition;
+        let mut cursor = Cursor::new(schema, bytes);
+        let mut out = Vec::new();
+        for field in fields {
+            let value = cursor.raw(field.node)?;
+            if field.id.is_none_or(|id| !ids.contains(&id)) {
+                out.extend_from_slice(value);
+                continue;
+            }
+            let null = match schema.node(field.node) {
+                Node::Union(branches) => (0..)
+                    .zip(branches)
+                    .find_map(|(at, id)| matches!(schema.node(*id), Node::Null).then_some(at)),
+                _ => None,
+            };
+            let required =
+                || FileError::invalid("a dropped column's partition value can't be null");
+            write_long(&mut out, null.ok_or_else(required)?);
+        }
+        Ok(out)
+    }
+
+    /// Replaces its partition tuple by another of the same type.
+    pub(super) fn set_partition(&mut self, bytes: &'a [u8]) {
+        self.partition.bytes = bytes;
+    }
+
+    /// Describes another file in the same partition.
+    pub(super) fn replaced_by(&self, file: &'a NewDataFile) -> Self {
+        let partition = self.partition;
+        Self { partition, ..Self::of_new(file, partition.schema, partition.bytes) }
+    }
+
+    /// Removes the metrics of all columns but those with these ids.
+    pub(super) fn retain_metrics(&mut self, ids: &HashSet<i32>) {
+        let Self { column_sizes, value_counts, null_counts, nan_counts, .. } = self;
+        for counts in [column_sizes, value_counts, null_counts, nan_counts] {
+            counts.retain(|(id, _)| ids.contains(id));
+        }
+        for bounds in [&mut self.lower_bounds, &mut self.upper_bounds] {
+            bounds.retain(|(id, _)| ids.contains(id));
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! Both are Avro files whose fields are identified by field id. Sequence number inheritance and first row id
 //! inheritance are applied here, so callers see no difference between format versions 1 to 3.
 
+mod append;
 mod avro_schemas;
 mod copier;
 mod entry;
@@ -14,7 +15,8 @@ mod redact;
 mod write;
 mod writer;
 
-pub use copier::ManifestCopier;
+pub use append::deletes_nothing;
+pub use copier::{ManifestCopier, Substitute};
 pub use entry::{DataFile, DeletedAs, Entry, EntryStatus, FileContent};
 pub use identity::IdentityField;
 pub use list::{

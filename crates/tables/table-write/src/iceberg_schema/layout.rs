@@ -9,7 +9,6 @@ use lakeport_table_read::delta_schema::{Field, LocalTimes};
 use lakeport_table_read::matching::children;
 use lakeport_table_read::{Error, TableMetadata};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
-use parquet::file::metadata::ParquetMetaData;
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -113,15 +112,15 @@ pub fn copy_entry(path: String, size: u64, metrics: &str) -> Result<NewDataFile,
     })
 }
 
-/// Builds the manifest entry of a stored file from its footer. `measured` has the field id and type
+/// Builds the manifest entry of a file from the statistics in its footer. `measured` has the field id and type
 /// of each column that gets metrics, by its path in the file.
 pub fn stored_entry(
     uri: String,
     size: u64,
-    footer: &ParquetMetaData,
+    stats: &FileStats,
     measured: impl IntoIterator<Item = (Vec<String>, (i32, SimpleType))>,
 ) -> NewDataFile {
     let columns =
         measured.into_iter().map(|(path, (id, kind))| ColumnSpec::converted(path, id, kind));
-    FileStats::of(footer).to_iceberg(uri, size, &columns.collect::<Vec<_>>())
+    stats.to_iceberg(uri, size, &columns.collect::<Vec<_>>())
 }

@@ -1,0 +1,124 @@
+//! The defects of an Iceberg client that decide the form of a Delta table's files.
+//!
+//! A client names itself reliably only to the catalog. So its credentials carry the defects to the
+//! S3 API, in the highest byte of their pin.
+
+use lakeport_catalog::extension::CatalogRequest;
+use lakeport_diagnostics::clients::{Client, Quirk};
+use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_table_read::Needs;
+
+/// The feature level from which all nodes serve replaced files.
+const REPLACES_FILES_LEVEL: u32 = 21;
+
+/// The bits of a pin that hold the version of a Delta table.
+const VERSION_BITS: u32 = 56;
+
+/// The default is a client that reads a Delta table's files as they are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Defects {
+    /// It may read nulls for partition columns that the files lack.
+    pub(crate) ignores_partition_values: bool,
+    /// It may read INT96 timestamps as 64-bit nanoseconds, which overflow.
+    misreads_int96: bool,
+    /// It reads INT96 timestamps as local times.
+    misreads_int96_zone: bool,
+}
+
+impl Defects {
+    /// Returns the defects that matter when the sender of `req` reads `table`.
+    pub(crate) fn of(req: &CatalogRequest, view: &ControlView, table: &SharedTable) -> Self {
+        if !is_delta(table) || !replaces_files(view) {
+            return Self::default();
+        }
+        // The `User-Agent` of Iceberg Java is that of its HTTP library, or of the engine.
+        let java =
+            req.header("x-client-version").filter(|text| text.starts_with("Apache Iceberg "));
+        Self::of_client(&Client::of(java.or(req.header("user-agent")).unwrap_or_default()))
+    }
+
+    fn of_client(client: &Client) -> Self {
+        Self {
+            ignores_partition_values: !client.has(Quirk::ReadsPartitionValues),
+            misreads_int96: !client.has(Quirk::ReadsInt96),
+            misreads_int96_zone: client.has(Quirk::MisreadsDeltaFiles),
+        }
+    }
+
+    /// Returns the defects that the credentials for `table` carry.
+    pub(crate) fn of_pin(table: &SharedTable, pin: u64) -> Self {
+        if is_delta(table) { Self::decode(pin) } else { Self::default() }
+    }
+
+    fn decode(pin: u64) -> Self {
+        let has = |bit: u32| (pin >> (VERSION_BITS + bit)) & 1 == 1;
+        Self {
+            ignores_partition_values: has(0),
+            misreads_int96: has(1),
+            misreads_int96_zone: has(2),
+        }
+    }
+
+    /// Returns the pin of credentials for a version of a Delta table.
+    pub(crate) fn pin(self, version: u64) -> u64 {
+        let bits = u64::from(self.ignores_partition_values)
+            | (u64::from(self.misreads_int96) << 1)
+            | (u64::from(self.misreads_int96_zone) << 2);
+        (bits << VERSION_BITS) | pinned_version(version)
+    }
+
+    /// States what the files stage must provide for this client.
+    pub(crate) fn needs(self, table: &SharedTable) -> Needs {
+        Needs {
+            is_iceberg: true,
+            ignores_partition_values: self.ignores_partition_values,
+            misreads_int96: self.misreads_int96,
+            misreads_int96_zone: self.misreads_int96_zone,
+            // No Iceberg client heeds Spark's marks, so an Iceberg table's values are the stored ones.
+            misreads_legacy_calendar: is_delta(table),
+            ..Needs::default()
+        }
+    }
+}
+
+/// Returns the version in the pin of a Delta table's credentials.
+pub(crate) fn pinned_version(pin: u64) -> u64 {
+    pin & ((1 << VERSION_BITS) - 1)
+}
+
+/// Whether files may be replaced where the previous release serves them as stored. If the level
+/// can't be read they are, which reveals less.
+pub(crate) fn replaces_files(view: &ControlView) -> bool {
+    view.has_level(REPLACES_FILES_LEVEL).unwrap_or(true)
+}
+
+fn is_delta(table: &SharedTable) -> bool {
+    matches!(table.source, TableSource::Delta { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_clients_get_files_without_partition_columns() {
+        for (agent, is_known) in [
+            ("Apache Iceberg 1.10.0 (commit 1)", true),
+            ("PyIceberg/0.12.0", true),
+            ("duckdb/v1.5.5(linux_amd64)", true),
+            ("GoIceberg/v0.7.0", false),
+            ("", false),
+        ] {
+            let defects = Defects::of_client(&Client::of(agent));
+            assert_eq!(defects.ignores_partition_values, !is_known, "{agent}");
+            let pin = defects.pin(7);
+            assert_eq!((Defects::decode(pin), pinned_version(pin)), (defects, 7), "{agent}");
+        }
+    }
+
+    /// Nodes of the previous release take the whole pin for the version.
+    #[test]
+    fn the_pin_of_a_client_without_defects_is_the_version() {
+        assert_eq!(Defects::default().pin(7), 7);
+    }
+}
