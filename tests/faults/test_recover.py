@@ -87,9 +87,9 @@ def test_recipients_reload_after_a_recovery(make_cluster, tmp_path):
     # The lost nodes may have had a version 1.
     refused = query(startingVersion=2)
     assert refused.status_code == 400 and "reload" in refused.text, refused.text
-    assert query().ok
+    version = int(query().headers["delta-table-version"])
     last.restart()
-    assert "reload" not in query(startingVersion=2).text
+    assert "reload" in query(startingVersion=2).text and query(startingVersion=version).ok
 
 
 def reports_lost_quorum(node):

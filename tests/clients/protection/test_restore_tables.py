@@ -17,7 +17,7 @@ from harness.store import Store, wait_for
 from harness.table_restores import CarelessOwner, assert_reads, now, rows
 from pyiceberg.types import StringType
 from pyiceberg.view.metadata import SQLViewRepresentation, ViewVersion
-from sharing.streams.test_share_continuity import BATCH, ask, files, ids, table_id
+from sharing.streams.test_share_continuity import BATCH, ask, files, ids, latest, table_id
 
 
 @pytest.fixture(scope="module")
@@ -417,7 +417,7 @@ def test_a_delay_still_holds_commits_back(owner):
 
 
 @pytest.mark.parametrize("is_discovered", [False, True])
-def test_streams_that_read_a_lost_version_are_stopped(owner, is_discovered):
+def test_streams_are_stopped_when_versions_are_lost(owner, is_discovered):
     owner.store.cli("share", "create", owner.path, "s", f"*:delta:{owner.name}:/" if is_discovered else f"d:delta:{owner.name}:d")
     owner.update("--history", "on", "--row-filter", "id < 9")
     behind, ahead = owner.recipient("behind"), owner.recipient("ahead")
@@ -432,10 +432,10 @@ def test_streams_that_read_a_lost_version_are_stopped(owner, is_discovered):
     owner.append(rows(3))
     owner.append(rows(4))
     wait_for(lambda: behind.ask("d", "version").ok, "the table is shared")
-    assert table_id(behind, "d") == known != table_id(ahead, "d")
-    assert ids(files(ask(behind, "d", startingVersion=1))) == [3, 4]
+    assert known != table_id(behind, "d") == table_id(ahead, "d")
+    assert ahead.ids("d") == [0, 1, 3, 4]
     assert "reload the table" in ask(ahead, "d", agent=BATCH, startingVersion=2).text
-    assert ahead.ids("d") == [0, 1, 3, 4] and ask(ahead, "d", agent=BATCH, startingVersion=2).ok
+    assert ids(files(ask(ahead, "d", agent=BATCH, startingVersion=latest(ahead, "d")))) == [4]
 
 
 def test_a_warehouse_returns_with_its_namespaces_views_and_key(owner):

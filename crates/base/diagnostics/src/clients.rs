@@ -30,37 +30,49 @@ quirks! {
     /// does not renew URLs by repeating its query
     RenewsNoUrls: "always uses the present date and write properties",
     /// refuses a checkpoint that has another table id
-    ChecksTableId: "does not take it for one of the recipient's pollers",
+    ChecksTableId: "never takes its version 0 for the first one after a break",
     /// only checks that a table can be read
     OnlyChecks: "retains nothing for its loads",
     /// lists all files if a table has no size
     NeedsSize: "sends a placeholder while the size is unknown",
     /// reads INT96 timestamps without a time zone
-    MisreadsInt96: "copies such files of restricted tables",
+    MisreadsInt96: "copies such files instead of splicing them, and prefers the delta format if a file needs a copy",
+    /// reads INT96 timestamps of all years
+    ReadsInt96: "does not check their range",
+    /// converts the dates of Spark's legacy calendar
+    ReadsLegacyCalendar: "does not check the calendar of files",
+    /// in version 3 lacks variants, and fails on files from before a type promotion
+    NeedsSpark4ForNewTypes: "converts such columns for Spark 3",
+    /// reads the delta format with delta-kernel, which fails on some files of an Iceberg table
+    ReadsWithKernel: "converts such files",
     /// reports live rows as deleted when a file's deletion vector changes
     MisreadsVectorChanges: "sends the old rows as deletes, and the remaining ones as inserts",
     /// reads only some forms of deletion vectors and column mapping
-    ReadsSomeDelta: "prefers the parquet format, and refuses the other forms",
+    ReadsSomeDelta: "prefers the parquet format, and converts files of the other forms",
     /// fails on an empty list
     FailsOnEmptyList: "leaves the list out",
     /// has no use for the size of a table, and waits 100 seconds
     IgnoresSize: "spends less time on counting files",
     /// uses neither the schema nor partition values
-    ReadsBareFiles: "sends self-contained copies, and refuses files that aren't",
+    ReadsBareFiles: "sends files that have every column",
+    /// gives every file the partition values of the last one
+    MixesPartitionValues: "puts partition columns into the files",
     /// shows rows that a deletion vector deletes
-    IgnoresVectors: "refuses a response that has any",
+    IgnoresVectors: "sends copies without those rows",
     /// finds columns only by name, and shows nulls for others
-    IgnoresFieldIds: "refuses a table whose columns are mapped by ID",
+    IgnoresFieldIds: "renames columns that are mapped by ID",
     /// ignores an error in the last line
     IgnoresErrorLine: "aborts the response instead",
     /// needs more names for map entries, and reads INT96 timestamps as local times
-    MisreadsDeltaFiles: "extends the name mapping, and refuses such timestamps",
+    MisreadsDeltaFiles: "extends the name mapping, and converts such timestamps",
     /// keeps the credentials of all tables together
     PoolsCredentials: "vends them for each location",
     /// waits only seconds for a file
     HasShortFileTimeout: "makes copies while the table is loaded",
     /// shows nulls for partition columns that are not in the files
-    IgnoresPartitionValues: "refuses partitioned Delta tables",
+    IgnoresPartitionValues: "refuses metadata that was loaded for another client",
+    /// takes the values of partition columns from the manifests
+    ReadsPartitionValues: "serves the files of Delta tables without these columns",
 }
 
 /// A client. The default is an unknown one.
@@ -77,20 +89,32 @@ pub struct Client {
 }
 
 /// The first match counts. The doctor lists all files as the first one that it imitates.
-pub const CLIENTS: [Client; 11] = [
+pub const CLIENTS: [Client; 13] = [
     Client {
         name: "Spark streams",
         agent: "Delta-Sharing-SparkStructuredStreaming",
         versions: "Delta 3.3 and 4.4",
         capabilities: "",
-        quirks: &[Quirk::ChecksTableId, Quirk::NeedsSize],
+        quirks: &[
+            Quirk::ChecksTableId,
+            Quirk::NeedsSize,
+            Quirk::ReadsInt96,
+            Quirk::ReadsLegacyCalendar,
+            Quirk::NeedsSpark4ForNewTypes,
+        ],
     },
     Client {
         name: "Spark",
         agent: "Delta-Sharing-Spark/",
         versions: "Delta 3.3 and 4.4",
         capabilities: "responseformat=delta,parquet;readerfeatures=deletionvectors,columnmapping,timestampntz,typewidening,varianttype,variantshredding,geospatial",
-        quirks: &[Quirk::KeepsNoPosition, Quirk::NeedsSize],
+        quirks: &[
+            Quirk::KeepsNoPosition,
+            Quirk::NeedsSize,
+            Quirk::ReadsInt96,
+            Quirk::ReadsLegacyCalendar,
+            Quirk::NeedsSpark4ForNewTypes,
+        ],
     },
     Client {
         name: "Python",
@@ -102,6 +126,7 @@ pub const CLIENTS: [Client; 11] = [
             Quirk::RenewsNoUrls,
             Quirk::MisreadsInt96,
             Quirk::MisreadsVectorChanges,
+            Quirk::ReadsWithKernel,
         ],
     },
     Client {
@@ -144,18 +169,32 @@ pub const CLIENTS: [Client; 11] = [
         quirks: &[Quirk::KeepsNoPosition, Quirk::RenewsNoUrls, Quirk::IgnoresErrorLine],
     },
     Client {
+        name: "Go",
+        agent: "Go-http-client/",
+        versions: "connector 0.1.2",
+        capabilities: "",
+        quirks: &[Quirk::MixesPartitionValues],
+    },
+    Client {
+        name: "Iceberg Java (`X-Client-Version`)",
+        agent: "Apache Iceberg ",
+        versions: "1.10",
+        capabilities: "",
+        quirks: &[Quirk::ReadsPartitionValues, Quirk::ReadsInt96],
+    },
+    Client {
         name: "DuckDB's Iceberg extension",
         agent: "duckdb/",
         versions: "1.5.5",
         capabilities: "",
-        quirks: &[Quirk::MisreadsDeltaFiles, Quirk::PoolsCredentials],
+        quirks: &[Quirk::MisreadsDeltaFiles, Quirk::PoolsCredentials, Quirk::ReadsPartitionValues],
     },
     Client {
         name: "PyIceberg",
         agent: "PyIceberg",
         versions: "0.12",
         capabilities: "",
-        quirks: &[Quirk::HasShortFileTimeout],
+        quirks: &[Quirk::HasShortFileTimeout, Quirk::ReadsPartitionValues],
     },
     Client {
         name: "iceberg-rust",
@@ -169,7 +208,13 @@ pub const CLIENTS: [Client; 11] = [
         agent: "lakeport-doctor/",
         versions: "all",
         capabilities: "",
-        quirks: &[Quirk::KeepsNoPosition, Quirk::RenewsNoUrls, Quirk::OnlyChecks],
+        quirks: &[
+            Quirk::KeepsNoPosition,
+            Quirk::RenewsNoUrls,
+            Quirk::OnlyChecks,
+            Quirk::ReadsPartitionValues,
+            Quirk::ReadsInt96,
+        ],
     },
 ];
 
@@ -199,7 +244,7 @@ mod tests {
 
 Lakeport recognises these clients by the beginning of their `User-Agent`, in every version. A download without that header counts as iceberg-rust's.
 Any other client gets all [guarantees for streams](../guides/streams.md).
-Each refusal names a remedy, usually `--rewrite on`. The [sharing reference](sharing.md#clients) lists the faults that the store can't work around.
+The [sharing reference](sharing.md#clients) lists the faults that the store can't work around.
 
 | Client | `User-Agent` | Seen in | The client | The store |
 | --- | --- | --- | --- | --- |

@@ -1,11 +1,12 @@
 use crate::error::Error;
 use crate::error::forbidden;
+use lakeport_diagnostics::shell_word;
 use lakeport_gateway::{Principal, RecipientInfo};
 
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
-    ControlView, Lineage, Publishing, Share, SharedTable, TableSource, ViewState, Volume,
+    ControlView, Publishing, Share, SharedTable, TableSource, ViewState, Volume,
 };
 use lakeport_object::Engine;
 use lakeport_sharing_history::{Reader, Reading, ResolvedTable};
@@ -203,6 +204,7 @@ impl SharingApi {
                     );
                     let mut table =
                         resolved.await.map_err(|error| Error::of_table(&table, error))?;
+                    table.offset = view.version_offset(&table);
                     table.limit_to_grant(&view, reader)?;
                     return Ok(FoundTable { view, share, table, reader });
                 }
@@ -239,65 +241,23 @@ impl SharingApi {
                 .await
         }
         .await;
-        let opened = opened.map_err(|error| Error::of_table(table, error))?;
-        // A Delta table is found by its path, so its successor is there before the share has taken it over.
-        let is_delta = matches!(table.source, TableSource::Delta { .. });
-        let is_other = |lineage: &Lineage| lineage.table_id != opened.table_id();
-        let options = &table.options;
-        let is_replaced = is_delta && options.lineage.as_ref().is_some_and(is_other);
-        if options.by_name && at == At::Latest && is_replaced && !table.is_held_back() {
-            Err(Error::being_replaced())
-        } else {
-            Ok(opened)
-        }
+        opened.map_err(|error| Error::of_read(table, error))
     }
 
-    /// Refuses a version that is or was the latest, if it is below the start version. That does not count in a table which
-    /// was written in place of the shared one.
-    pub(crate) async fn check_latest(&self, found: &FoundTable, version: u64) -> Result<(), Error> {
-        let Err(refusal) = found.check_start(version) else {
-            return Ok(());
-        };
-        let latest = self.open(&found.table, At::Latest).await?;
-        let is_renumbered = latest.is_renumbered().await;
-        if is_renumbered.map_err(|error| found.explain(error))? { Ok(()) } else { Err(refusal) }
-    }
-
-    /// Refuses a version that was opened at `at`, unless it is shared.
-    pub(crate) async fn check_opened(
-        &self,
-        found: &FoundTable,
-        source: &SourceTable,
-        at: At,
-    ) -> Result<(), Error> {
-        if at == At::Latest {
-            return self.check_latest(found, source.version()).await;
-        }
-        found.check_numbering(source).await?;
-        found.check_start(source.version())
-    }
-
-    /// Refuses changes from a version or time that a recipient may have reached in an earlier epoch of the table.
-    pub(crate) async fn check_same_table(
-        &self,
-        found: &FoundTable,
-        start: At,
-    ) -> Result<(), Error> {
-        self.pipeline
-            .history
-            .epochs
-            .check_start(found.for_history(), start)
-            .await
-            .map_err(|error| found.explain(error))?;
-        if matches!(start, At::Timestamp(_)) && found.table.options.numbering.is_some() {
-            found.check_numbering(&self.open(&found.table, At::Latest).await?).await?;
+    /// Refuses changes since a time at which the recipient may have read versions from before a break.
+    pub(crate) async fn check_since(&self, found: &FoundTable, time: i64) -> Result<(), Error> {
+        let publications = &self.pipeline.history.publications;
+        let is_before =
+            Box::pin(publications.is_before_break(&found.view, &found.table, time)).await;
+        if is_before.map_err(|error| found.explain(error))? {
+            return Err(found.before_break("that time"));
         }
         Ok(())
     }
 
     pub(crate) async fn latest_version(&self, table: &ResolvedTable) -> Result<u64, Error> {
         let version = self.pipeline.history.versions.latest_version(table).await;
-        version.map_err(|error| Error::of_table(table, error))
+        version.map_err(|error| Error::of_read(table, error))
     }
 
     /// The first version of a table that was published at or after a time, in milliseconds since the epoch.
@@ -307,7 +267,7 @@ impl SharingApi {
         timestamp: i64,
     ) -> Result<u64, Error> {
         let version = self.pipeline.history.publications.published_from(table, timestamp).await;
-        version.map_err(|error| Error::of_table(table, error))
+        version.map_err(|error| Error::of_read(table, error))
     }
 }
 
@@ -338,7 +298,7 @@ impl FoundTable {
 
     /// An error of the table, without what is withheld from the recipient.
     pub(crate) fn explain(&self, error: TableError) -> Error {
-        Error::of_table(&self.table, error)
+        Error::of_read(&self.table, error)
     }
 
     /// Refuses what only a table with its history shared can answer.
@@ -346,20 +306,47 @@ impl FoundTable {
         if self.table.history {
             return Ok(());
         }
-        Err(Error::parameter(format!("{what} needs a table that is shared with its history")))
+        let needs = format!("{what} needs a table that is shared with its history");
+        if self.table.serves_reference() {
+            return Err(Error::parameter(format!(
+                "{needs}, and this share publishes a branch or tag, which has none"
+            )));
+        }
+        let share = shell_word(&self.share.name);
+        let table = shell_word(&format!("{}/{}", self.table.schema, self.table.name));
+        Err(Error::parameter(format!(
+            "{needs}: ask its provider to run `lakeport share update ALIAS/{share} --table {table} --history on`, \
+             with `--start-version current` to withhold earlier versions"
+        )))
     }
 
-    /// Refuses the history of a table that was written in place of the shared one: its numbers have another meaning.
-    pub(crate) async fn check_numbering(&self, source: &SourceTable) -> Result<(), Error> {
-        let is_renumbered = source.is_renumbered().await;
-        if is_renumbered.map_err(|error| self.explain(error))? {
-            Err(Error::parameter(
-                "the table was deleted and written again, and its version numbers have started over: read its latest \
-                 version, or ask its provider to set its start version again, and start a new stream",
-            ))
-        } else {
-            Ok(())
+    fn before_break(&self, what: &str) -> Error {
+        let first = self.number_of(self.table.start_version);
+        Error::parameter(format!(
+            "{what} is from before the table was replaced by another one, redefined or restored, and its versions now begin \
+             at {first}: reload the table and continue after the version that it has then, or start a stream with a new \
+             checkpoint and no starting version"
+        ))
+    }
+
+    /// Returns the table's version for a number in a request. Refuses a number from before a break.
+    pub(crate) fn version_of(&self, number: u64) -> Result<u64, Error> {
+        // Without history the request is refused for that, whatever its number.
+        let version = self.table.offset.to_table(number).or((!self.table.history).then_some(0));
+        version.ok_or_else(|| self.before_break(&format!("version {number}")))
+    }
+
+    /// As [`Self::version_of`], for a version or a time.
+    pub(crate) fn at(&self, requested: At) -> Result<At, Error> {
+        match requested {
+            At::Version(number) => self.version_of(number).map(At::Version),
+            other => Ok(other),
         }
+    }
+
+    /// Returns the number that a response has for a version of the table.
+    pub(crate) fn number_of(&self, version: u64) -> u64 {
+        self.table.offset.to_recipient(version)
     }
 
     /// Refuses versions below the first that is shared.
@@ -368,6 +355,7 @@ impl FoundTable {
         if version >= start {
             return Ok(());
         }
+        let start = self.number_of(start);
         Err(Error::parameter(format!("You can only query table data since version {start}.")))
     }
 }

@@ -1,5 +1,6 @@
 //! Errors as recipients see them: `{"errorCode","message"}`.
 
+use crate::renumber;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -7,6 +8,7 @@ use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{AuthError, RequestInfo};
 use lakeport_metadata::MetadataError;
 use lakeport_metadata::control::{ReadError, SharedTable, TableSource};
+use lakeport_sharing_history::ResolvedTable;
 use lakeport_types::{ErrorClass, HasClass};
 use serde::Serialize;
 
@@ -61,6 +63,11 @@ impl Error {
     /// Absent or not granted: nobody is told which.
     pub(crate) fn absent(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST", message)
+    }
+
+    /// As [`Self::of_table`], with the version numbers that the recipient sees.
+    pub(crate) fn of_read(table: &ResolvedTable, error: lakeport_table_read::Error) -> Self {
+        Self::of_table(table, renumber::for_recipient(error, table.offset.get()))
     }
 
     /// An error of a table, without the paths, column names and values that a restricted one may withhold. The log has them.
@@ -266,6 +273,8 @@ impl From<lakeport_table_read::Error> for Error {
             Table::Parameter { .. } => {
                 forbidden(error.to_string()).with_code(Code::RecipientAttributeNeeded)
             }
+            Table::Replaced => Self::absent(error.to_string()),
+            Table::BeingReplaced => Self::being_replaced(),
             Table::NotPublished { .. } => {
                 Self::absent(error.to_string()).with_code(Code::TableNotPublished)
             }

@@ -9,6 +9,9 @@
 //! Tables can be followed: by what commits have added and removed since a version, and by their change data feed.
 //! Paged and asynchronous queries keep their state in signed tokens, so any node can go on with them.
 //!
+//! Requests and responses have the recipient's version numbers, and everything behind them the table's own. The two differ by
+//! the table's offset (`FoundTable::version_of`, `VersionOffset::to_recipient`).
+//!
 //! **Invariants:** absent and not granted look the same. An answer that could not be finished never
 //! ends as a whole one would: its last line is an error if the client understands that, and otherwise the connection is
 //! broken off.
@@ -26,6 +29,7 @@ mod observe;
 mod paths;
 mod portal;
 mod query;
+mod renumber;
 mod routes;
 mod sign;
 mod sign_in;

@@ -13,7 +13,7 @@ const SAMPLE_ROWS: usize = 20;
 
 async fn latest(api: &SharingApi, found: &FoundTable) -> Result<TableView, Error> {
     let source = api.open(&found.table, At::Latest).await?;
-    api.check_opened(found, &source, At::Latest).await?;
+    found.check_start(source.version())?;
     source.view(None).await.map_err(|error| found.explain(error))
 }
 
@@ -31,7 +31,7 @@ pub(crate) async fn details(api: &SharingApi, found: &FoundTable) -> Result<Resp
         "description": notes.description,
         "masks": notes.masks,
         "schemaString": snapshot.metadata.schema_string,
-        "version": snapshot.version,
+        "version": found.number_of(snapshot.version),
         "timestamp": snapshot.timestamp,
         "history": found.table.history,
     });
@@ -49,7 +49,7 @@ pub(crate) async fn sample(api: &SharingApi, found: &FoundTable) -> Result<Respo
         .map_err(|error| found.explain(error))?;
     audit::version(preview.version);
     let sample = serde_json::json!({
-        "version": preview.version,
+        "version": found.number_of(preview.version),
         "columns": preview.columns,
         "types": preview.types,
         "rows": preview.rows,

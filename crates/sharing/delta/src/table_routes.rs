@@ -27,26 +27,18 @@ pub(crate) async fn version(
     query: Option<&str>,
 ) -> Result<Response, Error> {
     let version = match parameter(query, "startingTimestamp") {
-        None => {
-            api.pipeline
-                .history
-                .epochs
-                .check_poll(found.for_history())
-                .await
-                .map_err(|error| found.explain(error))?;
-            api.latest_version(&found.table).await?
-        }
+        None => api.latest_version(&found.table).await?,
         Some(text) => {
             found.need_history("'startingTimestamp'")?;
             let timestamp = parse_timestamp(&text)?;
-            api.check_same_table(found, At::Timestamp(timestamp)).await?;
+            api.check_since(found, timestamp).await?;
             api.version_from(&found.table, timestamp).await?
         }
     };
-    api.check_latest(found, version).await?;
+    found.check_start(version)?;
     api.pipeline.history.streams.renew_promise(found.for_history()).await?;
     let mut response = Response::new(Body::empty());
-    response.headers_mut().insert(TABLE_VERSION, HeaderValue::from(version));
+    response.headers_mut().insert(TABLE_VERSION, HeaderValue::from(found.number_of(version)));
     Ok(response)
 }
 
@@ -58,7 +50,7 @@ pub(crate) async fn metadata(
     query: Option<&str>,
 ) -> Result<Response, Error> {
     let capabilities = Capabilities::parse(headers)?;
-    let at = bound(query, "version", "timestamp")?.unwrap_or(At::Latest);
+    let at = found.at(bound(query, "version", "timestamp")?.unwrap_or(At::Latest))?;
     match at {
         At::Version(version) => {
             found.need_history("'version'")?;
@@ -69,9 +61,9 @@ pub(crate) async fn metadata(
     }
     let open = || async {
         let source = api.open(&found.table, at).await?;
-        api.check_opened(found, &source, at).await?;
+        found.check_start(source.version())?;
         let view = source.view(None).await.map_err(|error| found.explain(error))?;
-        let format = api.format_for(&capabilities, &view).await?;
+        let format = api.format_for(&capabilities, found, &view).await?;
         let limit = if capabilities.client.has(Quirk::IgnoresSize) {
             POWER_BI_COUNTING_MAX
         } else {
@@ -94,8 +86,8 @@ pub(crate) async fn metadata(
         Ok(Err(error)) => tracing::warn!(%error, "metadata is sent without the table's size"),
         Err(_) => tracing::warn!("the scan timed out; metadata is sent without the table's size"),
     }
-    api.pipeline.history.epochs.record_successor(found.for_history()).await?;
     let facts = TableFacts::of(&snapshot, at, format, &capabilities);
     let lines = head_lines(&snapshot, facts, &capabilities, format, &found.table)?;
-    Ok(ndjson(snapshot.version, &capabilities, format, false).map(|()| Body::from(lines)))
+    Ok(ndjson(found.number_of(snapshot.version), &capabilities, format, false)
+        .map(|()| Body::from(lines)))
 }

@@ -1,6 +1,5 @@
 //! Lets a recipient continue a read where it stopped (`docs/internals/adr/0024-share-history.md`).
 
-use crate::epoch::Epochs;
 use crate::reads::{Reader, Reads, from_version};
 use crate::resets::{Upgrade, n_resets};
 use crate::resolved::{Reading, ResolvedTable};
@@ -71,7 +70,6 @@ pub struct Streams {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) reads: Arc<Reads>,
-    pub(crate) epochs: Arc<Epochs>,
 }
 
 impl Streams {
@@ -91,10 +89,6 @@ impl Streams {
                 return Ok(());
             }
             let row = reader.of_streams().row(&view, table)?;
-            // A branch or tag can't be streamed, so only a recipient's earlier streams need to be told of it.
-            if table.serves_reference() && row.source_id.is_empty() {
-                return Ok(());
-            }
             let upgrade = Upgrade::of(&view, table, &table.rules, reader, is_recognised)?;
             let filtered = row
                 .scopes
@@ -138,7 +132,7 @@ impl Streams {
         reading: Reading<'a>,
         listed: ListedVersions<'a>,
     ) -> BoxFuture<'a, Result<Option<Slots>, Error>> {
-        let ListedVersions { first, last, is_named, .. } = listed;
+        let ListedVersions { first, is_named, .. } = listed;
         let Reading { view, table, reader } = reading;
         Box::pin(async move {
             let Some(history) = view.share_history() else {
@@ -152,10 +146,7 @@ impl Streams {
                     .record_promise(view, &table.table, reader, from_version(first, kind))
                     .await?;
             }
-            let source_id = &listed.source.metadata.id;
-            self.epochs
-                .record_reload(reading, source_id, is_named.then_some((first, last)))
-                .await?;
+            self.reads.record_followed(reading, &listed.source.metadata.id).await?;
             let mut slots = Slots::new(history, &table.rules, listed.source);
             if let Some(stream) = stream {
                 let row = self.record_scope(reading, stream, listed).await?;

@@ -115,9 +115,8 @@ impl DeltaLogs {
     ) -> Result<Option<Head>, Error> {
         let time = view.published_until(table, delay);
         let due = view.delayed_until(delay);
-        let lineage = table.options.lineage.as_ref().filter(|_| table.options.by_name);
-        let id = lineage.map(|lineage| &lineage.table_id).filter(|id| !id.is_empty());
-        let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| *id == found.metadata.id);
+        let id = table.delta_id().filter(|_| table.follows_name());
+        let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| id == found.metadata.id);
         let visible = table.timeline.visible_version;
         for life in self.logs_of(live).await? {
             let mut found =

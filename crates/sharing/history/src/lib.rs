@@ -1,16 +1,17 @@
 //! The third stage of sharing: which versions a recipient gets, in which order, and for how long.
 //!
 //! `versions` finds and opens the published versions. `reads` records what recipients were told, so that streams can continue
-//! (`continuity`) in lists whose order lasts (`slots`), and are refused after a break (`epoch`). `retention` keeps the files of
+//! (`continuity`) in lists whose order lasts (`slots`). `times` finds versions by their publication. `retention` keeps the files of
 //! promised versions, and `erasure` ends copies with their sources. [`History`] has the handles of these parts.
 //!
 //! **Invariant:** a recipient continues with the right rows, or gets an error.
 
 mod continuity;
 mod delta_logs;
-mod epoch;
 mod erasure;
+mod followed;
 mod history;
+mod identity;
 mod numbering;
 mod published;
 mod reads;
@@ -25,9 +26,9 @@ mod write_properties;
 
 pub use continuity::{ListedVersions, Streams};
 pub use delta_logs::DeltaLogs;
-pub use epoch::Epochs;
 pub use erasure::CopyErasure;
 pub use history::History;
+pub use identity::Identities;
 pub use numbering::Numbering;
 pub use reads::{Reader, Reads, from_version};
 pub use resolved::{Reading, ResolvedTable};

@@ -2,9 +2,9 @@
 
 use crate::reads::Reader;
 use crate::stream::{Epoch, Stream};
-use lakeport_metadata::control::{ControlView, ReadError, SharedTable};
-use lakeport_sharing_policy::{KeptTypes, Rules};
-use lakeport_table_read::{At, rewrites_files};
+use lakeport_metadata::control::{ControlView, ReadError, SharedTable, VersionOffset};
+use lakeport_sharing_policy::Rules;
+use lakeport_table_read::At;
 use std::ops::Deref;
 
 /// A shared table as one request may read it. Only such a table can be opened.
@@ -14,6 +14,8 @@ pub struct ResolvedTable {
     pub rules: Rules,
     /// The epoch of the recipient's properties.
     pub epoch: u32,
+    /// Translates version numbers for Delta Sharing, which sets it. Other readers have the table's own.
+    pub offset: VersionOffset,
     pub(crate) stream: Option<Stream>,
     /// The reader who repeats this query to renew its URLs, and where the query begins.
     pub(crate) renewal: Option<(Reader, At)>,
@@ -38,29 +40,12 @@ pub struct Reading<'a> {
 impl ResolvedTable {
     /// Returns a table without a stream. `epoch` is that of the recipient's properties.
     pub fn new(table: SharedTable, rules: Rules, epoch: u32) -> Self {
-        Self { table, rules, epoch, stream: None, renewal: None }
+        Self { table, rules, epoch, offset: VersionOffset::default(), stream: None, renewal: None }
     }
 
     /// Whether the client may keep a position in the files of a version.
     pub fn is_streamed(&self) -> bool {
         self.stream.is_some()
-    }
-
-    /// Gives self-contained files, if the owner has agreed to rewriting. They share nothing more.
-    pub fn prefer_self_contained(&mut self) {
-        self.rules.options.self_contained |= rewrites_files(&self.rules);
-    }
-
-    /// Copies the files with INT96 timestamps instead of splicing them.
-    pub fn avoid_int96(&mut self) {
-        self.rules.avoids_int96 = true;
-    }
-
-    /// Makes copies keep the types that the client reads.
-    pub fn keep_types(&mut self, mut types: KeptTypes) {
-        // Delta 4.4 for Spark lists the feature, but refuses such columns unless a preview is enabled.
-        types.geospatial &= !self.rules.asks_for_plain();
-        self.rules.arguments.kept_types = types;
     }
 
     /// Returns what a token must be bound to besides the table and the recipient; empty without properties and claims.

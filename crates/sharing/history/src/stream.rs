@@ -3,25 +3,20 @@
 use crate::resets::Upgrade;
 use lakeport_metadata::control::{ControlView, SharedTable};
 
-/// The epoch of a table while its recipients read a branch or tag. No revision has this number.
-pub(crate) const REFERENCE_EPOCH: u64 = u64::MAX;
-
 /// The epoch of a recipient's streams of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Epoch {
-    /// Rises at the breaks that concern all recipients. A replacement needs none, since it brings an id of its own.
+    /// Changes at the breaks that concern all recipients.
     shared: u64,
-    /// The breaks that concern only this recipient.
+    /// How often this recipient's lists of files could no longer be produced.
     pub(crate) n_resets: u64,
 }
 
 impl Epoch {
     pub fn of(view: &ControlView, table: &SharedTable, n_resets: u64) -> Self {
-        if table.serves_reference() {
-            return Self { shared: REFERENCE_EPOCH, n_resets };
-        }
         let restored = view.share_history().unwrap_or_default().fork_revision;
-        Self { shared: restored + table.timeline.redefined_revision, n_resets }
+        let offset = view.version_offset(table).get();
+        Self { shared: restored + table.timeline.redefined_revision + offset, n_resets }
     }
 
     /// Returns the id that replaces the table's own after the first epoch. Spark refuses a checkpoint that has another id.

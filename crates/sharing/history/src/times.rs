@@ -4,6 +4,7 @@ use crate::reads::Reads;
 use crate::resolved::ResolvedTable;
 use crate::versions::Versions;
 use futures::future::BoxFuture;
+use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::PublicationRow;
 use lakeport_table_read::{At, Error};
 use std::sync::Arc;
@@ -85,6 +86,29 @@ impl PublicationTimes {
             }
             Err(no_version(time, "it is after the latest version"))
         })
+    }
+
+    /// Whether a recipient that read the table at this time may hold versions from before a break.
+    pub async fn is_before_break(
+        &self,
+        view: &ControlView,
+        table: &ResolvedTable,
+        time: i64,
+    ) -> Result<bool, Error> {
+        let offset = view.version_offset(table);
+        let is_by = |ms: u64| ms > 0 && time <= ms.cast_signed();
+        if is_by(offset.break_ms) || !is_by(offset.fork_ms) {
+            return Ok(is_by(offset.break_ms));
+        }
+        // A fork has lost only later versions than one that was published between that time and the fork.
+        let common_ms = view.share_history().unwrap_or_default().common_ms.cast_signed();
+        let first_from = |time| async move {
+            match self.published_from(table, time).await {
+                Err(Error::NoSuchTimestamp { .. }) => Ok(u64::MAX),
+                found => found,
+            }
+        };
+        Ok(first_from(time).await? >= first_from(common_ms).await?)
     }
 
     /// Replaces a publication time by what opens the version that was the latest then.

@@ -1,6 +1,7 @@
 //! Decides which version of a shared table is the latest for its recipients, and opens versions.
 
 use crate::delta_logs::DeltaLogs;
+use crate::identity::Identities;
 use crate::published::delayed_files;
 use crate::resolved::ResolvedTable;
 use futures::future::BoxFuture;
@@ -33,6 +34,7 @@ pub struct Versions {
     pub(crate) reader: Arc<TableReader>,
     pub(crate) gateway: Arc<Gateway>,
     pub logs: DeltaLogs,
+    pub identities: Identities,
     /// Branches and tags, by the table's latest state and their names.
     references: quick_cache::sync::Cache<(IcebergState, String), Option<Arc<Head>>>,
 }
@@ -43,6 +45,7 @@ impl Versions {
             reader: Arc::clone(reader),
             gateway: Arc::clone(gateway),
             logs: DeltaLogs { reader: Arc::clone(reader) },
+            identities: Identities::new(reader),
             references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
         }
     }
@@ -110,7 +113,7 @@ impl Versions {
         self.last_by(table, &table.rules, time).await
     }
 
-    async fn last_by(
+    pub(crate) async fn last_by(
         &self,
         table: &SharedTable,
         rules: &Rules,
@@ -180,6 +183,16 @@ impl Versions {
         table: &ResolvedTable,
         at: At,
     ) -> Result<Arc<TableSnapshot>, Error> {
+        let snapshot = self.open_published(table, at).await?;
+        self.identities.check(table, &snapshot).await?;
+        Ok(snapshot)
+    }
+
+    async fn open_published(
+        &self,
+        table: &ResolvedTable,
+        at: At,
+    ) -> Result<Arc<TableSnapshot>, Error> {
         let open = |at| {
             let state = move |found: CatalogTable<'_>| table.rules.catalog(found).state(at);
             Box::pin(self.snapshot(&table.source, &table.rules, at, state))
@@ -231,7 +244,11 @@ impl Versions {
             if let Some(head) = &table.rules.head {
                 table_ref = head.locate(table_ref);
             }
-            Ok(published.unwrap_or(self.reader.open(&table_ref, At::Latest).await?.version))
+            let latest = self.reader.open(&table_ref, At::Latest).await?;
+            if published.is_none() {
+                self.identities.check(table, &latest).await?;
+            }
+            Ok(published.unwrap_or(latest.version))
         })
     }
 
@@ -245,6 +262,9 @@ impl Versions {
         Box::pin(async move {
             let found = match &table.source {
                 TableSource::Delta { bucket, location } => {
+                    if table.rules.head.is_none() {
+                        self.identities.check_latest(table).await?;
+                    }
                     let live = delta_table_ref(bucket, location, &table.options);
                     self.logs.delta_version_from(live, &table.rules, timestamp).await
                 }

@@ -81,6 +81,10 @@ def table_id(reader, table):
     return lines(ask(reader, table, "metadata"), "metaData")[0]["id"]
 
 
+def latest(reader, table):
+    return int(ask(reader, table, "version").headers["delta-table-version"])
+
+
 def assert_resumes(reader, event, before, after):
     """Streams stop halfway through a version, whose rows for the recipient are `before` the event and `after` it."""
     queries = [{"table": t, "form": "delta", "version": FIRST[t]} for t in TABLES]
@@ -297,6 +301,7 @@ def test_streams_continue_after_a_switchover_and_stop_after_a_promotion(own_stor
     assert_resumes(reader, switch_over, ALL, ALL)
     known = {table: table_id(reader, table) for table in TABLES}
     wait_current(second)
+    lost = now()
     second.kill()
     promoted = replication(first, "promote", "--yes")
     assert "streams" in promoted.stdout + promoted.stderr
@@ -305,21 +310,9 @@ def test_streams_continue_after_a_switchover_and_stop_after_a_promotion(own_stor
         owner.append(rows([n]))
     for table in TABLES:
         assert table_id(reader, table) != known[table]
+        assert ids(files(ask(reader, table, agent=BATCH))) == [*ALL, 30, 31]
         refused = ask(reader, table, startingVersion=FIRST[table] + 2)
         assert refused.status_code == 400 and "reload" in refused.text
-        assert ids(files(ask(reader, table, agent=BATCH))) == [*ALL, 30, 31]
-        assert ids(files(ask(reader, table, startingVersion=FIRST[table] + 2))) == [31]
-
-
-def test_a_poller_reloads_another_table_that_was_added_under_the_name(store):
-    owner, other = Owner(store, rows([0])).share_history(), Owner(store, rows([10]))
-    reader = owner.recipient()
-    other.append(rows([11]))
-    for table, spec in ("d", f"delta:{other.name}:d"), ("i", f"iceberg:{other.name}:n:i"):
-        assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table]))) == [0]
-        owner.update("--remove", f"s/{table}")
-        owner.update("--add", f"s:{table}:{spec}", "--history", "on")
-        refused = ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1)
-        assert refused.status_code == 400 and "reload" in refused.text
-        assert ids(files(ask(reader, table, agent=BATCH))) == [10, 11]
-        assert ids(files(ask(reader, table, agent=BATCH, startingVersion=FIRST[table] + 1))) == [11]
+        assert ids(files(ask(reader, table, startingVersion=latest(reader, table)))) == [31]
+        assert "reload" in ask(reader, table, "changes", BATCH, startingTimestamp=lost).text
+        assert ask(reader, table, "version", startingTimestamp="2020-01-01T00:00:00Z").ok, "a later commit has survived"

@@ -163,18 +163,17 @@ def test_a_successor_may_lack_only_what_its_like_predecessor_lacked(store):
 def test_another_table_under_the_same_name_ends_streams(store):
     owner = Owner(store, rows(1)).share_history()
     reader, again = owner.recipient(), ["--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i", "--history", "on"]
-    owner.update(*again)
+    owner.update(*again, "--history", "on")
     assert reader.ask("i", startingVersion=1).ok
     swap(owner, 2)
-    assert "--start-version 0" in owner.update(*again)
+    owner.update(*again, "--history", "on")
     rewrite_delta(owner, 2)
     owner.append(rows(3))
-    assert "--start-version 0" in owner.update("--table", "s/d", "--by-name", "on")
+    owner.update("--table", "s/d", "--by-name", "on")
     for table in "d", "i":
-        assert_streams_end(reader, table)
         owner.update("--table", f"s/{table}", "--start-version", "0")
-        assert reader.ask(table).ok, "the reload that a job other than a stream needs"
-        assert reader.ask(table, startingVersion=1).ok
+        assert reader.ids(table) == [2, 3]
+        assert_streams_end(reader, table)
 
 
 def test_a_moved_table_does_not_gain_history(store):

@@ -43,6 +43,7 @@ pub(crate) const READER: u8 = 0x58;
 pub(crate) const SHARED_ENTRY: u8 = 0x59;
 pub(crate) const WITHHELD_TABLE: u8 = 0x5a;
 pub(crate) const FORMER_BUCKET_ACCESS: u8 = 0x5b;
+pub(crate) const FORMER_TABLE: u8 = 0x5e;
 pub(crate) const RECIPIENT: u8 = 0x60;
 pub(crate) const RECIPIENT_NAME: u8 = 0x61;
 pub(crate) const GRANT: u8 = 0x62;
@@ -119,6 +120,11 @@ pub(crate) fn publications(table_id: &[u8], epoch: u64) -> Vec<u8> {
 /// It has the table's name, since a stream does not notice that a table was removed and added again.
 pub(crate) fn reader(recipient: Uuid, share: Uuid, schema: &str, name: &str) -> Vec<u8> {
     join(READER, &[recipient.as_bytes(), &table(share, schema, name)])
+}
+
+/// From the key of a shared table: the row of the table that last had its name.
+pub(crate) fn former_table(table_key: &[u8]) -> Vec<u8> {
+    join(FORMER_TABLE, &[&table_key[1..]])
 }
 
 pub(crate) fn name(tag: u8, name: &str) -> Vec<u8> {

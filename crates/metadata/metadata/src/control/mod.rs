@@ -30,6 +30,7 @@ mod row_names;
 mod rows;
 pub mod sequencers;
 mod table_locations;
+mod version_offset;
 mod view;
 mod zones;
 
@@ -44,7 +45,8 @@ pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
 pub use level::{
-    FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS, UNDROP_FROM_WINDOW,
+    DELETED_CHECKSUMS, FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS,
+    UNDROP_FROM_WINDOW,
 };
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
@@ -63,6 +65,7 @@ pub use offline::OfflineControl;
 pub use read_error::ReadError;
 pub use restore::{ClusterRows, RESTORE_SETTING};
 pub use table_locations::{AddedLocation, LocationKind, TableLocations, table_path};
+pub use version_offset::{VersionOffset, raise_fork_offset};
 pub use view::Scratch;
 pub use view::{
     ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, ViewState,

@@ -36,6 +36,7 @@ impl ControlView {
             key::SCHEMA => format!("schema {}/{}", share()?, path(rest)),
             key::TABLE => format!("shared table {}/{}", share()?, path(rest)),
             key::WITHHELD_TABLE => format!("withheld table of share {}", share()?),
+            key::FORMER_TABLE => format!("former table {}/{}", share()?, path(rest)),
             key::VOLUME => format!("volume {}/{}", share()?, path(rest)),
             key::PUBLICATION => format!("publication of shared table {id}"),
             key::RECIPIENT => format!("recipient {}", recipient()?),

@@ -18,3 +18,4 @@ pub(crate) const LDAP_SIGN_IN: u32 = 18;
 pub(crate) const SHARED_VIEWS: u32 = 18;
 pub(crate) const ACCESS_INTENT: u32 = 19;
 pub(crate) const BOUNDED_RETENTION: u32 = 20;
+pub(crate) const VERSION_OFFSETS: u32 = 21;

@@ -5,6 +5,7 @@
 
 mod access_intent;
 mod bound_tables;
+mod breaks;
 mod buckets;
 mod catalog_golden;
 mod catalog_history;
@@ -16,6 +17,7 @@ mod edits;
 mod entries;
 mod golden;
 mod growth;
+mod guarded_shares;
 mod history;
 mod identity;
 mod identity_providers;

@@ -174,6 +174,7 @@ impl Plan {
         counters.settings_revision = counters.revision;
         counters.keys_revision = counters.revision;
         lakeport_metadata::control::fork_history(&mut counters, self.rows.counters.last_stamp_ms);
+        lakeport_metadata::control::raise_fork_offset(&mut counters, self.restored_ms());
         self.rows.counters = counters;
     }
 

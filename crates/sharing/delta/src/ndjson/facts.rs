@@ -2,7 +2,7 @@
 
 use crate::capabilities::{Capabilities, Format};
 use lakeport_diagnostics::clients::Quirk;
-use lakeport_metadata::control::Publications;
+use lakeport_metadata::control::{Publications, VersionOffset};
 use lakeport_table_read::{At, TableSnapshot};
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +53,11 @@ impl TableFacts {
             size: sized.map(|totals| totals.bytes),
             n_files: known.map(|totals| totals.n_files),
         }
+    }
+
+    /// With the version number that the recipient sees.
+    pub(super) fn for_recipient(self, offset: VersionOffset) -> Self {
+        Self { version: self.version.map(|version| offset.to_recipient(version)), ..self }
     }
 
     pub(super) fn fields(self) -> impl Iterator<Item = (&'static str, u64)> {

@@ -5,12 +5,14 @@ use super::json;
 use crate::capabilities::Format;
 use crate::error::Error;
 use crate::sign::FileSigner;
+use lakeport_metadata::control::VersionOffset;
 use lakeport_sharing_history::Label;
 use lakeport_table_read::{FileRow, TableRef};
 
 pub(crate) struct FileLines {
     pub(crate) format: Format,
     pub(crate) versioned: Option<Versioned>,
+    pub(crate) offset: VersionOffset,
     pub(crate) urls: FileSigner,
     /// Whether the client misreads a large file that one commit removes and adds with another deletion vector.
     pub(crate) misreads_pairs: bool,
@@ -49,7 +51,7 @@ impl FileLines {
     pub(super) fn common(&self, out: &mut Vec<u8>) {
         if let Some(versioned) = self.versioned {
             out.extend_from_slice(b",\"version\":");
-            json::number(out, versioned.version);
+            json::number(out, self.offset.to_recipient(versioned.version));
             if let Some(timestamp) = versioned.timestamp {
                 out.extend_from_slice(b",\"timestamp\":");
                 json::number(out, timestamp);

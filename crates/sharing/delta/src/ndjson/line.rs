@@ -5,7 +5,7 @@ use crate::access::Access;
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
 use crate::gate::protocol_for;
-use lakeport_metadata::control::TableSource;
+use lakeport_metadata::control::{TableSource, VersionOffset};
 use lakeport_sharing_history::{Epoch, Label, ResolvedTable};
 use lakeport_table_read::{
     FileAction, FileRow, TableMetadata, TableProtocol, TableRef, TableSnapshot,
@@ -39,6 +39,7 @@ pub(crate) struct StateLines {
     /// `location` and `accessModes` of a table with directory access. Without them clients assume URLs.
     access: Map<String, Value>,
     epoch: Epoch,
+    offset: VersionOffset,
 }
 
 impl StateLines {
@@ -47,6 +48,7 @@ impl StateLines {
         Self {
             format,
             epoch: table.stream_epoch(),
+            offset: table.offset,
             with_history: table.history,
             is_iceberg: matches!(table.source, TableSource::Uniform(_)),
             access: match serde_json::to_value(access) {
@@ -63,6 +65,7 @@ impl StateLines {
         protocol: &TableProtocol,
         version: Option<u64>,
     ) {
+        let version = version.map(|version| self.offset.to_recipient(version));
         match self.format {
             Format::Parquet => parquet::protocol(out),
             Format::Delta => delta::protocol(out, protocol, version),
@@ -79,6 +82,7 @@ impl StateLines {
         let renamed =
             self.epoch.table_id(&metadata.id).map(|id| TableMetadata { id, ..metadata.clone() });
         let metadata = renamed.as_ref().unwrap_or(metadata);
+        let facts = facts.for_recipient(self.offset);
         match self.format {
             Format::Parquet => {
                 let has_feed = self.is_iceberg || metadata.is_on("delta.enableChangeDataFeed");

@@ -44,11 +44,13 @@ pub(crate) enum Outcome {
     Files(Prepared),
 }
 
-fn pending(id: &str, pin: &Pin, capabilities: &Capabilities) -> Response {
+fn pending(id: &str, pin: &Pin, read: &Read<'_>) -> Response {
+    let capabilities = &read.capabilities;
     let line = serde_json::json!({"queryStatus": {"queryId": id, "status": "pending"}});
     let format = if capabilities.parquet { Format::Parquet } else { Format::Delta };
     // The Spark connector requires the version header here too.
-    let mut response = ndjson(pin.first_version(), capabilities, format, false);
+    let mut response =
+        ndjson(read.found.number_of(pin.first_version()), capabilities, format, false);
     Capabilities::echo_async(response.headers_mut());
     response.map(|()| Body::from(format!("{line}\n")))
 }
@@ -67,7 +69,7 @@ impl Read<'_> {
         let known =
             self.api.submitted.get(&submission).and_then(|id| signer.decode::<Submitted>(&id));
         if let Some(known) = known.filter(|known| known.expires_ms > self.now_ms()) {
-            let response = pending(&signer.encode(&known), &known.pin, &self.capabilities);
+            let response = pending(&signer.encode(&known), &known.pin, &self);
             return Ok(Outcome::Complete(response));
         }
         let (subject, mut pin) = self.open(None).await?;
@@ -93,7 +95,7 @@ impl Read<'_> {
         if key != 0 {
             self.api.submitted.insert(submission, id.clone());
         }
-        Ok(Outcome::Complete(pending(&id, &pin, &self.capabilities)))
+        Ok(Outcome::Complete(pending(&id, &pin, &self)))
     }
 }
 
@@ -136,7 +138,7 @@ pub(super) async fn poll(
         let listing = read.list(&subject, &pin, Position::default());
         match tokio::time::timeout(POLL_WAIT, listing).await {
             Ok(listed) => drop(listed.map_err(|error| found.explain(error))?),
-            Err(_) => return Ok(Outcome::Complete(pending(id, &pin, &read.capabilities))),
+            Err(_) => return Ok(Outcome::Complete(pending(id, &pin, &read))),
         }
     }
     Ok(Outcome::Files(read.prepare(Some(submitted.pin)).await?))

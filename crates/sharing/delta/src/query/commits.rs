@@ -2,11 +2,10 @@
 
 use super::changes_request::ChangesRequest;
 use super::pin::Pin;
-use crate::capabilities::{Capabilities, Format};
+use crate::capabilities::Capabilities;
 use crate::error::Error;
-use crate::gate::{check_announced_features, protocol_for};
+use crate::gate::{choose, protocol_for};
 use crate::ndjson::{StateLines, TableFacts};
-use crate::query::answer::choose_for;
 use crate::query::read::{Head, Read};
 use lakeport_sharing_files::ChangesView;
 use lakeport_sharing_history::Reading;
@@ -31,11 +30,11 @@ impl Read<'_> {
     ) -> Result<(SourceTable, (u64, u64)), Error> {
         let api = self.api;
         let table = &self.found.table;
-        api.check_same_table(self.found, request.start).await?;
         // In this order: what is found for a time is never behind the last version.
         let start = match request.start {
             At::Version(version) => Some(version),
             At::Timestamp(time) => {
+                api.check_since(self.found, time).await?;
                 match api.pipeline.history.publications.published_from(table, time).await {
                     Err(error @ TableError::NoSuchTimestamp { .. }) => {
                         return self.nothing_yet(error).await;
@@ -46,7 +45,6 @@ impl Read<'_> {
             At::Latest => None,
         };
         let latest = api.open(table, At::Latest).await?;
-        self.found.check_numbering(&latest).await?;
         let start = start.unwrap_or(latest.version());
         let end = match request.end {
             At::Version(version) => version,
@@ -54,17 +52,17 @@ impl Read<'_> {
             At::Latest => latest.version(),
         };
         self.found.check_start(start)?;
-        let known = match request.start {
-            At::Timestamp(time) => Some(self.last_known(time, start).await?),
-            At::Version(_) | At::Latest => start.checked_sub(1),
-        };
-        self.check_known(&latest, start, known).await?;
+        let reads = &api.pipeline.history.reads;
+        let followed =
+            reads.check_followed(self.found.for_history(), latest.table_id(), start).await;
+        followed.map_err(|error| self.found.explain(error))?;
         if start > latest.version() {
             let version = start;
             let latest = latest.version();
             return self.nothing_yet(TableError::NoSuchVersion { version, latest }).await;
         }
         if end < start {
+            let [start, end] = [start, end].map(|version| self.found.number_of(version));
             return Err(Error::parameter(format!(
                 "the ending version, {end}, is less than the starting version, {start}"
             )));
@@ -73,48 +71,12 @@ impl Read<'_> {
         Ok((latest, (start, end)))
     }
 
-    /// The highest version that a recipient may have read by a time after which `next` was published first. A fork loses
-    /// publications too, so that can be any version, unless `next` was published before the fork.
-    async fn last_known(&self, time: i64, next: u64) -> Result<u64, Error> {
-        let Reading { view, table, .. } = self.found.for_history();
-        let common_ms = view.share_history().unwrap_or_default().common_ms.cast_signed();
-        if time > common_ms {
-            return Ok(u64::MAX);
-        }
-        match self.api.pipeline.history.publications.published_from(table, common_ms).await {
-            Ok(first) if first <= next => Ok(u64::MAX),
-            Ok(_) | Err(TableError::NoSuchTimestamp { .. }) => Ok(next),
-            Err(error) => Err(self.found.explain(error)),
-        }
-    }
-
-    /// Refuses changes from a version on if the last one that the recipient knows may have had other content.
-    async fn check_known(
-        &self,
-        latest: &SourceTable,
-        first: u64,
-        known: Option<u64>,
-    ) -> Result<(), Error> {
-        let checked = self.api.pipeline.history.epochs.check_known(
-            self.found.for_history(),
-            latest.table_id(),
-            first,
-            known,
-        );
-        checked.await.map_err(|error| self.found.explain(error))
-    }
-
     /// Refuses changes that don't exist yet. The client will ask again, so they are promised to it.
     async fn nothing_yet<T>(&self, refusal: TableError) -> Result<T, Error> {
         let Reading { view, table, reader } = self.found.for_history();
         let latest = self.api.latest_version(table).await?;
-        // After a fork, a client that asks by time may hold commits that no longer exist.
-        if matches!(refusal, TableError::NoSuchTimestamp { .. }) {
-            let source = self.api.open(table, At::Latest).await?;
-            self.check_known(&source, latest + 1, Some(latest + 1)).await?;
-        }
         self.api.pipeline.history.reads.promise_changes(view, table, reader, latest).await?;
-        Err(refusal.into())
+        Err(self.found.explain(refusal))
     }
 
     /// Refuses the changes of the first shared version if it removed rows: these belong to the version before it.
@@ -129,6 +91,7 @@ impl Read<'_> {
         }
         let changes = latest.changes_earlier_rows(start, request.wanted, self.client);
         if changes.await.map_err(|error| self.found.explain(error))? {
+            let start = self.found.number_of(start);
             return Err(Error::parameter(format!(
                 "You can only query table changes since version {}: version {start} changed rows \
                  of a version that is not shared. Read version {start} as a snapshot instead.",
@@ -157,8 +120,8 @@ impl Read<'_> {
         if request.wanted == ChangesOf::Rows {
             check_column_names(head)?;
         }
-        let format = format_of(capabilities, request.wanted, needed.clone(), head)?;
-        check_announced_features(capabilities, &view, needed.contains(&Feature::DeletionVectors))?;
+        let needs = &self.found.table.rules.needs;
+        let format = choose(capabilities, needs, &needed, &head.possible_features())?;
         let state = StateLines::of(format, &self.found.table);
         let mut lines = Vec::new();
         if request.with_protocols {
@@ -194,23 +157,8 @@ fn check_column_names(head: &TableSnapshot) -> Result<(), Error> {
     match names.filter_map(serde_json::Value::as_str).find(is_reserved) {
         Some(name) => Err(Error::unsupported(format!(
             "the table has no change data feed, because the feed reserves the name of its column '{name}'; ask its \
-             provider to leave that column out with --columns, or to rename it and share the table with --rewrite on"
+             provider to leave that column out with --columns, or to rename it and rewrite the table's files"
         ))),
         None => Ok(()),
     }
-}
-
-/// The format for a response that uses these features.
-fn format_of(
-    capabilities: &Capabilities,
-    wanted: ChangesOf,
-    mut needed: Vec<Feature>,
-    head: &TableSnapshot,
-) -> Result<Format, Error> {
-    // The Python client reads this type in a feed, but lists it for snapshots only. A client that does not know it
-    // fails on the protocol and the schema, and reads no wrong value.
-    if wanted == ChangesOf::Rows && !capabilities.parquet {
-        needed.retain(|feature| *feature != Feature::TimestampNtz);
-    }
-    choose_for(capabilities, &needed, &head.possible_features())
 }

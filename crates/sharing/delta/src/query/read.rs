@@ -139,7 +139,7 @@ impl<'a> Read<'a> {
     async fn reopen(&self, pin: &Pin) -> Result<(SourceTable, Pin), Error> {
         let api = self.api;
         let table = &self.found.on_day(pin.table.day)?;
-        api.check_latest(self.found, pin.first_version()).await?;
+        self.found.check_start(pin.first_version())?;
         if let Some(subject) = api.pipeline.tables.listed(table, pin.listing.to_be_bytes()) {
             if self.is_iceberg() {
                 // Fails once the table has been dropped.

@@ -92,7 +92,7 @@ impl SharingApi {
         let mut pinned = content.as_deref().and_then(Pinned::decode).ok_or_else(|| {
             refused("was not issued for this table as it is shared now, or not to this recipient")
         })?;
-        self.check_latest(found, pinned.version).await?;
+        found.check_start(pinned.version)?;
         let now_ms = self.gateway.clock().wall().0;
         if self.latest_version(&found.table).await? == pinned.version {
             pinned.latest_at_ms = now_ms;

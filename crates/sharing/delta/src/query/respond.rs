@@ -89,6 +89,7 @@ impl Read<'_> {
                 && head.has_changed_vectors,
             format,
             versioned,
+            offset: found.table.offset,
         };
         // Hints are for snapshots only, and would tell whether a file had an erased value.
         let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
@@ -117,7 +118,12 @@ impl Read<'_> {
             .then(|| api.refresh_token(found, self.client, &pin.table));
         let first = lines.next(FILES_OF_FIRST_CHUNK).await?;
         Ok(Prepared {
-            head: ndjson(pin.first_version(), &self.capabilities, format, echo_end),
+            head: ndjson(
+                found.number_of(pin.first_version()),
+                &self.capabilities,
+                format,
+                echo_end,
+            ),
             lines: Box::new(lines),
             reports_errors: echo_end && !self.capabilities.client.has(Quirk::IgnoresErrorLine),
             first,

@@ -5,7 +5,6 @@ use super::pin::Pin;
 use super::read::{Head, Read};
 use crate::capabilities::{Capabilities, Format};
 use crate::error::Error;
-use crate::gate::check_files;
 use crate::ndjson::{TableFacts, head_lines};
 use lakeport_sharing_pipeline::SourceTable;
 use lakeport_table_read::{At, Error as TableError};
@@ -22,7 +21,7 @@ impl Read<'_> {
                 (snapshot, pinned)
             }
         };
-        api.check_opened(found, &snapshot, self.request.at()).await?;
+        found.check_start(snapshot.version())?;
         if self.request.at() != At::Latest {
             let checked = snapshot.check_not_overwritten(self.client).await;
             checked.map_err(|error| found.explain(error))?;
@@ -40,8 +39,13 @@ impl Read<'_> {
         let api = self.api;
         let found = self.found;
         let view = subject.view(None).await.map_err(|error| found.explain(error))?;
-        let format = api.format_for(capabilities, &view).await?;
-        Box::pin(check_files(capabilities, format, found, &view)).await?;
+        let format = api.format_for(capabilities, found, &view).await?;
+        let request = &self.request;
+        let has_hints =
+            !request.predicate_hints.is_empty() || request.json_predicate_hints.is_some();
+        if page.is_none() && !has_hints && request.row_limit().is_none() {
+            view.check_copies().await.map_err(|error| found.explain(error))?;
+        }
         if format == Format::Delta {
             view.check_distinct_files().await.map_err(|error| match error {
                 // It names no file, so the recipient of a restricted table can get its remedy too.

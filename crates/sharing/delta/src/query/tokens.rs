@@ -26,6 +26,10 @@ pub(super) fn scope_of(found: &FoundTable, recipient: Uuid) -> Vec<u8> {
     scope.extend(found.table.generation.to_be_bytes());
     scope.extend(recipient.as_bytes());
     scope.extend(found.table.token_scope());
+    let offset = found.table.offset.get();
+    if offset > 0 {
+        scope.extend(offset.to_be_bytes());
+    }
     scope
 }
 

@@ -147,7 +147,7 @@ impl Edit<'_> {
             self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
         } else if is_reference(new) {
             let warning = "a branch or tag has its own version numbers and no history: streams and change feeds are \
-                           refused while the share follows it";
+                           refused while the share follows it, and must start again afterwards";
             self.cautions.push(warning.to_owned());
         } else if matches!(new, Publishing::Delayed(_))
             && share.n_grants > 0

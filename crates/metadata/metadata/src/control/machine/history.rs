@@ -1,13 +1,14 @@
 //! Records what the recipients of shared tables were told (`docs/internals/adr/0024-share-history.md`).
 
 use super::change::{Applied, Change, Stop, done, refuse};
-use super::check;
 use super::nodes::feature_level;
+use super::{breaks, check};
 use crate::control::keys as key;
 use crate::control::level::{BOUNDED_RETENTION, SHARE_HISTORY};
 use crate::control::limits::READER_BYTES_MAX;
 use crate::control::promises;
 use crate::control::rows::{decode, scan, scan_uuids};
+use crate::control::version_offset::raise_fork_offset;
 use crate::control::view::{PROMISE_RENEWALS, PUBLISHED_CHANGES_MS};
 use bytes::Bytes;
 use lakeport_proto::control::history_command::Kind;
@@ -30,7 +31,7 @@ const LOST_BUCKETS_MAX: u64 = 1 << 20;
 /// A stream may be one history window behind, and then pause for another.
 const READ_WINDOWS_MAX: u64 = 2;
 
-/// Starts to keep the history of shared tables, and to treat unknown clients as streams, each once all nodes can.
+/// Starts to keep the history of shared tables, to treat unknown clients as streams, and to record breaks, each once all nodes can.
 pub(super) fn begin(change: &mut Change<'_>) -> Result<(), Stop> {
     create(change)?;
     if let Some(mut history) = change.counters.share_history
@@ -42,7 +43,7 @@ pub(super) fn begin(change: &mut Change<'_>) -> Result<(), Stop> {
         history.unknown_streams_ms = change.now_ms();
         change.counters.share_history = Some(history);
     }
-    Ok(())
+    breaks::begin(change)
 }
 
 fn create(change: &mut Change<'_>) -> Result<(), Stop> {
@@ -90,6 +91,15 @@ pub fn fork_history(counters: &mut Counters, now_ms: u64) {
             history.common_ms = now_ms;
         }
         (history.fork_revision, history.fork_ms) = (counters.revision, now_ms);
+    }
+}
+
+/// Notes that the store goes on without commits that recipients may have seen.
+pub(super) fn fork(change: &mut Change<'_>) {
+    let now_ms = change.now_ms();
+    fork_history(&mut change.counters, now_ms);
+    if breaks::are_recorded(change) {
+        raise_fork_offset(&mut change.counters, now_ms);
     }
 }
 
@@ -165,9 +175,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: HistoryCommand) -> Applied
                 change.counters.last_bucket_id += LOST_BUCKETS_MAX;
             }
             if change.counters.share_history.is_some_and(|history| history.fork_ms < at_ms) {
-                let now_ms = change.now_ms();
                 change.revise_no_area();
-                fork_history(&mut change.counters, now_ms);
+                fork(change);
             }
         }
     }

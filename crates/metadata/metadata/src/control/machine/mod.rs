@@ -2,6 +2,7 @@
 
 mod access_keys;
 mod bound_tables;
+mod breaks;
 mod buckets;
 mod change;
 mod change_log;

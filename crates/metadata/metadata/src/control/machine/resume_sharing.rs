@@ -1,5 +1,6 @@
 //! Lets a share serve what a restore has brought back. It adds nothing to the share, and changes none of its rules.
 
+use super::breaks::{self, LOST_LOG};
 use super::change::{Area, Change, Stop, refuse};
 use super::check;
 use crate::control::keys as key;
@@ -10,9 +11,6 @@ use lakeport_proto::control::{
     VolumeRow,
 };
 use uuid::Uuid;
-
-/// No table has this id, so a recipient that follows it must reload before it gets changes again.
-const LOST_LOG: &str = "restored";
 
 pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(), Stop> {
     let id = check::id("share", &resume.share_id)?;
@@ -63,6 +61,9 @@ pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(
         change.put(&schema_key, &row);
     } else if let Some(last) = resume.last_version {
         // A discovered table has left its share, but its readers have stayed.
+        if breaks::are_recorded(change) {
+            return breaks::end_name(change, &table_key);
+        }
         let row = TableRow {
             schema: schema.clone(),
             name: name.clone(),
@@ -85,7 +86,7 @@ fn rebind(resume: &ResumeSharing, bucket: &str, id: &mut u64) -> Result<(), Stop
     Ok(())
 }
 
-/// Forgets what recipients were told about the versions after `last`, and stops those who may have read one.
+/// Forgets what recipients were told about the versions after `last`, and ends the table's version numbers.
 fn renumber(
     change: &mut Change<'_>,
     share: Uuid,
@@ -101,12 +102,17 @@ fn renumber(
     if saw_none || change.counters.share_history.is_none() {
         return Ok(());
     }
+    let before = breaks::offset_of(change, row);
     row.timeline = Some(Timeline { epoch: row.generation, ..Timeline::default() });
+    if breaks::are_recorded(change) {
+        breaks::jump(change, before.get(), row);
+        return Ok(());
+    }
     // What streams read before the store kept a history is unknown.
     stop_readers(change, share, row, (timeline.epoch > 0).then_some(last))
 }
 
-/// Streams go on if they have listed no version after `last`. How far other readers of changes are is not recorded.
+/// Stops each reader, below feature level 21. Streams go on if they have listed no version after `last`. How far other readers of changes are is not recorded.
 fn stop_readers(
     change: &mut Change<'_>,
     share: Uuid,

@@ -3,6 +3,7 @@
 mod publishing;
 mod timeline;
 
+use super::breaks::FormerTables;
 use super::change::{Change, Stop, refuse};
 use super::nodes::feature_level;
 use super::{bound_tables, check, history};
@@ -35,6 +36,7 @@ pub(super) struct ShareEdit<'c, 'a> {
     lost_tables: BTreeSet<String>,
     /// By id. One that this command adds again stays published.
     removed: BTreeMap<Bytes, TableRow>,
+    former: FormerTables,
 }
 
 impl<'c, 'a> ShareEdit<'c, 'a> {
@@ -51,6 +53,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             revision,
             lost_tables: BTreeSet::new(),
             removed: BTreeMap::new(),
+            former: FormerTables::new(share_id),
         }
     }
 
@@ -86,7 +89,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         let prefix = key::tables_of_schema(self.share_id, name);
         for (table_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {
             let row: TableRow = decode("shared table", &table_key, value)?;
-            self.delete_table(&table_key, &row);
+            self.delete_table(&table_key, &row)?;
         }
         let prefix = key::volumes_of_schema(self.share_id, name);
         for (volume_key, value) in scan(self.change.rows(), &prefix, None, usize::MAX)? {
@@ -215,6 +218,10 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
             timeline: None,
         };
         row.timeline = self.timeline_after(old.as_ref(), &row);
+        match &old {
+            Some(old) => self.number_after(old, &mut row),
+            None => self.former.number(self.change, self.share, &table_key, &mut row)?,
+        }
         history::link(self.change, &row, true);
         self.put_table(&table_key, &row);
         Ok(())
@@ -222,7 +229,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
 
     pub(super) fn remove_table(&mut self, name: &TableName) -> Result<(), Stop> {
         let (table_key, row) = self.get_table(&name.schema, &name.table)?;
-        self.delete_table(&table_key, &row);
+        self.delete_table(&table_key, &row)?;
         let schema_key = key::schema(self.share_id, &name.schema);
         let missing = Reason::NoSuchSchema;
         let mut schema: SchemaRow =
@@ -259,6 +266,7 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         }
         row.options = alter.options.or(row.options);
         row.timeline = self.timeline_after(Some(&old), &row);
+        self.number_after(&old, &mut row);
         self.put_table(&table_key, &row);
         Ok(())
     }
@@ -348,13 +356,14 @@ impl<'c, 'a> ShareEdit<'c, 'a> {
         self.change.put(table_key, row);
     }
 
-    fn delete_table(&mut self, table_key: &[u8], row: &TableRow) {
+    fn delete_table(&mut self, table_key: &[u8], row: &TableRow) -> Result<(), Stop> {
         self.removed.insert(row.table_id.clone(), row.clone());
         history::link(self.change, row, false);
         self.change.shrink(|c| &mut c.n_shared_tables);
         self.share.n_tables -= 1;
         self.change.delete(&key::hash(key::TABLE_ID, &row.table_id));
         self.change.delete(table_key);
+        self.former.remember(self.change, table_key, row)
     }
 
     fn delete_volume(&mut self, volume_key: &[u8], row: &VolumeRow) {

@@ -109,7 +109,7 @@ fn set(change: &mut Change<'_>, site: &mut SiteRow, c: SetSite) -> Result<u64, S
     };
     history::begin(change)?;
     if (site.role(), wanted.role()) == (SiteRole::Standby, SiteRole::Primary) && !c.is_current {
-        history::fork_history(&mut change.counters, wanted.since_ms);
+        history::fork(change);
     }
     for secret in c.secrets {
         secrets::put_sealed_secret(change, secret)?;

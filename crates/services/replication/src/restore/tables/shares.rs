@@ -332,7 +332,7 @@ impl Tables<'_> {
                 }
                 Publishing::Delayed(_) => "may not serve it until its delay has passed",
                 Publishing::Immediate if table.history => {
-                    "has recipients reload it before they get changes, and stops streams that have read later versions"
+                    "gives it new version numbers, so recipients must reload it, and start their streams with new checkpoints"
                 }
                 _ => continue,
             };

@@ -3,7 +3,7 @@
 use super::ShareEdit;
 use crate::control::keys as key;
 use crate::control::machine::change::{Stop, refuse};
-use crate::control::machine::{bound_tables, check};
+use crate::control::machine::{bound_tables, breaks, check};
 use crate::control::rows::{decode, scan};
 use lakeport_proto::control::publishing::Mode;
 use lakeport_proto::control::{
@@ -31,8 +31,12 @@ impl ShareEdit<'_, '_> {
         self.share.publishing = publishing;
         self.change_tables(|edit, row| {
             edit.end_mode(row, visible.get(&key_of(row)?).copied())?;
+            let served_reference = breaks::serves_reference(row);
             row.publishing.clone_from(&edit.share.publishing);
             (row.published, row.generation) = (None, edit.revision);
+            if served_reference || breaks::serves_reference(row) {
+                edit.record_break(row);
+            }
             Ok(())
         })
     }
@@ -102,6 +106,11 @@ impl ShareEdit<'_, '_> {
         })
     }
 
+    fn record_break(&mut self, row: &mut TableRow) {
+        let before = breaks::offset_of(self.change, row);
+        breaks::jump(self.change, before.get(), row);
+    }
+
     fn require_manual(&self) -> Result<(), Stop> {
         match self.share.publishing.as_ref().and_then(|p| p.mode.as_ref()) {
             Some(Mode::Manual(_)) => Ok(()),
@@ -113,6 +122,7 @@ impl ShareEdit<'_, '_> {
         // The version numbers in the URLs and tokens of a branch or tag would now mean other versions.
         if row.published.take_if(|old| old.is_reference).is_some() {
             row.generation = self.revision;
+            self.record_break(row);
         }
         if let Some(version) = version.as_ref().filter(|version| !version.is_reference) {
             self.record_publication(row, version);

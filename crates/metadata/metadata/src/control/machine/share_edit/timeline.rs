@@ -3,6 +3,7 @@
 use super::ShareEdit;
 use crate::control::fold_name;
 use crate::control::keys as key;
+use crate::control::machine::breaks::{self, log_id};
 use crate::control::machine::change::Stop;
 use crate::control::model::unrecorded;
 use crate::control::promises::promise;
@@ -18,12 +19,6 @@ const DROPPED_COLUMNS_MAX: usize = 64;
 
 /// Whether a version number means the same in both.
 fn is_same_table(old: &TableRow, new: &TableRow) -> bool {
-    let log_id = |row: &TableRow| {
-        let options = row.options.as_ref()?;
-        let numbered = options.numbering.iter().map(|numbering| &numbering.table_id);
-        let named = options.lineage.iter().map(|lineage| &lineage.table_id);
-        numbered.chain(named).find(|id| !id.is_empty()).cloned()
-    };
     match (&old.source, &new.source) {
         (Some(table_row::Source::Uniform(a)), Some(table_row::Source::Uniform(b))) => {
             a.table_uuid == b.table_uuid
@@ -91,6 +86,19 @@ impl ShareEdit<'_, '_> {
         timeline
     }
 
+    /// Keeps the version offset of a table that is altered or added again, unless its numbers get another meaning.
+    pub(super) fn number_after(&mut self, old: &TableRow, new: &mut TableRow) {
+        let is_redefined = new
+            .timeline
+            .as_ref()
+            .is_some_and(|timeline| timeline.redefined_revision == self.revision);
+        let is_reattached = old.buckets.iter().any(|was| {
+            new.buckets.iter().any(|now| now.name == was.name && now.bucket_id != was.bucket_id)
+        });
+        let is_break = is_redefined || is_reattached || !is_same_table(old, new);
+        breaks::follow(self.change, old, new, is_break);
+    }
+
     /// Records what the table's publishing mode has shown, before it gets another. `visible` is its latest version so far.
     pub(super) fn end_mode(
         &mut self,
@@ -145,7 +153,9 @@ impl ShareEdit<'_, '_> {
             return;
         }
         if row.published.as_ref().is_some_and(|old| old.table_id != new.table_id) {
+            let before = breaks::offset_of(self.change, row);
             row.timeline = self.new_timeline();
+            breaks::jump(self.change, before.get(), row);
         }
         self.record_earlier(row);
         let now_ms = self.change.now_ms();
