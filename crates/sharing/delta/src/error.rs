@@ -284,6 +284,7 @@ impl From<lakeport_table_read::Error> for Error {
             }
             Table::Unsupported { .. }
             | Table::Inaccessible { .. }
+            | Table::CopyRefused { .. }
             | Table::UnreadableColumns { .. } => Self::unsupported(error.to_string()),
             Table::Store(StoreError::Refused { .. }) => {
                 tracing::warn!(%error, "a shared table can't be read");
