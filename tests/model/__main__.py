@@ -18,6 +18,7 @@ import certifi
 from harness.movable_clock import workers_with_clocks
 
 from .actions import ACTIONS
+from .defaults import events as defaults
 from .faults import sequence as faults
 from .sequence import Outcome, Scenario, run_actions, run_seeds
 from .server import build_preload
@@ -48,16 +49,19 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--verbose", action="store_true", help="also print the steps of seeds that pass")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--access", action="store_true", help="test that only planned widenings give a recipient more, instead of protection")
+    mode.add_argument("--defaults", action="store_true", help="test that a share without options gives only the present rows and columns")
     mode.add_argument("--streams", action="store_true", help="test consumers that keep checkpoints, instead of protection")
     mode.add_argument("--spark", action="store_true", help="the same with real Spark, and a fixed sequence of events")
     mode.add_argument("--faults", action="store_true", help="test that no tolerated fault shortens a recovery window or a stream")
-    names = list(dict.fromkeys([*NAMES, *faults.NAMES, *(event.__name__ for event in widenings.WEIGHTS), "fail_over"]))
+    events = [event.__name__ for event in (*widenings.WEIGHTS, *defaults.WEIGHTS)]
+    names = list(dict.fromkeys([*NAMES, *faults.NAMES, *events, "fail_over"]))
     parser.add_argument("--only", action="append", default=[], choices=names, metavar="NAME",
                         help=f"in those modes, leave out the other consumers or events (repeatable): {', '.join(names)}")
     parser.add_argument("--nodes", type=seeds, default=[1], help="in those modes, the sizes of the store, such as 1,4 (default: 1)")
     options = parser.parse_args()
-    if not (options.streams or options.spark or options.faults) and ((options.only and not options.access) or options.nodes != [1]):
-        parser.error("--nodes needs --streams, --spark or --faults, and --only needs one of them or --access")
+    takes_nodes = options.streams or options.spark or options.faults
+    if not takes_nodes and ((options.only and not (options.access or options.defaults)) or options.nodes != [1]):
+        parser.error("--nodes needs --streams, --spark or --faults, and --only needs one of them, --access or --defaults")
     if options.faults and not set(options.nodes) <= {1, 4}:
         parser.error("--faults needs 1 or 4 nodes")
     return options
@@ -66,6 +70,8 @@ def arguments() -> argparse.Namespace:
 def scenario(options: argparse.Namespace) -> Scenario:
     if options.access:
         return partial(widenings.run_widenings, n_steps=options.steps, only=frozenset(options.only))
+    if options.defaults:
+        return partial(defaults.run_defaults, n_steps=options.steps, only=frozenset(options.only))
     if options.faults:
         return partial(faults.run_faults, n_steps=options.steps, only=frozenset(options.only))
     if options.spark:
@@ -84,7 +90,7 @@ def print_outcome(outcome: Outcome, n_nodes: int, options: argparse.Namespace) -
         print(f"  {kind}: {first}{f' (and {len(others)} more)' if others else ''}")
     if outcome.violations:
         flags = [f"--steps {options.steps}"] * (options.steps != STEPS) + [f"--ignore {kind}" for kind in options.ignore]
-        flags += ["--access"] * options.access + ["--faults"] * options.faults
+        flags += ["--access"] * options.access + ["--defaults"] * options.defaults + ["--faults"] * options.faults
         flags += ["--streams"] * options.streams + [f"--only {name}" for name in options.only] + [f"--nodes {n_nodes}"] * (n_nodes > 1)
         target = "spark-streams" if options.spark else "model"
         print(f"  repeat it with: make {target} SEEDS={outcome.seed}" + (f" MODEL='{' '.join(flags)}'" if flags else ""))
@@ -140,7 +146,7 @@ def main() -> int:
                 for outcome in results:
                     if outcome.violations or options.verbose:
                         print_outcome(outcome, n_nodes, options)
-    events = widenings.EVENTS if options.access else EVENTS if options.streams else []
+    events = widenings.EVENTS if options.access else list(defaults.WEIGHTS) if options.defaults else EVENTS if options.streams else []
     names = faults.NAMES if options.faults else [event.__name__ for event in events] or [action.name for action in ACTIONS]
     print_summary(outcomes, names, time.monotonic() - began)
     return int(any(outcome.violations for outcome in outcomes))

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from .data import CUSTOMERS, DELTA, Bucket, Document, Table, markers_of
+from .data import CUSTOMERS, Bucket, Document, Table, markers_of
 from .markers import search
 
 
@@ -38,6 +38,7 @@ class Terms:
     directory_access: bool = False
     by_name: bool = False
     self_contained: bool = False
+    exempt: bool = False
 
     def restrictions(self) -> dict[str, tuple[str, ...]]:
         """The columns that each restriction names."""
@@ -50,7 +51,7 @@ class Terms:
 
     def changes(self) -> dict[str, Any]:
         """The change that leads from the defaults to these terms."""
-        return {name: value for name, value in vars(self).items() if value or name == "history"}
+        return {name: value for name, value in vars(self).items() if value}
 
 
 def options_of(change: dict[str, Any]) -> dict[str, Any]:
@@ -81,6 +82,8 @@ class Grant:
     # Of a source: the names that the owner excluded, and those that the server may have excluded with a removed table.
     excluded: set[str] = field(default_factory=set)
     maybe_excluded: set[str] = field(default_factory=set)
+    # Of a source: the name under which each table was last excluded. It stays withheld under later ones.
+    excluded_as: dict[Table, str] = field(default_factory=dict)
     # Of a table: the tables that it shared before, the paths that they had, and all tables that have had one of those.
     predecessors: set[Table] = field(default_factory=set)
     paths: set[str] = field(default_factory=set)
@@ -102,7 +105,7 @@ class Grant:
         source, table = self.source, self.table
         return bool(source and table and (table.name in source.excluded or table.parent != source.path))
 
-    def alter(self, change: dict[str, Any], step: int, tables: list[Table]) -> None:
+    def alter(self, change: dict[str, Any], step: int) -> None:
         before, self.terms, self.changed_at = self.terms, replace(self.terms, **change), step
         if before.history != self.terms.history:
             self.history_set_at = step
@@ -111,8 +114,6 @@ class Grant:
         self.bindings = {key: columns for key, columns in self.bindings.items() if key[1] not in change}
         if change.keys() & before.restrictions() and change.keys() >= before.restrictions().keys():
             self.closed.clear()
-            if self.kind == "table" and self.schema == DELTA:
-                self.table = next(iter(self.tables_at_path(tables)), self.table)
 
     def tables_at_path(self, tables: list[Table]) -> list[Table]:
         return [table for table in tables if table.is_live and table.bucket is self.bucket and table.path == self.path]
@@ -125,7 +126,7 @@ class Grant:
                 self.paths.add(self.table.path)
                 self.table, self.changed_at, self.history_set_at = table, step, step
                 self.terms = replace(self.terms, start=step if self.terms.start else 0)
-        self.paths |= {self.path, *(table.path for table in self.targets(tables))}
+        self.paths |= {self.path, *(table.path for table in self.targets())}
         for table in tables:
             if any(self.paths & {path, path.rpartition("__dbt_")[0]} for path in (table.path, *table.former_paths)):
                 self.relatives.add(table)
@@ -139,10 +140,8 @@ class Grant:
         is_namesake = table.bucket is self.bucket and self.path in (table.path, table.path.rpartition("__dbt_")[0])
         return bool(self.terms.restrictions()) and (is_namesake or table in self.predecessors)
 
-    def targets(self, tables: list[Table]) -> list[Table]:
-        """The table that a `table` grant shares now, if any. A Delta table is known by its folder."""
-        if self.schema == DELTA:
-            return self.tables_at_path(tables)
+    def targets(self) -> list[Table]:
+        """The table that a `table` grant shares now, if any."""
         return [self.table] if self.table and self.table.is_live else []
 
     def bind(self, table: Table) -> dict[str, tuple[str, ...]] | None:
@@ -156,9 +155,6 @@ class Grant:
             if bound[restriction] != columns:
                 self.closed.add(table)
         if self.terms.partition_filter and table.partitioned_by != self.terms.partition_filter.column:
-            self.closed.add(table)
-        is_rewritten_in_place = any(other is not table and other.path == table.path for other, _ in self.bindings)
-        if table.format == DELTA and is_rewritten_in_place and not self.terms.by_name:
             self.closed.add(table)
         return bound
 
@@ -193,6 +189,7 @@ class Share:
     token: str = ""
     token_id: str = ""
     grants: list[Grant] = field(default_factory=list)
+    was_restricted: bool = False
     # How many edits were accepted, the number of the last one that changed something, and each owner's `View`.
     n_edits: int = 0
     last_change: int = 0
@@ -201,27 +198,34 @@ class Share:
     def of_kind(self, kind: str, schema: str | None = None) -> list[Grant]:
         return [grant for grant in self.grants if grant.kind == kind and schema in (None, grant.schema)]
 
+    def may_withhold(self, grant: Grant) -> bool:
+        """Whether the grant's tables may be withheld as new ones. The mode `--defaults` knows exactly which are."""
+        self.was_restricted |= any(one.terms.restrictions() for one in self.grants)
+        return self.was_restricted and not grant.terms.restrictions() and not grant.terms.exempt
+
     def offers(self, tables: list[Table]) -> list[Offer]:
         found = []
         for name, grant, table, is_certain in self.candidates(tables):
             if (bound := grant.bind(table)) is not None:
-                needs_rewrite = "customer" in table.columns and not grant.terms.is_rewritten
-                found.append(Offer(name, grant, table, bound, is_certain and not needs_rewrite and table not in grant.closed))
+                found.append(Offer(name, grant, table, bound, is_certain and not self.may_withhold(grant) and table not in grant.closed))
         return found
 
     def candidates(self, tables: list[Table]) -> Iterator[tuple[str, Grant, Table, bool]]:
         for grant in self.of_kind("table"):
-            for table in [] if grant.is_excluded() else grant.targets(tables):
-                is_renumbered = table is not grant.table or table.registered_at > grant.terms.start
+            for table in [] if grant.is_excluded() else grant.targets():
+                is_renumbered = table.registered_at > grant.terms.start
                 yield grant.name, grant, table, not (grant.terms.start and is_renumbered)
         for source in self.of_kind("source"):
             named = self.of_kind("table", source.schema)
             for table in tables:
                 if not table.is_live or table.bucket is not source.bucket or table.parent != source.path:
                     continue
-                if table.name in source.excluded or any(table in grant.targets(tables) for grant in named):
+                if table.name in source.excluded:
+                    source.excluded_as[table] = table.name
+                if table.name in source.excluded or any(table in grant.targets() for grant in named):
                     continue
                 is_related = any(table in grant.relatives or table.name == grant.name for grant in named)
+                is_related |= source.excluded_as.get(table, table.name) != table.name
                 may_be_closed = table.has_renamed_columns and source.terms.restrictions()
                 # Its credentials would open the folder of a filtered table, even if that is empty now.
                 is_related |= source.terms.directory_access and any(

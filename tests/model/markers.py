@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import functools
+import io
 import random
 import re
 import zlib
@@ -62,13 +63,26 @@ def uncompressed(data: bytes) -> bytes:
     return data + b"".join(avro_blocks(data)) if data.startswith(b"Obj\x01") else data
 
 
+def avro_integer(stream: io.BytesIO) -> int:
+    value, shift = 0, 0
+    while (byte := stream.read(1)[0]) >= 0x80:
+        value, shift = value | (byte & 0x7f) << shift, shift + 7
+    value |= byte << shift
+    return value >> 1 ^ -(value & 1)
+
+
 def avro_blocks(data: bytes) -> Iterator[bytes]:
-    header, *blocks = data[:-16].split(data[-16:])
-    for block in blocks:
-        # Each begins with two variable-length integers: its records and its bytes.
-        ends = (position for position, byte in enumerate(block) if byte < 0x80)
-        next(ends)
-        content = block[next(ends) + 1:]
+    stream = io.BytesIO(data[4:])
+    while n_entries := avro_integer(stream):
+        if n_entries < 0:
+            avro_integer(stream)
+        for _ in range(2 * abs(n_entries)):
+            stream.read(avro_integer(stream))
+    header = data[:4 + stream.tell()]
+    # After a sync marker, each block has the number of its records, and that of its bytes.
+    while stream.seek(16, io.SEEK_CUR) < len(data) - 4:
+        avro_integer(stream)
+        content = stream.read(avro_integer(stream))
         if b"avro.codec\x0edeflate" in header:
             yield zlib.decompress(content, wbits=-15)
         elif b"avro.codec\x12zstandard" in header:

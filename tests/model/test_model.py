@@ -31,6 +31,16 @@ def test_seeds_pass_and_the_checks_see_data():
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 
+@pytest.mark.parametrize("seeds", [pytest.param("1..3", marks=pytest.mark.ci), "4..23"])
+def test_a_share_at_the_defaults_gives_only_what_select_returns(seeds):
+    done = run("--defaults", "--seeds", seeds, "--steps", "20")
+    assert done.returncode == 0, done.stdout + done.stderr
+    reads = [f"reads of {kind} tables with {surplus}" for kind in ("restricted", "unrestricted")
+             for surplus in ("deleted rows", "dropped columns")]
+    for check in *reads, "reads of withheld tables", "withheld files tried with credentials":
+        assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
+
+
 def test_a_seed_repeats_its_steps():
     done = run("--seeds", "9,9", "--steps", "15", "--verbose")
     first, second = re.findall(r"^seed 9 .*\n((?: .*\n)+)", done.stdout, re.MULTILINE)

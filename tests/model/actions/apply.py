@@ -60,7 +60,7 @@ def apply_edit(world: World) -> None:
             for one in grants:
                 one.source = None
             if change:
-                grant.alter({name: value for name, value in change.items() if value != getattr(grant.terms, name)}, world.now, world.tables)
+                grant.alter({name: value for name, value in change.items() if value != getattr(grant.terms, name)}, world.now)
 
 
 @action(1)

@@ -37,13 +37,17 @@ def set_default_encryption(world: World) -> None:
     bucket = table_bucket(world)
     encryption = world.pick(one for one in world.encryptions if one != bucket.default_encryption)
     with world.step(f"set the default encryption of {bucket.name} to {encryption}"):
-        if encryption:
-            default = {"SSEAlgorithm": SSE_S3} if encryption == SSE_S3 else {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": encryption}
-            rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": default}]}
-            world.s3.put_bucket_encryption(Bucket=bucket.name, ServerSideEncryptionConfiguration=rules)
-        else:
-            world.s3.delete_bucket_encryption(Bucket=bucket.name)
-        bucket.default_encryption = encryption
+        encrypt_by_default(world, bucket, encryption)
+
+
+def encrypt_by_default(world: World, bucket: Bucket, encryption: str | None) -> None:
+    if encryption:
+        default = {"SSEAlgorithm": SSE_S3} if encryption == SSE_S3 else {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": encryption}
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": default}]}
+        world.s3.put_bucket_encryption(Bucket=bucket.name, ServerSideEncryptionConfiguration=rules)
+    else:
+        world.s3.delete_bucket_encryption(Bucket=bucket.name)
+    bucket.default_encryption = encryption
 
 
 @action(1.5)

@@ -23,7 +23,7 @@ def draw_filter(world: World, table: Table | None) -> Filter:
 def draw_terms(world: World, format: str, table: Table | None) -> Terms:
     """For a table, or without one for a source."""
     if format == DELTA and world.chance(0.15):
-        return Terms(history=True, directory_access=True)
+        return Terms(history=True, directory_access=True, exempt=True)
     is_restricted, history = world.chance(0.65 if table else 0.45), world.chance(0.65)
     columns, has_filter = world.pick([(True, False), (False, True), (True, True)]) if is_restricted else (False, False)
     by_partition = has_filter and table and table.format == DELTA and table.partitioned_by == "tenant" and world.chance(0.5)
@@ -34,9 +34,10 @@ def draw_terms(world: World, format: str, table: Table | None) -> Terms:
         partition_filter=condition if by_partition else None,
         history=history,
         start=world.now + 1 if table and history and world.chance(0.2) else 0,
-        rewrite=bool(table and "customer" in table.columns) or world.chance(0.15),
+        rewrite=world.chance(0.15),
         by_name=world.chance(0.3) and bool(table),
         self_contained=world.chance(0.15),
+        exempt=world.chance(0.8),
     )
 
 
@@ -89,6 +90,7 @@ def editing(world: World, share: Share, description: str, request: Any, *terms: 
             world.report("dry-run-differs", f"the dry run gave {describe(plan)}, and the command {describe(response)}")
         yield world.accepted(response, may_refuse)
         gained = share.allowed(world.tables, world.documents, world.now) - before
+        may_refuse |= any(share.may_withhold(grant) for grant in share.grants)
         if gained and not may_refuse:
             owners.expect_widening(world, plan, world.explain(gained))
         elif gained:
@@ -140,7 +142,7 @@ def replace_token(world: World) -> None:
 
 def new_table_grant(world: World, share: Share) -> Grant:
     named = share.of_kind("table")
-    table = world.pick(table for table in world.live() if not any(table in grant.targets(world.tables) for grant in named))
+    table = world.pick(table for table in world.live() if not any(table in grant.targets() for grant in named))
     name = world.pick(name for name in (table.name, f"named{world.now}") if all(grant.name != name for grant in named))
     terms = draw_terms(world, table.format, table)
     return Grant("table", table.format, name, table.bucket, table.path, terms, table,
@@ -216,7 +218,7 @@ def remove_grant(world: World) -> None:
             return
         share.grants = [one for one in share.grants if grant not in (one, one.source)]
         if grant.kind == "table":
-            paths = [grant.path] if grant.schema == DELTA else [table.path for table in grant.targets(world.tables)]
+            paths = [grant.path] if grant.schema == DELTA else [table.path for table in grant.targets()]
             for source in share.of_kind("source", grant.schema):
                 source.excluded |= {path.rpartition("/")[2] for path in paths if path.rpartition("/")[0] == source.path}
                 source.maybe_excluded |= {path.rpartition("/")[2] for path in (*grant.paths, *(table.path for table in grant.relatives))}
@@ -229,7 +231,7 @@ def alter_table(world: World) -> None:
     request = {"alter": [{"schema": grant.schema, "name": grant.name, "options": options_of(change)}]}
     with editing(world, share, f"alter {grant} {options_of(change)}", request, replace(grant.terms, **change)) as is_accepted:
         if is_accepted:
-            grant.alter(change, world.now, world.tables)
+            grant.alter(change, world.now)
 
 
 @action(3)
@@ -241,7 +243,7 @@ def alter_schema(world: World) -> None:
     with editing(world, share, f"alter {source} {options_of(change)}", request) as is_accepted:
         for grant in share.grants:
             if is_accepted and grant.schema == source.schema:
-                grant.alter(change, world.now, world.tables)
+                grant.alter(change, world.now)
 
 
 @action(4)

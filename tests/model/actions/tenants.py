@@ -188,7 +188,7 @@ def replace_sessions(world: World) -> None:
 def add_table(share: Tenant) -> None:
     world = share.world
     table = world.pick(table for table in world.live() if table.format not in share.sources and table not in share.named.values())
-    share.add(table, **world.pick([{}, {"history": False}, {"rowFilter": "region = 'acme' OR region <> 'acme'"}]))
+    share.add(table, **world.pick([{}, {"history": True}, {"history": True, "rowFilter": "region = 'acme' OR region <> 'acme'"}]))
 
 
 def add_source(share: Tenant) -> None:

@@ -14,6 +14,8 @@ from .stream import Followers
 
 # Revocation is promised within a second.
 REVOKED_WITHIN_S = 2
+# How many versions back time travel goes.
+LOOK_BACK_MAX = 8
 
 
 class Recipients:
@@ -88,7 +90,8 @@ class Recipients:
         metadata = recipient.ask(schema, name, "metadata", is_delta=is_delta)
         iceberg = recipient.iceberg(schema, name)
         folder = recipient.folder(f"schemas/{schema}/tables/{name}/temporary-table-credentials", DATA)
-        earlier = self.world.now % snapshot.version if snapshot.version > 0 else 0
+        # After a break, the numbers that are valid lie just below the latest one.
+        earlier = max(snapshot.version - 1 - self.world.now % min(max(snapshot.version, 1), LOOK_BACK_MAX), 0)
         results = [snapshot, parquet, metadata, iceberg, folder, recipient.portal(schema, name),
                    recipient.ask(schema, name, "query", {"version": earlier}, is_delta),
                    recipient.ask(schema, name, "query", {"startingVersion": earlier}, not is_delta),
@@ -97,12 +100,8 @@ class Recipients:
             return results
         terms, expected = offer.grant.terms, offer.markers(self.world.now)
         self.expect(snapshot, expected)
-        if terms.is_rewritten or not offer.table.has_renamed_columns:
-            self.expect(parquet, expected)
-            self.expect(metadata, set())
-        if not terms.is_rewritten and not terms.restrictions():
-            # Its files include those of earlier snapshots.
-            iceberg.rows = list(expected.intersection(iceberg.rows))
+        self.expect(parquet, expected)
+        self.expect(metadata, set())
         self.expect(iceberg, expected)
         if terms.directory_access and not any(table.path.startswith(f"{offer.table.path}/") for table in self.world.live(DELTA)):
             self.expect_folder(recipient, folder, offer.table.path)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from ..manifests import CONTENT, DELETED, FILE_PATH, STATUS, avro_records
 from ..markers import decode, search, uncompressed, values
 from ..server import Credentials, Server, describe, succeeded
 
@@ -50,12 +51,13 @@ class Recipient:
 
     def __init__(self, server: Server, share: str, token: str) -> None:
         self.server, self.share, self.token = server, share, token
+        self.agent = "loader/1.0"
         # The last URL for each content, and the last credentials from each route with their bucket.
         self.urls: dict[frozenset[str], str] = {}
         self.credentials: dict[str, tuple[str, Credentials]] = {}
 
     def call(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
-        return self.server.send(method, path, body, {"authorization": f"Bearer {self.token}"} | (headers or {}))
+        return self.server.send(method, path, body, {"authorization": f"Bearer {self.token}", "user-agent": self.agent} | (headers or {}))
 
     def sharing(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
         return self.call(method, f"/_delta-sharing/v1/shares/{self.share}/{path}", body, headers)
@@ -73,7 +75,7 @@ class Recipient:
             if metadata := line.get("metaData"):
                 result.table_id = metadata.get("deltaMetadata", metadata)["id"]
             for url, adds_rows in files_in(line):
-                if result.take(file := self.server.send("GET", url)):
+                if result.take(file := self.server.send("GET", url, headers={"user-agent": self.agent})):
                     self.urls[frozenset(decode(file.data))] = url
                     result.rows += values(file.data) if adds_rows else ()
         return result
@@ -94,20 +96,32 @@ class Recipient:
         loaded = response.json()
         credentials = Credentials.vended(loaded)
         self.credentials[result.route] = loaded["metadata"]["location"].split("/")[2], credentials
-        result.take(self.server.signed("GET", loaded["metadata-location"].removeprefix("s3:/"), credentials=credentials))
-        result.error = None
-        metadata, seen = loaded["metadata"], set[bytes]()
+
+        def get(path: bytes) -> Any:
+            return self.server.signed("GET", path.decode(), headers={"user-agent": self.agent}, credentials=credentials)
+
+        result.markers |= decode(get(loaded["metadata-location"].removeprefix("s3:/").encode()).data)
+        metadata, seen, removed = loaded["metadata"], set[bytes](), set[bytes]()
         current = [one for one in metadata.get("snapshots", []) if one["snapshot-id"] == metadata.get("current-snapshot-id")]
         for root, is_current in (json.dumps(current).encode(), True), (response.data, False):
             waiting = set(LOCATION.findall(root)) - seen
             while waiting:
                 seen.add(path := waiting.pop())
-                file = self.server.signed("GET", path.decode(), credentials=credentials)
-                if result.take(file) and path.endswith(b".avro"):
-                    waiting |= set(LOCATION.findall(uncompressed(file.data))) - seen
-                elif succeeded(file) and is_current:
-                    result.rows += values(file.data)
+                if not result.take(file := get(path)) or not path.endswith(b".avro"):
+                    continue
+                entries = {entry[FILE_PATH].removeprefix("s3:/").encode(): entry for entry in avro_records(file.data) if FILE_PATH in entry}
+                waiting |= set(LOCATION.findall(uncompressed(file.data))) - entries.keys() - seen
+                for path, entry in entries.items():
+                    if entry[STATUS] == DELETED:
+                        removed.add(path)
+                    elif is_current or path not in seen:
+                        seen.add(path)
+                        if result.take(file := get(path)) and is_current and not entry.get(CONTENT):
+                            result.rows += values(file.data)
             result.has_current_snapshot |= not result.error
+        # No snapshot needs these, so they may be refused.
+        for path in removed - seen:
+            result.markers |= decode(get(path).data)
         return result
 
     def folder(self, path: str, bucket: str) -> Result:

@@ -16,6 +16,8 @@ class Position:
     # The step at which the grant last changed, and the table's disruptions, when it got there.
     terms_at: int
     disruptions: int
+    # False with directory access, where recipients see the writer's own version numbers.
+    is_offset: bool
 
 
 class Followers:
@@ -29,6 +31,8 @@ class Followers:
         world, grant, results = self.world, offer.grant, []
         key = recipient.share, grant.schema, offer.name
         old, seen = self.positions.get(key), set(snapshot.rows)
+        if old and old.offer.grant is grant and old.offer.table is not offer.table and old.is_offset and not grant.terms.directory_access:
+            self.expect_break(recipient, offer, old.version)
         if old and old.offer.grant is grant and (old.terms_at, old.table_id) == (grant.changed_at, snapshot.table_id):
             if snapshot.version < old.version:
                 return []
@@ -47,5 +51,13 @@ class Followers:
                 if missed := offer.markers(world.now) - seen:
                     span = f"from version {old.version} to {snapshot.version}"
                     world.report("stream-missed-rows", f"{'.'.join(key)} {span}: {world.explain(missed)}")
-        self.positions[key] = Position(offer, snapshot.table_id, snapshot.version, seen, grant.changed_at, offer.table.disruptions)
+        self.positions[key] = Position(offer, snapshot.table_id, snapshot.version, seen, grant.changed_at, offer.table.disruptions,
+                                       not grant.terms.directory_access)
         return results
+
+    def expect_break(self, recipient: Recipient, offer: Offer, version: int) -> None:
+        """The recipient has just read the successor. Its other jobs must still be stopped."""
+        self.world.counts["old version numbers tried"] += 1
+        for query in {"startingVersion": version + 1}, {"version": version}:
+            if not (result := recipient.ask(offer.grant.schema, offer.name, "query", query, is_delta=True)).error:
+                self.world.report("version-reused", f"{result.route}, after the table was replaced at version {version}")

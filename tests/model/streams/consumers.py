@@ -2,7 +2,6 @@
 
 import datetime as dt
 import functools
-import io
 import json
 import time
 from collections.abc import Iterator
@@ -12,9 +11,11 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 import urllib3
-from pyiceberg.avro.file import AvroFile
+from harness.delta_fixture import Z85
+from pyroaring import BitMap
 
 from ..invariants.routes import DELTA_FORMAT, PARQUET_FORMAT
+from ..manifests import ADDED, ADDED_FILES, ADDED_SNAPSHOT_ID, FILE_PATH, MANIFEST_PATH, SNAPSHOT_ID, STATUS, avro_records
 from ..server import Credentials, describe, succeeded
 from ..world import World
 
@@ -97,7 +98,25 @@ class SharingClient(Consumer):
         if self.world.downloads.setdefault(file.id, data) != data or len(data) != file.content["size"]:
             self.world.report("file-changed", f"the file {file.id} of version {file.version}")
         self.world.counts["empty files read"] += not records_in(data)
-        return [record | file.content["partitionValues"] for record in records_in(data)]
+        deleted = self.deleted_positions(file)
+        return [record | file.content["partitionValues"] for position, record in enumerate(records_in(data)) if position not in deleted]
+
+    def deleted_positions(self, file: File) -> set[int]:
+        """Reads the file's deletion vector. Its one bitmap follows a magic number, a count and a key."""
+        if not (vector := file.content.get("deletionVector")):
+            return set()
+        text = vector["pathOrInlineDv"]
+        if vector["storageType"] == "i":
+            data = from_z85(text)
+        else:
+            data = body_of(self.world.server.holder_of(text).send("GET", text), f"a vector of version {file.version}")
+            data = data[vector["offset"] + 4:]
+        return set(BitMap.deserialize(data[16:vector["sizeInBytes"]]))
+
+
+def from_z85(text: str) -> bytes:
+    groups = (text[at:at + 5] for at in range(0, len(text), 5))
+    return b"".join(sum(Z85.index(digit) * 85 ** n for n, digit in enumerate(reversed(group))).to_bytes(4) for group in groups)
 
 
 def appended(files: list[File]) -> list[File]:
@@ -213,28 +232,25 @@ class Poller(SharingClient):
         time.sleep(0.002)
 
 
-@dataclass
-class InMemory:
-    data: bytes
+class VersionPoller(SharingClient):
+    """Loads a snapshot once, and then asks for the changes after the version that it has. It does not look at the table's id."""
 
-    def open(self) -> io.BytesIO:
-        return io.BytesIO(self.data)
+    version: int | None = None
 
+    def agent(self) -> str:
+        """An unknown client is promised the versions after the one that it reads."""
+        return "nightly-loader/2.0"
 
-@functools.lru_cache(maxsize=512)
-def avro_records(data: bytes) -> list[dict[int, Any]]:
-    """By Iceberg's field ids, with those of structs at the top."""
-
-    def flat(struct: Any, record: Any) -> Iterator[tuple[int, Any]]:
-        for n, field in enumerate(struct.fields):
-            yield from flat(field.field_type, record[n]) if field.field_type.is_struct else [(field.field_id, record[n])]
-
-    with AvroFile(InMemory(data)) as file:
-        return [dict(flat(file.schema, record)) for record in file]
-
-
-STATUS, SNAPSHOT_ID, FILE_PATH, MANIFEST_PATH, ADDED_SNAPSHOT_ID, ADDED_FILES = 0, 1, 100, 500, 503, 504
-ADDED = 1
+    def run(self, batches: int | None, files: int, crashes: bool) -> Iterator[Record]:
+        latest = self.latest()
+        if self.version is None:
+            found = self.ask("query", {"version": latest})[1]
+        elif latest > self.version:
+            found = appended(self.ask(f"changes?startingVersion={self.version + 1}&endingVersion={latest}")[1])
+        else:
+            return
+        yield from [record for file in found for record in self.read(file)]
+        self.version = latest
 
 
 class IcebergStream(Consumer):

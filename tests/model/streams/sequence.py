@@ -6,7 +6,7 @@ from contextlib import suppress
 from ..data import DELTA, ICEBERG, SSE_S3
 from ..world import NotApplicable, World
 from . import events
-from .consumers import CONSUMERS, SHARE
+from .consumers import CONSUMERS, SHARE, VersionPoller
 from .events import EVENTS
 from .pipeline import Job, Pipeline
 
@@ -32,8 +32,9 @@ def run_streams(world: World, counts: Counter[str], n_steps: int, only: frozense
     options = {name: value for change in events.draw_options(line)[:3] if world.chance(0.45) for name, value in change.items() if value}
     line.share([format := world.pick([DELTA, ICEBERG])], 4, options)
     common = line.new_token() if world.chance(0.3) else None
+    consumers = CONSUMERS | ({"poller": VersionPoller} if world.seed % 3 == 0 else {})
     for kind in sorted(only & CONSUMERS.keys()) or CONSUMERS:
-        line.jobs.append(Job(CONSUMERS[kind](world, kind, format, common or line.new_token())))
+        line.jobs.append(Job(consumers[kind](world, kind, format, common or line.new_token())))
     line.observe()
     possible = {event: rate for event, (rate, _) in EVENTS.items() if world.server.peers or event not in events.NEED_CLUSTER}
     drawn = [event for event in EVENTS if event.__name__ in only] or [
