@@ -121,6 +121,8 @@ def test_everything_stored_reads_the_same(sites, recorded):
     if level_of(recorded) >= OLDEST_LEVEL:
         check_contents(store, None, recorded)
         assert cluster(store)["featureLevel"] == level_of(recorded)
+        never = store.cli("share", "update", "it/sales", "--rewrite", "never", "--dry-run", check=False)
+        assert ("needs feature level 21" in never.stderr) == (level_of(recorded) < 21), never
     before = access(store)
     if standby:
         assert counted(store, "lakeport_replication_comparisons_total") == 0, "the standby's backlog comes from the change logs"
