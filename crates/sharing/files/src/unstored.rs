@@ -70,7 +70,7 @@ pub(crate) fn part_of(piece: &Bytes, position: &mut u64, range: &Range<u64>) -> 
 }
 
 impl Unstored {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             measured: Cache::with_weighter(10_000, MEASURED_BYTES, ByBytes),
             // Few expected items give a single shard, which has room for the largest.

@@ -172,6 +172,6 @@ mod tests {
             assert!(under(&rule(), terms(own)).is_err());
         }
         let exempt = under(&rule(), terms(json!({ "exempt": true }))).unwrap();
-        assert!(!Restrictions::of(&exempt.options).is_restricted());
+        assert!(!is_restricted(&exempt.options));
     }
 }
