@@ -2,6 +2,8 @@
 //!
 //! The address that it calls is the configured endpoint, or else this node's own. Nothing in the request can choose it.
 
+mod partitions;
+
 use crate::error::AdminError;
 use crate::json::Body;
 use crate::recipients::bytes_of;
@@ -40,6 +42,11 @@ async fn run(
     let share = admin.share(&name).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     may_read_share(&caller, &view, &share).await?;
+    let tables = partitions::tables(&view, &share, &request.tables)?;
+    let of_partitions = Box::pin(partitions::check(&admin.sharing.reader, &tables)).await;
+    if request.only_partitions {
+        return Ok(Json(DoctorReport { findings: of_partitions }));
+    }
     let mut recipient = match &request.recipient {
         Some(name) => Some(granted(&admin, &caller, &share, name).await?),
         None => None,
@@ -93,6 +100,7 @@ async fn run(
         if created.is_ok() {
             examine(&profile, &options, &mut |finding| findings.push(finding)).await;
         }
+        findings.extend(of_partitions);
         let remove = command::Kind::RemoveToken(RemoveToken { token_id });
         let removed = admin.propose(remove, &name).await;
         created.and(removed).map(|_| Json(DoctorReport { findings }))

@@ -86,8 +86,11 @@ async fn check_share(
 ) -> Result<(), ClientError> {
     let store = context.api(&name.alias)?;
     if args.from_server {
-        let request =
-            DoctorRequest { tables: args.table.clone(), recipient: args.recipient.clone() };
+        let request = DoctorRequest {
+            tables: args.table.clone(),
+            recipient: args.recipient.clone(),
+            only_partitions: false,
+        };
         let report = store.call(&api::RUN_DOCTOR, [&name.share], &request).await?;
         report.findings.into_iter().for_each(|finding| printer.print(finding));
         return Ok(());
@@ -117,6 +120,20 @@ async fn check_share(
         &mut |finding| printer.print(finding),
     )
     .await;
+    let request =
+        DoctorRequest { tables: args.table.clone(), recipient: None, only_partitions: true };
+    match store.call(&api::RUN_DOCTOR, [&name.share], &request).await {
+        Ok(report) => report.findings.into_iter().for_each(|finding| printer.print(finding)),
+        // The other checks need fewer rights, and their results stand.
+        Err(error) => printer.print(Finding {
+            check: "partitions".to_owned(),
+            subject: name.share.clone(),
+            result: CheckResult::Skipped,
+            message: error.to_string(),
+            remedy: None,
+            diagnostics: Vec::new(),
+        }),
+    }
     Ok(())
 }
 

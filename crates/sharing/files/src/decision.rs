@@ -1,7 +1,8 @@
 //! Decides for each condition and file whether all rows pass, none, or some (`docs/internals/adr/0038-cost-of-restrictions.md`).
 //!
 //! **Invariant:** statistics in the log never put a row into a response. Where they or a transform suggest that all rows pass, the
-//! file itself has to confirm it, by the bounds and null counts in its footer or else by its values.
+//! file itself has to confirm it, by the bounds and null counts in its footer or else by its values. Likewise a derived
+//! partition value takes a file out of a response only if the bounds in its manifest, or else the file, agree with it.
 
 use crate::columns::Columns;
 use crate::context::{Context, Found};
@@ -10,7 +11,7 @@ use crate::plan::Plan;
 use crate::source_file::{Decision, SourceFile};
 use arrow::array::RecordBatch;
 use lakeport_sharing_policy::filter::Condition;
-use lakeport_sharing_policy::{internal, invalid};
+use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_table_read::{Error, FileRow};
 use lakeport_table_write::{DerivedValue, ParquetReader, RowFilter};
@@ -45,23 +46,13 @@ impl Plan {
         Ok((is_decided || !passes[0]).then_some(passes[0]))
     }
 
-    /// Decides a file that is not rewritten, so that its partition must suffice.
-    pub fn decide_unread(&self, file: &SourceFile) -> Result<bool, Error> {
-        self.decide(file)?.ok_or_else(|| {
-            invalid(format!(
-                "the partition filter can't be applied to '{}', which was written with another partition spec; add \
-                 --rewrite on, or use --row-filter instead",
-                file.path
-            ))
-        })
-    }
-
     /// Whether all rows of a file pass by its partition. `None` if its partition or statistics show that none does.
     pub fn all_pass(&self, file: &SourceFile, row: &FileRow<'_>) -> Result<Option<bool>, Error> {
         Ok(match self.decide(file)? {
             Some(passes) => passes.then_some(true),
             None => {
-                let derived = self.derived_values(file);
+                let mut derived = self.derived_values(file);
+                derived.retain(|value| value.is_confirmed);
                 let may_pass = |condition: &Condition| {
                     condition.may_be_in_partition(true, &self.fields, &derived)
                 };
@@ -73,6 +64,19 @@ impl Plan {
     fn derived_values(&self, file: &SourceFile) -> Vec<DerivedValue> {
         let iceberg = self.iceberg.as_ref().zip(file.origin.as_ref());
         iceberg.and_then(|(reader, origin)| reader.derived_values(origin)).unwrap_or_default()
+    }
+
+    /// Whether a file's derived partition values suggest that no row passes, even if its manifest has no bounds to confirm them.
+    pub fn suggests_none(&self, file: &SourceFile) -> bool {
+        self.excluding_condition(file).is_some()
+    }
+
+    fn excluding_condition(&self, file: &SourceFile) -> Option<&Condition> {
+        if self.conditions.is_empty() {
+            return None;
+        }
+        let derived = self.derived_values(file);
+        self.conditions.iter().find(|one| !one.may_be_in_partition(true, &self.fields, &derived))
     }
 
     /// Whether a file's statistics or derived partition values suggest that all its rows pass a condition.
@@ -104,6 +108,14 @@ impl RowFilter for Failing<'_> {
 }
 
 impl Located<'_> {
+    /// Whether its rows have the derived partition values of the columns that the plan reads. Blocks.
+    fn is_in_partition(&self) -> Result<bool, Error> {
+        match self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
+            Some((reader, origin)) => reader.is_in_partition(&self.files, &self.object, origin),
+            None => Ok(false),
+        }
+    }
+
     /// Whether it has rows, and all of them pass the plan's only condition. Blocks.
     fn confirms(&self) -> Result<bool, Error> {
         let plan = self.plan;
@@ -140,6 +152,27 @@ impl Located<'_> {
 }
 
 impl Context {
+    /// Whether a file for which [`Plan::all_pass`] has a result has no passing row, by derived partition values that the file
+    /// itself confirms. That is checked once for all recipients and days.
+    pub async fn is_ruled_out(&self, plan: &Plan, file: &SourceFile) -> Result<bool, Error> {
+        let Some(condition) = plan.excluding_condition(file) else {
+            return Ok(false);
+        };
+        let plan = plan.for_file(&self.options, &[condition.id()], Vec::new())?;
+        let found = self.find(file).await?;
+        let columns: Vec<_> = plan.read.iter().map(|at| plan.fields[*at].id).collect();
+        let partition = serde_json::to_vec(&(columns, &file.origin)).map_err(internal)?;
+        let name = self.hash(&[b"partition", found.name().as_bytes(), &partition]);
+        let confirm =
+            async {
+                Box::pin(self.examine(&plan, file, &found, REWRITE_DEADLINE, |source| {
+                    source.is_in_partition()
+                }))
+                .await
+            };
+        self.resources.checks.verdicts.get_or_insert_async(&name, confirm).await
+    }
+
     /// Gives its decision to a file for which [`Plan::all_pass`] has a result, and returns whether all its rows pass.
     pub async fn decide(
         &self,

@@ -1,12 +1,12 @@
-//! Chooses the statistics by which a recipient's hints may prune a source file before it is copied.
+//! What a recipient's hints may prune a source file by, before it is copied.
 //!
-//! **Invariant:** where statistics describe withheld rows too, they prune only files whose copies the hints would prune anyway.
+//! **Invariant:** statistics that describe withheld rows too prune nothing, so neither a response nor its duration depends on
+//! them. If the owner allows it, they prune the files whose copies the hints would prune anyway.
 
 use crate::plan::Plan;
-use lakeport_metadata::control::Restrictions;
-use lakeport_sharing_policy::Rules;
-use lakeport_table_read::delta_schema::LocalTimes;
-use lakeport_table_read::{TableSchema, TableSnapshot, rewrites_files};
+use lakeport_table_read::delta_schema::{LocalTimes, find};
+use lakeport_table_read::low_level::IcebergFacts;
+use lakeport_table_read::{PartitionSource, TableSchema, TableSnapshot, Withheld};
 use std::collections::HashMap;
 
 impl Plan {
@@ -14,16 +14,11 @@ impl Plan {
     pub fn schema_for_hints(
         &self,
         source: &TableSnapshot,
-        options: &Rules,
         prunes_before_copy: bool,
     ) -> TableSchema {
-        let filters = Restrictions::of(options).filters;
         let projection = &self.projection;
-        let hides_rows = rewrites_files(options)
-            && (filters.withholds_rows_within_files()
-                || (self.iceberg.is_some() && filters.withholds_rows())
-                || self.check_partition_filter().is_err()
-                || source.may_have_deletion_vectors());
+        let facts = source.iceberg_facts().ok().flatten();
+        let withheld = self.withheld(facts);
         let mut schema = source.schema.clone();
         let of_copies = self.spec.bound_lengths().collect::<HashMap<_, _>>();
         schema.columns.retain_mut(|column| {
@@ -33,14 +28,46 @@ impl Plan {
                 .any(|at| projection.is_whole(*at) && self.fields[*at].name == column.path[0]);
             let is_retyped = column.type_name == "variant"
                 || (column.type_name == "timestamp_ntz" && self.times == LocalTimes::AsUtc);
+            if let Some((facts, id)) = facts.zip(self.field_id(&column.path)) {
+                column.partitions = PartitionSource::all(facts, id);
+            }
             column.path[0] = projection.shared_name(&column.path[0]);
-            if hides_rows && prunes_before_copy {
+            column.withheld = withheld.clone();
+            if prunes_before_copy {
                 column.subset_prefix = of_copies.get(&column.path[..]).copied().flatten();
             }
-            is_shared
-                && !is_retyped
-                && (!hides_rows || column.is_partition || column.subset_prefix.is_some())
+            is_shared && !is_retyped
         });
         schema
+    }
+
+    /// The files that the filters or deletes may take some rows of.
+    fn withheld(&self, facts: Option<&IcebergFacts>) -> Withheld {
+        let filtered = self.conditions.iter().flat_map(|condition| &condition.columns);
+        let filtered: Vec<usize> = filtered.map(|path| path[0]).collect();
+        if filtered.iter().all(|at| self.partitions.contains(at)) {
+            return Withheld::Deleted;
+        }
+        let mut whole_specs = Vec::new();
+        if let Some(facts) = facts {
+            whole_specs.extend(facts.table.partition_specs().iter().map(|spec| spec.id()));
+            for at in filtered {
+                let sources = self.fields[at].id.map(|id| PartitionSource::all(facts, id));
+                let sources = sources.unwrap_or_default();
+                whole_specs
+                    .retain(|id| sources.iter().any(|s| s.spec_id == *id && s.is_identity()));
+            }
+        }
+        Withheld::Filtered { whole_specs }
+    }
+
+    /// The Iceberg field id of the source's column with this path.
+    fn field_id(&self, path: &[String]) -> Option<i32> {
+        let (first, rest) = path.split_first()?;
+        let mut field = &self.fields[find(&self.fields, first)?];
+        for name in rest {
+            field = &field.children()[find(field.children(), name)?];
+        }
+        field.id
     }
 }

@@ -22,6 +22,7 @@ mod changes;
 mod check;
 mod connectors;
 pub mod delta_schema;
+mod dropped;
 mod error;
 mod features;
 mod file_stream;
@@ -37,6 +38,7 @@ mod location_remedy;
 mod log_files;
 pub mod low_level;
 pub mod matching;
+mod needs;
 mod numbering;
 mod overwritten;
 mod predicate;
@@ -46,6 +48,7 @@ mod retained;
 mod scan_limits;
 mod schema;
 mod snapshot;
+mod stats_text;
 mod store;
 mod table_markers;
 mod table_ref;
@@ -54,12 +57,14 @@ mod totals;
 pub mod variant;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
-pub use check::TableReport;
+pub use check::{ClientFault, TableReport};
 pub use connectors::Readability;
+pub use dropped::{CurrentColumns, Dropped, DroppedColumns, DroppedFinder, LeafUse};
 pub use error::Error;
 pub use features::Feature;
 pub use file_stream::FileStream;
 pub use geospatial::GeoType;
+pub use iceberg::placement::MisplacedFiles;
 pub use iceberg::{
     GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,
 };
@@ -71,12 +76,16 @@ pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use location_remedy::location_remedy;
 pub use log_files::{commit_name, commit_path};
-pub use predicate::{Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns};
+pub use needs::{Features, Needs};
+pub use predicate::{
+    PartitionSource, Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns,
+};
 pub use published::{Head, PublishedFiles};
 pub use reader::{At, Settings, TableReader};
 pub use retained::{EarlierVersions, IcebergFiles, LogLife};
-pub use schema::{Column, ColumnMapping, TableSchema};
+pub use schema::{Column, ColumnMapping, TableSchema, Withheld};
 pub use snapshot::{TableMetadata, TableProtocol, TableSnapshot};
+pub use stats_text::{MODERN_YEARS, TimeColumns};
 pub use store::{
     Body, Content, DELETE_KEYS_MAX, KeyContent, ListFrom, ListPage, LocalFile, LocalReader,
     MemoryTableStore, ObjectFacts, Payload, ReadOnlyStore, StoreError, TableStore, WriteMode,

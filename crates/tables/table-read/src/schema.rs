@@ -2,6 +2,7 @@
 
 use crate::delta_schema::{self, Field, Kind};
 use crate::error::Error;
+use crate::predicate::PartitionSource;
 use crate::snapshot::TableMetadata;
 use serde_json::Value;
 
@@ -39,8 +40,24 @@ pub struct Column {
     pub is_partition: bool,
     /// Whether its strings are compared by a collation, which statistics don't follow.
     pub is_collated: bool,
-    /// If set, a file is pruned only where any subset of its rows would be too, by statistics with strings of this many characters.
+    /// The partition fields of an Iceberg table that files are also pruned by.
+    pub partitions: Vec<PartitionSource>,
+    /// The files whose statistics describe withheld rows too. These statistics prune nothing, unless `subset_prefix` is set.
+    pub withheld: Withheld,
+    /// If set, such a file is pruned where any subset of its rows would be too, by statistics with strings of this many
+    /// characters.
     pub subset_prefix: Option<usize>,
+}
+
+/// The files of which a recipient may get only some rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Withheld {
+    #[default]
+    Nothing,
+    /// Those with a deletion vector.
+    Deleted,
+    /// Also all others, except those of these Iceberg partition specs, whose identity values decide the filters.
+    Filtered { whole_specs: Vec<i32> },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,6 +105,8 @@ impl TableSchema {
                 type_name: field.type_name().to_owned(),
                 is_partition,
                 is_collated: field.is_collated,
+                partitions: Vec::new(),
+                withheld: Withheld::Nothing,
                 subset_prefix: None,
             }),
         }

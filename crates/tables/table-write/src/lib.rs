@@ -35,8 +35,8 @@ mod retry;
 
 pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
-    ColumnSource, DerivedValue, FileStats, FileWriter, PATCH_START, Part, Partition,
-    PartitionedWriter, PatchWriter, Splice, SpliceCheck, WriteError, WriteSpec, WrittenFile,
+    AddedColumn, ColumnSource, FileStats, FileWriter, PATCH_START, Part, Partition,
+    PartitionedWriter, PatchWriter, Splice, SpliceCheck, Trim, WriteError, WriteSpec, WrittenFile,
     annotated_schema,
 };
 pub use delta_features::ROW_TRACKING_COLUMNS;
@@ -55,8 +55,9 @@ pub use iceberg_rewrite::convert::{
     files_with_new_deletes, survey_deletes,
 };
 pub use iceberg_rewrite::{
-    EachBatch, IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten, RowFilter,
-    Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files, survey_files,
+    DerivedValue, EachBatch, IcebergReader, ParquetReader, RewriteMode, RewriteOptions, Rewritten,
+    RowFilter, Selection, SkipReason, Skipped, StoredFile, Survey, SurveyedFile, rewrite_files,
+    survey_files,
 };
 pub use iceberg_schema::CopyLayout;
 pub use lakeport_table_read::arrays;

@@ -152,7 +152,7 @@ def test_hints_give_the_same_response_whether_or_not_they_prune_before_copying(s
     owner = Owner(store, parts[0])
     for part in parts[1:]:
         owner.append(part)
-    reader = owner.share_history("--row-filter", "mark LIKE '%1' OR mark LIKE '%9' AND id < 10").recipient()
+    reader = owner.share_history("--row-filter", "mark LIKE '%1' OR mark LIKE '%9' AND id < 10", "--prune-before-copy", "on").recipient()
     before = copies(store)
     assert [ids_in(reader.lines(table, predicateHints=["id < 3"])) for table in TABLES] == [[1], [1]]
     assert copies(store) - before == 2

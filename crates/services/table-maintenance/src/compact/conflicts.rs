@@ -1,6 +1,8 @@
 //! Detects concurrent changes to the files that compaction has rewritten.
 
-use lakeport_iceberg_format::{DataFile, FileContent, FileError, ManifestFile, ManifestReader};
+use lakeport_iceberg_format::{
+    DataFile, FileContent, FileError, ManifestFile, ManifestReader, PartitionKey,
+};
 use lakeport_table_write::Survey;
 use std::collections::{HashMap, HashSet};
 
@@ -13,6 +15,8 @@ pub(super) struct Touched {
     pub(super) certainly: HashSet<usize>,
     /// Only the content of a delete file for several data files can tell.
     pub(super) possibly: HashSet<usize>,
+    /// Whether there are new equality deletes for a single partition. They would miss the rows that have left it.
+    pub(super) has_partition_deletes: bool,
 }
 
 /// Finds those of the `inputs` that got position deletes in `manifest` since the survey. Newer
@@ -32,7 +36,11 @@ pub(super) fn touched_since(
         // A rewritten deletion vector may keep an old data sequence number.
         let number = entry.sequence_number.max(entry.file_sequence_number);
         let is_new = number > survey.sequence_number;
-        if !entry.is_live() || !is_new || file.content != FileContent::PositionDeletes {
+        if !entry.is_live() || !is_new {
+            continue;
+        }
+        if file.content != FileContent::PositionDeletes {
+            touched.has_partition_deletes |= file.partition()? != PartitionKey::default();
             continue;
         }
         if let Some(named) = file.referenced_data_file {

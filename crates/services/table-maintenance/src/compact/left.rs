@@ -147,6 +147,7 @@ mod tests {
             manifest: "m".into(),
             is_due: false,
             needs_repair: false,
+            is_misplaced: false,
             first_row_id: None,
             sort_order_id: None,
         }

@@ -26,12 +26,13 @@ pub(super) fn plan(
     done: &HashSet<usize>,
     target_bytes: u64,
 ) -> Vec<Vec<usize>> {
-    let mut partitions: BTreeMap<(i32, &PartitionKey), Vec<usize>> = BTreeMap::new();
+    let mut partitions: BTreeMap<(i32, &PartitionKey, bool), Vec<usize>> = BTreeMap::new();
     for (at, file) in files.iter().enumerate() {
         if done.contains(&at) {
             continue;
         }
-        let partition = (file.spec_id, &file.partition);
+        // A misplaced file would give its fault to the rows that it is merged with.
+        let partition = (file.spec_id, &file.partition, file.is_misplaced);
         partitions.entry(partition).or_default().push(at);
     }
     let mut groups = Vec::new();
@@ -105,6 +106,7 @@ mod tests {
                 manifest: "m".into(),
                 is_due: due.is_some(),
                 needs_repair: false,
+                is_misplaced: false,
                 first_row_id: None,
                 sort_order_id: None,
             }

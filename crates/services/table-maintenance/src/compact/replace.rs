@@ -227,7 +227,7 @@ impl Replace<'_> {
             && listed.min_sequence_number <= self.survey.sequence_number
     }
 
-    /// Finds the inputs that have new position deletes.
+    /// Finds the inputs whose new deletes would not apply to the files that replace them.
     async fn find_new_deletes(
         &self,
         list: &[ListedManifest],
@@ -245,6 +245,12 @@ impl Replace<'_> {
             let scan = move || touched_since(&survey, &inputs, &listed, &bytes);
             let touched = on_own_thread(path, scan).await?;
             state.conflicting.extend(touched.certainly);
+            if touched.has_partition_deletes
+                && let Change::Data(groups) = &self.change
+            {
+                let moving = groups.iter().filter(|group| !group.moved.is_empty());
+                state.conflicting.extend(moving.flat_map(|group| &group.old));
+            }
             let unsure: Vec<_> = touched.possibly.difference(&state.conflicting).copied().collect();
             if !unsure.is_empty() {
                 // A streaming writer may add such a file with every commit, for its own new rows.
@@ -379,7 +385,10 @@ impl Replace<'_> {
             // A group has old files, all of one partition.
             let old = &self.survey.files[group.old[0]].uri;
             builder.replace(old, &group.new, self.survey.sequence_number).map_err(explain)?;
-            for file in &group.new {
+            for (file, partition) in &group.moved {
+                builder.add_moved(file, partition, self.survey.sequence_number).map_err(explain)?;
+            }
+            for file in group.new.iter().chain(group.moved.iter().map(|(file, _)| file)) {
                 effect.n_new += 1;
                 effect.new_bytes += file.size.unsigned_abs();
                 effect.needed.push(file.path.clone());

@@ -28,6 +28,19 @@ impl PartitionKey {
         Some(values)
     }
 
+    /// The key with these [`Self::values`].
+    pub fn from_values(values: impl IntoIterator<Item = Option<Vec<u8>>>) -> Self {
+        let mut bytes = Vec::new();
+        for value in values {
+            bytes.push(u8::from(value.is_some()));
+            if let Some(value) = value {
+                bytes.extend((value.len() as u64).to_le_bytes());
+                bytes.extend(value);
+            }
+        }
+        Self::from_bytes(bytes)
+    }
+
     /// From [`Self::as_bytes`].
     pub fn from_bytes(bytes: impl Into<Box<[u8]>>) -> Self {
         Self(bytes.into())
@@ -44,6 +57,7 @@ mod tests {
         let whole = [vec![0], value(b"emea"), value(&[])].concat();
         let key = PartitionKey::from_bytes(whole.clone());
         let expected = vec![None, Some(&b"emea"[..]), Some(&b""[..])];
+        assert_eq!(PartitionKey::from_values(expected.iter().map(|v| v.map(<[u8]>::to_vec))), key);
         assert_eq!(key.values(), Some(expected));
         let cut_off = PartitionKey::from_bytes(&whole[..whole.len() - 1]);
         assert_eq!(cut_off.values(), None);

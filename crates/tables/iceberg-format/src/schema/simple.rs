@@ -1,7 +1,7 @@
 use super::types::numbers;
 use std::cmp::Ordering;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SimpleType {
     Boolean,
     /// `int`, of 32 bits.

@@ -6,6 +6,7 @@ use super::deletes::DeleteTarget;
 use super::equality::{KeyColumns, Told};
 use super::file_schema::{Digest, digest};
 use super::footers::NameMapping;
+use super::placement::{PartitionCheck, fields_by_id};
 use crate::error::Error;
 use arrow::array::new_null_array;
 use arrow::datatypes::DataType;
@@ -23,6 +24,8 @@ pub(crate) struct Fallbacks {
     /// By spec id: the source columns of identity fields, each with its index in
     /// [`lakeport_iceberg_format::PartitionKey::values`].
     identities: HashMap<i32, HashMap<i32, usize>>,
+    /// Tells whether the partition values of a file count.
+    pub(super) partition_check: PartitionCheck,
     /// Initial defaults that are not null, also those of dropped columns.
     defaults: HashMap<i32, Json>,
 }
@@ -43,6 +46,7 @@ impl Fallbacks {
             mapping: NameMapping::of(table)?,
             mapping_digest: digest(&table.properties().get(NAME_MAPPING)),
             identities: specs.map(|spec| (spec.id(), identities(spec))).collect(),
+            partition_check: PartitionCheck::new(table, schema),
             defaults,
         })
     }
@@ -56,14 +60,14 @@ impl Fallbacks {
         self.identities.get(&spec_id)?.get(&column).copied()
     }
 
-    /// Changes with any result of [`Self::identity`].
+    /// Changes with any result of [`Self::identity`] or of the partition check.
     pub(super) fn identities_digest(&self) -> Digest {
         let mut all = Vec::new();
         for (spec, columns) in &self.identities {
             all.extend(columns.iter().map(|column| (spec, column)));
         }
         all.sort_unstable();
-        digest(&all)
+        digest(&(all, &self.partition_check))
     }
 
     pub(super) fn default(&self, column: i32) -> Option<&Json> {
@@ -96,9 +100,7 @@ impl Fallbacks {
 }
 
 fn identities(spec: &PartitionSpec) -> HashMap<i32, usize> {
-    let mut fields: Vec<_> = spec.fields().iter().collect();
-    fields.sort_by_key(|field| field.id);
-    let fields = fields.into_iter().enumerate();
+    let fields = fields_by_id(spec).into_iter().enumerate();
     fields
         .filter(|(_, field)| field.transform.eq_ignore_ascii_case("identity"))
         .filter_map(|(at, field)| Some((*field.source_ids.first()?, at)))

@@ -1,7 +1,9 @@
 //! What the view of a shared table needs of an Iceberg table beyond its Delta translation.
 
+use super::placement::Placement;
 use crate::error::Error;
 use crate::kernel::FileRow;
+use crate::needs::Needs;
 use crate::snapshot::{Source, TableSnapshot};
 use lakeport_iceberg_format::{PartitionKey, Schema, TableMetadata};
 use serde::{Deserialize, Serialize};
@@ -16,15 +18,15 @@ pub enum IcebergUse {
     /// Recipients read its own files.
     #[default]
     AsItIs,
-    /// The same, unless the Python client could read them in neither format: then as [`Self::Rewritten`].
-    Readable,
-    /// Recipients read those of its own files that pass a partition filter.
-    Filtered,
+    /// The same, unless they have no common layout or a client with these needs can't read it: then as [`Self::Rewritten`].
+    Readable(Needs),
+    /// As [`Self::Readable`], and files name their partitions for a partition filter.
+    Filtered(Needs),
     /// Files are rewritten where necessary, so they need no common layout. Only a view may list them.
     Rewritten,
 }
 
-/// The Iceberg metadata behind a snapshot that was opened for a view.
+/// The Iceberg metadata behind a snapshot.
 pub struct IcebergFacts {
     /// The table now.
     pub table: Arc<TableMetadata>,
@@ -32,6 +34,10 @@ pub struct IcebergFacts {
     pub schema_id: i32,
     /// Whether its files are not fit to be listed as they are.
     pub is_for_rewrite: bool,
+    /// Whether each of its files has an [`IcebergOrigin`].
+    pub has_origins: bool,
+    /// Whether a file may have INT96 timestamps or Spark's legacy calendar.
+    pub may_have_spark_times: bool,
 }
 
 /// What a manifest says about a data file, beyond what Delta has a field for.
@@ -42,6 +48,15 @@ pub struct IcebergOrigin {
     partition: String,
     /// Rows, deleted ones too.
     pub n_records: u64,
+    /// The two parts of its [`Placement`]. Only decisions need the first, so it is not stored with a copy.
+    #[serde(skip)]
+    confirmed: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    contradicted: u64,
+}
+
+fn is_zero(bits: &u64) -> bool {
+    *bits == 0
 }
 
 impl IcebergFacts {
@@ -58,20 +73,33 @@ impl IcebergFacts {
 }
 
 impl IcebergOrigin {
-    pub(super) fn to_tag(spec_id: i32, partition: &PartitionKey, n_records: u64) -> String {
+    pub(super) fn to_tag(
+        spec_id: i32,
+        partition: &PartitionKey,
+        n_records: u64,
+        placement: Placement,
+    ) -> String {
+        let Placement { confirmed, contradicted } = placement;
         let partition = hex::encode(partition.as_bytes());
-        format!("{spec_id}/{n_records}/{partition}")
+        format!("{spec_id}/{n_records}/{confirmed}/{contradicted}/{partition}")
     }
 
-    /// Of a file of a snapshot that has [`IcebergFacts`].
+    /// Reads the origin of a file, if its snapshot [has them](IcebergFacts::has_origins).
     pub fn of(row: &FileRow<'_>) -> Option<Self> {
         let (_, tag) = row.tags().find(|(name, _)| *name == ORIGIN_TAG)?;
-        let mut parts = tag?.splitn(3, '/');
+        let mut parts = tag?.splitn(5, '/');
         Some(Self {
             spec_id: parts.next()?.parse().ok()?,
             n_records: parts.next()?.parse().ok()?,
+            confirmed: parts.next()?.parse().ok()?,
+            contradicted: parts.next()?.parse().ok()?,
             partition: parts.next()?.to_owned(),
         })
+    }
+
+    /// Which of its partition values the file's bounds confirm or contradict.
+    pub fn placement(&self) -> Placement {
+        Placement { confirmed: self.confirmed, contradicted: self.contradicted }
     }
 
     pub fn partition(&self) -> Option<PartitionKey> {
@@ -81,15 +109,12 @@ impl IcebergOrigin {
 }
 
 impl TableSnapshot {
-    /// `None` for a Delta table. Fails for an Iceberg table that was not opened for a view.
+    /// `None` for a Delta table.
     pub fn iceberg_facts(&self) -> Result<Option<&IcebergFacts>, Error> {
-        let Source::Iceberg(iceberg, _) = &self.source else {
-            return Ok(None);
-        };
-        let facts = iceberg.facts.as_ref().ok_or_else(|| Error::Internal {
-            what: "an Iceberg table was not opened for a view".to_owned(),
-        });
-        facts.map(Some)
+        Ok(match &self.source {
+            Source::Iceberg(iceberg, _) => Some(&iceberg.facts),
+            Source::Log(_) => None,
+        })
     }
 
     /// Whether only a view may list its files.

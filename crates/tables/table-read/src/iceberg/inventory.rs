@@ -6,7 +6,9 @@
 use super::duplicates::{PathCache, path_hash};
 use super::file_schema::{CACHED_FILES, Digest, FileRef, FileSchema, SchemaCache, digest};
 use super::files::{Files, explain};
+use super::placement::{PartitionCheck, Placement};
 use super::remedy::Remedies;
+use crate::dropped::{PathSet, decoded_path_hash};
 use crate::error::Error;
 use lakeport_iceberg_format::{
     DataFile, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey,
@@ -40,6 +42,8 @@ pub(super) struct FileGroup {
     pub(super) measured: BTreeSet<i32>,
     /// For each partition field, in the order of [`PartitionKey::values`]; `None` if it is always null.
     pub(super) partition: Vec<Option<Extremes>>,
+    /// Has the partition fields that any of the files contradicts.
+    pub(super) placement: Placement,
 }
 
 /// The values of a partition field that are hardest to represent: if these can be, all can.
@@ -100,31 +104,13 @@ impl Inventory {
         files: &Files,
         manifests: &[ManifestFile],
         caches: &InventoryCaches,
+        partition_check: &PartitionCheck,
         remedies: &Remedies,
     ) -> Result<Self, Error> {
-        let counts = manifests.iter().filter_map(|m| m.n_live_files);
-        let mut reader = Reader {
-            files,
-            schemas: &caches.schemas,
-            paths: &caches.paths,
-            remedies,
-            is_sampling: counts.fold(0, u64::saturating_add) > EVERY_FOOTER_MAX,
-            samples: HashMap::new(),
-            n_footers: 0,
-        };
+        let mut reader = Reader::new(files, manifests, caches, partition_check, remedies);
         let mut all = Self::default();
         for manifest in manifests.iter().filter(|m| !m.is_empty()) {
-            // With the table's locations: a summary vouches for the paths of its files too.
-            let listed = (manifest.added_snapshot_id, manifest.spec_id);
-            let key = digest(&(&files.table, &manifest.path, listed, reader.is_sampling));
-            let one = match caches.manifests.get(&key) {
-                Some(known) => known,
-                None => {
-                    let read = Arc::new(reader.manifest(manifest)?);
-                    caches.manifests.insert(key, Arc::clone(&read));
-                    read
-                }
-            };
+            let one = reader.cached(manifest)?;
             if one.groups().any(|group| group.schema.lacks_ids) {
                 all.manifests_without_ids.insert(manifest.path.clone());
             }
@@ -167,6 +153,7 @@ impl Inventory {
 impl FileGroup {
     fn merge(&mut self, other: Self) {
         self.measured.extend(other.measured);
+        self.placement = self.placement.merge(other.placement);
         let n_fields = self.partition.len().max(other.partition.len());
         self.partition.resize(n_fields, None);
         for (known, other) in self.partition.iter_mut().zip(other.partition) {
@@ -226,10 +213,42 @@ pub(super) fn for_each_listed(
     Ok(())
 }
 
+/// The paths of the live files in the groups that `is_wanted` accepts. Only manifests with such a file are read again.
+pub(super) fn paths_where(
+    files: &Files,
+    manifests: &[ManifestFile],
+    caches: &InventoryCaches,
+    partition_check: &PartitionCheck,
+    remedies: &Remedies,
+    is_wanted: &dyn Fn(&FileGroup) -> Result<bool, Error>,
+) -> Result<PathSet, Error> {
+    let mut reader = Reader::new(files, manifests, caches, partition_check, remedies);
+    let mut paths = PathSet::new();
+    for manifest in manifests.iter().filter(|m| !m.is_empty()) {
+        let mut has_wanted = false;
+        for group in reader.cached(manifest)?.groups() {
+            has_wanted |= is_wanted(group)?;
+        }
+        if !has_wanted {
+            continue;
+        }
+        reader.members = Some(BTreeMap::new());
+        let inventory = reader.manifest(manifest)?;
+        for (key, members) in reader.members.take().into_iter().flatten() {
+            if is_wanted(&inventory.groups[&key])? {
+                paths.extend(members);
+            }
+        }
+    }
+    Ok(paths)
+}
+
 struct Reader<'a> {
     files: &'a Files,
-    schemas: &'a SchemaCache,
-    paths: &'a PathCache,
+    caches: &'a InventoryCaches,
+    /// If set, it collects the hashes of the paths in each group.
+    members: Option<BTreeMap<(i32, Digest), Vec<u64>>>,
+    partition_check: &'a PartitionCheck,
     remedies: &'a Remedies,
     is_sampling: bool,
     /// The schema of the first file of each commit, by [`Pending::commit`].
@@ -245,9 +264,42 @@ struct Pending {
     commit: Option<Digest>,
     measured: Vec<i32>,
     partition: PartitionKey,
+    placement: Placement,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(
+        files: &'a Files,
+        manifests: &[ManifestFile],
+        caches: &'a InventoryCaches,
+        partition_check: &'a PartitionCheck,
+        remedies: &'a Remedies,
+    ) -> Self {
+        let counts = manifests.iter().filter_map(|m| m.n_live_files);
+        Self {
+            files,
+            caches,
+            members: None,
+            partition_check,
+            remedies,
+            is_sampling: counts.fold(0, u64::saturating_add) > EVERY_FOOTER_MAX,
+            samples: HashMap::new(),
+            n_footers: 0,
+        }
+    }
+
+    fn cached(&mut self, manifest: &ManifestFile) -> Result<Arc<Inventory>, Error> {
+        // With the table's locations: a summary vouches for the paths of its files too.
+        let listed = (manifest.added_snapshot_id, manifest.spec_id, self.partition_check);
+        let key = digest(&(&self.files.table, &manifest.path, listed, self.is_sampling));
+        if let Some(known) = self.caches.manifests.get(&key) {
+            return Ok(known);
+        }
+        let read = Arc::new(self.manifest(manifest)?);
+        self.caches.manifests.insert(key, Arc::clone(&read));
+        Ok(read)
+    }
+
     fn manifest(&mut self, manifest: &ManifestFile) -> Result<Inventory, Error> {
         let explain = |error| explain(&manifest.path, error);
         let body = self.files.open(&manifest.path)?;
@@ -258,7 +310,7 @@ impl Reader<'_> {
         let mut paths = Vec::new();
         while let Some(entry) = reader.next_entry().map_err(explain)? {
             if is_listed(&entry) {
-                pending.push(self.pending(&entry)?);
+                pending.push(self.pending(&entry, spec_id)?);
                 paths.push(path_hash(&entry));
             }
             if pending.len() == PENDING_MAX {
@@ -266,11 +318,11 @@ impl Reader<'_> {
             }
         }
         self.settle(pending, spec_id, &mut inventory)?;
-        self.paths.insert(manifest, paths);
+        self.caches.paths.insert(manifest, paths);
         Ok(inventory)
     }
 
-    fn pending(&self, entry: &Entry<'_>) -> Result<Pending, Error> {
+    fn pending(&self, entry: &Entry<'_>, spec_id: i32) -> Result<Pending, Error> {
         let file = &entry.file;
         check(file)?;
         let key = self.files.key(file.path)?;
@@ -281,6 +333,7 @@ impl Reader<'_> {
         measured.sort_unstable();
         measured.dedup();
         let commit = entry.snapshot_id.filter(|_| self.is_sampling);
+        let partition = file.partition().map_err(|e| explain(file.path, e))?;
         Ok(Pending {
             file: FileRef {
                 identity: digest(&(file.path, file.size, entry.snapshot_id)),
@@ -290,7 +343,8 @@ impl Reader<'_> {
             uri: file.path.into(),
             commit: commit.map(|commit| digest(&(commit, &measured))),
             measured,
-            partition: file.partition().map_err(|e| explain(file.path, e))?,
+            placement: self.partition_check.placement(spec_id, file, &partition),
+            partition,
         })
     }
 
@@ -314,8 +368,8 @@ impl Reader<'_> {
         let mut unknown = Vec::new();
         for entry in pending {
             let sample = entry.commit.and_then(|commit| self.samples.get(&commit));
-            match sample.filter(|schema| !schema.lacks_ids) {
-                Some(schema) => self.add(entry, Arc::clone(schema), spec_id, inventory)?,
+            match sample.filter(|schema| !schema.lacks_ids).cloned() {
+                Some(schema) => self.add(entry, schema, spec_id, inventory)?,
                 None => unknown.push(entry),
             }
         }
@@ -333,16 +387,27 @@ impl Reader<'_> {
             let what = format!("the footers of more than {FOOTERS_MAX} data files must be read");
             return Err(self.remedies.rewrite(&what));
         }
-        self.schemas.read(self.files, wanted)
+        self.caches.schemas.read(self.files, wanted)
     }
 
     fn add(
-        &self,
+        &mut self,
         entry: Pending,
         schema: Arc<FileSchema>,
         spec_id: i32,
         inventory: &mut Inventory,
     ) -> Result<(), Error> {
+        if let Some(members) = &mut self.members {
+            let table = &self.files.table;
+            let key = &entry.file.key;
+            let path = table
+                .relative(key)
+                .map_or_else(|| format!("s3://{}/{key}", table.bucket), str::to_owned);
+            members
+                .entry((spec_id, schema.digest))
+                .or_default()
+                .push(decoded_path_hash(path.as_bytes()));
+        }
         inventory.n_files += 1;
         inventory.bytes = inventory.bytes.saturating_add(entry.file.size);
         let values = entry.partition.values().unwrap_or_default().into_iter();
@@ -350,6 +415,7 @@ impl Reader<'_> {
         let group = FileGroup {
             spec_id,
             partition: partition.collect(),
+            placement: entry.placement,
             measured: if schema.lacks_ids {
                 entry.measured.into_iter().collect()
             } else {

@@ -2,18 +2,20 @@
 //!
 //! A version of a table becomes a Delta snapshot: the schema in Delta's JSON, files with statistics,
 //! and every kind of Iceberg's deletes as deletion vectors. Recipients get exactly the rows that a reader
-//! of Iceberg gets, or the table is refused with the reason. How recipients find columns is decided from
+//! of Iceberg gets, from rewritten files where no Delta schema describes the stored ones. How recipients find columns is decided from
 //! the footers of the live files ([`inventory`], [`layout`]), because schemas alone don't tell what files
 //! contain. Iceberg's partitions are hidden, except identity columns that migrated files lack.
 //!
 //! Everything here runs on the threads that also run the kernel of Delta, and may wait.
 
+pub(crate) mod appends;
 mod changed_deletes;
 mod changes;
 mod columns;
 mod constant;
 pub(crate) mod delete_reader;
 pub(crate) mod deletes;
+mod dropped;
 mod duplicates;
 pub(crate) mod equality;
 pub(crate) mod fallbacks;
@@ -27,11 +29,13 @@ mod layout;
 mod names;
 mod open;
 mod overwritten;
+pub(crate) mod placement;
 mod positions;
 mod remedy;
 mod scan;
 pub(crate) mod state;
 mod stats;
+pub(crate) mod transform;
 mod translate;
 mod virtual_vector;
 

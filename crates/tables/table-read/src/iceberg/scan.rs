@@ -41,7 +41,7 @@ impl IcebergSnapshot {
         let columns = format!("{:?}", (&self.stats, &self.layout.partitions));
         let stale: BTreeSet<_> = self.layout.stale_metrics.iter().collect();
         let partitions = (&self.partition_keys, self.fallbacks.identities_digest());
-        let is_for_view = self.facts.is_some();
+        let is_for_view = self.facts.has_origins;
         let layout = digest(&(table, state.uuid, columns, stale, partitions, is_for_view));
         let unit = |(at, manifest): (usize, &ManifestFile)| {
             let lacks_ids = self.manifests_without_ids.contains(&manifest.path);
@@ -128,11 +128,13 @@ pub(super) fn scan_part(
             if has_stale_metrics {
                 remove_metrics(&mut entry.file, &snapshot.layout.stale_metrics);
             }
-            if snapshot.facts.is_some() {
+            if snapshot.facts.has_origins {
                 let file = &entry.file;
                 check(file)?;
                 let partition = file.partition().map_err(explain)?;
-                let origin = IcebergOrigin::to_tag(spec_id, &partition, file.n_records);
+                let placement =
+                    snapshot.fallbacks.partition_check.placement(spec_id, file, &partition);
+                let origin = IcebergOrigin::to_tag(spec_id, &partition, file.n_records, placement);
                 batch.origins.push(origin);
             }
             let values = scan.partition_values(&entry.file, spec_id)?;

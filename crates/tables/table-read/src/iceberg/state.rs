@@ -13,9 +13,11 @@ use super::remedy::Remedies;
 use super::stats::StatsWriter;
 use super::translate::Translation;
 use crate::error::Error;
+use crate::features::Feature;
 use crate::limits::MANIFESTS_MAX;
+use crate::needs::Needs;
 use crate::retained::EarlierVersions;
-use crate::schema::TableSchema;
+use crate::schema::{ColumnMapping, TableSchema};
 use crate::snapshot::{TableMetadata, TableProtocol};
 use lakeport_iceberg_format::{
     ColumnType, Json, METADATA_BYTES_MAX, ManifestFile, Schema, SimpleType, Snapshot,
@@ -65,6 +67,8 @@ pub(crate) struct IcebergSnapshot {
     pub(crate) timestamp: i64,
     /// Of data files.
     pub(crate) manifests: Vec<ManifestFile>,
+    /// The same with those of the changes that it describes, if there are any.
+    pub(super) with_other_manifests: Option<Vec<ManifestFile>>,
     pub(crate) deletes: DeleteIndex,
     pub(crate) columns: KeyColumns,
     pub(crate) stats: StatsWriter,
@@ -79,8 +83,7 @@ pub(crate) struct IcebergSnapshot {
     /// Whether other versions of the table may need the delta format, even if this one does not.
     pub(super) may_need_delta_format: bool,
     pub(super) remedies: Remedies,
-    /// If it was opened for a view.
-    pub(super) facts: Option<IcebergFacts>,
+    pub(super) facts: IcebergFacts,
     /// Why its files can't be shared, once that was seen: the next client is told so at once.
     pub(crate) refusal: OnceLock<Error>,
     /// Set once it is known that all its data files have a UUID in their name.
@@ -91,7 +94,7 @@ impl IcebergSnapshot {
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
         let manifests = self.manifests.iter().map(|m| m.path.len() + 128);
-        let facts = self.facts.as_ref().map_or(0, IcebergFacts::memory);
+        let facts = self.facts.memory();
         facts + manifests.sum::<usize>() + self.deletes.memory() + 512 * self.columns.len()
     }
 }
@@ -170,13 +173,18 @@ pub(super) fn load_with(
         layout: &Layout::default(),
         leaves_out: state.leaves_out_columns || state.has_column_list,
         has_deletes: other.has_deletes || !deletes.is_empty(),
-        converts: state.used == IcebergUse::Rewritten && !state.leaves_out_columns,
+        converts: false,
         allows_newer_types: !state.leaves_out_columns,
     };
     let all = other.with(&manifests);
-    let (inventory, layout, is_for_rewrite) =
+    let laid_out =
         lay_out_for(state.used, files, &all, caches, translation, &fallbacks, &remedies)?;
-    let translated = Translation { layout: &layout, ..translation }.run()?;
+    let is_for_rewrite = laid_out.is_none();
+    let (inventory, layout) = laid_out.unwrap_or_default();
+    let converts = is_for_rewrite && !state.leaves_out_columns;
+    let translated = Translation { layout: &layout, converts, ..translation }.run()?;
+    let has_spark_times =
+        inventory.groups().any(|group| group.schema.has_int96 || group.schema.has_spark_marks);
     // Without footers it is not known which files have ids, and whose metrics follow an earlier name mapping.
     let stats =
         if is_for_rewrite && fallbacks.mapping.is_some() { Vec::new() } else { translated.stats };
@@ -194,11 +202,14 @@ pub(super) fn load_with(
             partition_keys: translated.partition_keys,
             manifests_without_ids: inventory.manifests_without_ids,
             totals: (inventory.n_files, inventory.bytes),
-            facts: (is_for_rewrite || state.used == IcebergUse::Filtered).then(|| IcebergFacts {
+            facts: IcebergFacts {
                 table: Arc::new(table),
                 schema_id: state.schema_id,
                 is_for_rewrite,
-            }),
+                has_origins: is_for_rewrite || matches!(state.used, IcebergUse::Filtered(_)),
+                may_have_spark_times: is_for_rewrite || has_spark_times,
+            },
+            with_other_manifests: (!other.manifests.is_empty()).then_some(all),
             refusal: OnceLock::new(),
             has_unique_names: OnceLock::new(),
             may_need_delta_format,
@@ -211,7 +222,7 @@ pub(super) fn load_with(
     })
 }
 
-/// As [`lay_out`], unless the files are rewritten, which the last part of the result says. Then there is no layout.
+/// As [`lay_out`]. `None` if the files are rewritten, so that they need no layout.
 fn lay_out_for(
     used: IcebergUse,
     files: &Files,
@@ -220,19 +231,38 @@ fn lay_out_for(
     translation: Translation<'_>,
     fallbacks: &Fallbacks,
     remedies: &Remedies,
-) -> Result<(Inventory, Layout, bool), Error> {
-    if used != IcebergUse::Rewritten {
-        let (inventory, layout) =
-            lay_out(files, manifests, caches, translation, fallbacks, remedies)?;
-        let needs_delta_format = || {
-            let laid_out = Translation { layout: &layout, ..translation };
-            laid_out.run().map(|t| t.protocol.min_reader_version > 1)
-        };
-        if !(used == IcebergUse::Readable && layout.fails_in_kernel && needs_delta_format()?) {
-            return Ok((inventory, layout, false));
+) -> Result<Option<(Inventory, Layout)>, Error> {
+    let needs = match used {
+        IcebergUse::Rewritten => return Ok(None),
+        IcebergUse::AsItIs => None,
+        IcebergUse::Readable(needs) | IcebergUse::Filtered(needs) => Some(needs),
+    };
+    match (lay_out(files, manifests, caches, translation, fallbacks, remedies), needs) {
+        (Ok((inventory, layout)), Some(needs)) => {
+            let is_read = is_read_by(&needs, Translation { layout: &layout, ..translation })?;
+            Ok(is_read.then_some((inventory, layout)))
         }
+        (Err(Error::NoCommonLayout { .. } | Error::UnreadableColumns { .. }), Some(_)) => Ok(None),
+        (Err(Error::Unsupported { .. }), Some(_)) if translation.run().is_err() => Ok(None),
+        (Err(Error::NoCommonLayout { what }), None) => Err(Error::Unsupported { what }),
+        (laid_out, _) => laid_out.map(Some),
     }
-    Ok((Inventory::default(), Layout::default(), true))
+}
+
+/// Whether a client reads the table's own files in the layout of a translation.
+fn is_read_by(needs: &Needs, translation: Translation<'_>) -> Result<bool, Error> {
+    let layout = translation.layout;
+    let translated = translation.run()?;
+    let schema =
+        TableSchema { is_mapping_identity: false, ..TableSchema::parse(&translated.metadata)? };
+    let mut features = schema.features();
+    features.extend(layout.has_shredded_variants.then_some(Feature::VariantShredding));
+    // The Python client reads whatever needs the delta format with the kernel.
+    let meets_kernel = needs.uses_kernel || translated.protocol.min_reader_version > 1;
+    let fails = (layout.fails_in_kernel && meets_kernel)
+        || (layout.fails_in_spark_3 && needs.fails_on_promoted_types)
+        || (schema.mapping != ColumnMapping::None && needs.fails_on_iceberg_mapping);
+    Ok(!fails && needs.reads_schema(&features, schema.mapping, !layout.partitions.is_empty()))
 }
 
 /// Looks at the data files, once `translation` has shown which columns can be shared at all.
@@ -251,7 +281,13 @@ fn lay_out(
         fallbacks,
         remedies,
     };
-    let inventory = Inventory::read(files, manifests, &caches.inventories, remedies)?;
+    let inventory = Inventory::read(
+        files,
+        manifests,
+        &caches.inventories,
+        &fallbacks.partition_check,
+        remedies,
+    )?;
     let layout = Layout::choose(&context, inventory.groups())?;
     Ok((inventory, layout))
 }

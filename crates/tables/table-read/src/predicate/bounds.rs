@@ -1,10 +1,13 @@
 //! What a file's partition values and statistics guarantee about the values of a column.
 
+use super::partitions::{FilePartition, PartitionSource};
 use super::value::{DAY_MICROS, Instant, MILLI_REMAINDER};
 use super::{Kind, Value};
+use crate::iceberg::for_view::IcebergOrigin;
 use crate::kernel::FileRow;
-use crate::schema::{Column, TableSchema};
+use crate::schema::{Column, TableSchema, Withheld};
 use serde_json::Value as Json;
+use std::cell::OnceCell;
 use std::cmp::Ordering;
 
 /// Writers truncate longer strings in statistics (Delta's default, in UTF-16 units).
@@ -28,6 +31,8 @@ pub(crate) struct PrunedColumn {
     /// Older files may have the statistics of a narrower type.
     may_be_widened: bool,
     max_rules_out_nan: bool,
+    partitions: Vec<PartitionSource>,
+    withheld: Withheld,
     subset_prefix: Option<usize>,
 }
 
@@ -46,13 +51,38 @@ pub(super) struct Values {
 pub(super) struct FileFacts<'a, 'b> {
     row: &'a FileRow<'b>,
     stats: Option<Json>,
+    partition: OnceCell<Option<FilePartition>>,
 }
 
 impl<'a, 'b> FileFacts<'a, 'b> {
     pub(super) fn new(row: &'a FileRow<'b>, needs_stats: bool) -> Self {
         let stats = needs_stats.then(|| row.stats()).flatten();
         let stats = stats.and_then(|text| serde_json::from_str(text).ok());
-        Self { row, stats }
+        Self { row, stats, partition: OnceCell::new() }
+    }
+
+    /// The partition of an Iceberg table's file, if its snapshot was opened for a view.
+    fn partition(&self) -> Option<&FilePartition> {
+        let read = || {
+            let origin = IcebergOrigin::of(self.row)?;
+            Some(FilePartition { key: origin.partition()?, origin })
+        };
+        self.partition.get_or_init(read).as_ref()
+    }
+
+    fn may_have_withheld_rows(&self, withheld: &Withheld) -> bool {
+        let has_vector = || self.row.deletion_vector().is_some();
+        match withheld {
+            Withheld::Nothing => false,
+            Withheld::Deleted => has_vector(),
+            Withheld::Filtered { whole_specs } => {
+                let is_whole = |file: &FilePartition| {
+                    whole_specs.contains(&file.origin.spec_id)
+                        && !file.origin.placement().is_misplaced()
+                };
+                has_vector() || !self.partition().is_some_and(is_whole)
+            }
+        }
     }
 }
 
@@ -72,6 +102,8 @@ impl PrunedColumn {
             is_partition: column.is_partition,
             may_be_widened: schema.is_widened,
             max_rules_out_nan: schema.max_rules_out_nan,
+            partitions: column.partitions.clone(),
+            withheld: column.withheld.clone(),
             subset_prefix: column.subset_prefix,
             kind,
             scale,
@@ -80,10 +112,26 @@ impl PrunedColumn {
 
     pub(super) fn values(&self, file: &FileFacts<'_, '_>) -> Values {
         if self.is_partition {
-            self.of_partition(file.row)
-        } else {
-            self.of_stats(file.stats.as_ref())
+            return self.of_partition(file.row);
         }
+        let mut values = if file.may_have_withheld_rows(&self.withheld) {
+            self.of_stats(self.subset_prefix.and(file.stats.as_ref()), self.subset_prefix)
+        } else {
+            self.of_stats(file.stats.as_ref(), None)
+        };
+        for source in &self.partitions {
+            if let Some(partition) = file.partition() {
+                source.narrow(&mut values, partition, self.kind, self.scale);
+            }
+        }
+        values
+    }
+
+    /// Whether a file is in another bucket than this value.
+    pub(super) fn excludes(&self, file: &FileFacts<'_, '_>, value: &Value) -> bool {
+        self.partitions.iter().any(|source| {
+            file.partition().is_some_and(|own| source.excludes(own, value, self.kind, self.scale))
+        })
     }
 
     /// As [`Self::values`], with bounds that can all be compared with each other: decimals get the column's scale.
@@ -107,7 +155,7 @@ impl PrunedColumn {
         let name = self.physical.first().map(String::as_str);
         let found = row.partition_values().find(|(key, _)| Some(*key) == name);
         let (may_be_null, text) = match found {
-            None => return self.of_stats(None),
+            None => return self.of_stats(None, None),
             Some((_, None)) => (true, None),
             // Null by the protocol, but Spark's reader of the parquet format keeps an empty string.
             Some((_, Some(""))) => (true, (self.kind == Kind::String).then_some("")),
@@ -125,7 +173,7 @@ impl PrunedColumn {
         }
     }
 
-    fn of_stats(&self, stats: Option<&Json>) -> Values {
+    fn of_stats(&self, stats: Option<&Json>, subset_prefix: Option<usize>) -> Values {
         let stat = |part: &str| {
             let mut names = self.physical.iter();
             names.try_fold(stats?.get(part)?, |at, name| at.get(name))
@@ -141,7 +189,7 @@ impl PrunedColumn {
             // The writer ordered the values differently.
             (min, max) = (None, None);
         }
-        if let Some(prefix) = self.subset_prefix.map(|prefix| prefix.min(STRING_PREFIX - 1)) {
+        if let Some(prefix) = subset_prefix.map(|prefix| prefix.min(STRING_PREFIX - 1)) {
             (min, max) = (
                 min.and_then(|min| for_subsets(min, prefix, false)),
                 max.and_then(|max| for_subsets(max, prefix, true)),
@@ -272,7 +320,7 @@ fn for_subsets(bound: Value, prefix: usize, is_upper: bool) -> Option<Value> {
 }
 
 /// A string that is greater than all with this prefix.
-fn above_prefix(mut above: String) -> Option<String> {
+pub(super) fn above_prefix(mut above: String) -> Option<String> {
     while let Some(last) = above.pop() {
         if let Some(next) = (last..=char::MAX).nth(1) {
             above.push(next);
@@ -292,6 +340,8 @@ mod tests {
             physical: vec!["x".to_owned()],
             is_partition: false,
             may_be_widened: false,
+            partitions: Vec::new(),
+            withheld: Withheld::Nothing,
             subset_prefix: None,
             max_rules_out_nan: false,
             kind,
@@ -300,7 +350,7 @@ mod tests {
     }
 
     fn values(column: &PrunedColumn, min: &Json, max: &Json) -> Values {
-        column.of_stats(Some(&json!({"minValues": {"x": min}, "maxValues": {"x": max}})))
+        column.of_stats(Some(&json!({"minValues": {"x": min}, "maxValues": {"x": max}})), None)
     }
 
     /// Whether the bound, as minimum and maximum, admits the value.

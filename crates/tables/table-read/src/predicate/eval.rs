@@ -226,9 +226,15 @@ impl Bound {
             Self::IsNull(column) => column.values(file).map_or(MayBe::ANYTHING, |values| {
                 MayBe::new(values.may_be_null, values.may_be_value)
             }),
-            Self::Compare { column, comparison, literal } => column
-                .values(file)
-                .map_or(MayBe::ANYTHING, |values| compare(&values, *comparison, literal)),
+            Self::Compare { column, comparison, literal } => {
+                let Some(values) = column.values(file) else {
+                    return MayBe::ANYTHING;
+                };
+                let is_excluded = *comparison == Comparison::Equal
+                    && literal.low == literal.high
+                    && column.column.excludes(file, &literal.low);
+                if is_excluded { MayBe::FALSE } else { compare(&values, *comparison, literal) }
+            }
         }
     }
 

@@ -12,6 +12,7 @@ mod bounds;
 mod columnar;
 mod eval;
 mod json;
+mod partitions;
 mod view;
 
 pub(crate) use columnar::ColumnBounds;
@@ -21,4 +22,5 @@ pub use lakeport_predicate::{
     newly_tested_columns, parse_filter,
 };
 use lakeport_predicate::{ValueType, literal, sql, value};
+pub use partitions::PartitionSource;
 pub use view::{ViewQuery, ViewSelection};

@@ -17,24 +17,25 @@ mod stats;
 pub(crate) mod surplus;
 #[cfg(test)]
 mod tests;
-mod transform;
+
+pub(crate) mod trim;
 mod value;
 mod writer;
 
 pub(crate) use annotations::annotate;
 pub use annotations::annotated_schema;
 pub(crate) use chunks::Chunks;
+pub(crate) use lakeport_table_read::low_level::Transform;
 pub(crate) use metrics::ColumnSpec;
 pub use partition::Partition;
-pub(crate) use partition::partition_folder;
+pub(crate) use partition::{Partitioning, partition_folder};
 pub(crate) use properties::spark_size;
 pub(crate) use spec::ROW_GROUP_BYTES;
 pub use spec::WriteSpec;
 pub use splice::{ColumnSource, PATCH_START, Part, PatchWriter, Splice, SpliceCheck};
 pub(crate) use splice::{OffsetIndexes, read_offset_index};
 pub use stats::FileStats;
-pub use transform::DerivedValue;
-pub(crate) use transform::Transform;
+pub use trim::{AddedColumn, Trim};
 pub use writer::{FileWriter, PartitionedWriter, WrittenFile};
 
 use arrow::error::ArrowError;

@@ -2,8 +2,8 @@
 
 use super::WriteError;
 use super::metrics::ColumnSpec;
-use super::transform::{EPOCH_YEAR, Transform};
-use super::value::text;
+
+use super::value::{shortest, text};
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array, new_null_array};
 use arrow::compute::{cast, is_null, nullif, take_record_batch};
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
@@ -12,6 +12,7 @@ use lakeport_iceberg_format::{
     IdentityField, PartitionField, PartitionKey, PartitionSpec, SimpleType, SingleValue,
 };
 use lakeport_table_read::delta_schema::{self, Kind};
+use lakeport_table_read::low_level::{EPOCH_YEAR, Transform};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,12 +30,14 @@ pub struct Partition {
     pub values: BTreeMap<String, Option<String>>,
     /// In an Iceberg table, the partition tuple as manifests have it.
     pub tuple: Vec<u8>,
+    /// The same in its canonical form.
+    pub key: PartitionKey,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Partitioning {
+pub(crate) struct Partitioning {
     /// The name and result type of each field.
-    pub(super) fields: Vec<IdentityField>,
+    pub(crate) fields: Vec<IdentityField>,
     /// The path of each field's source column, and its transform.
     sources: Vec<(Vec<String>, Transform)>,
     is_delta: bool,
@@ -60,7 +63,7 @@ fn resolve<'a>(
 
 impl Partitioning {
     /// Fails for a field that can't be computed, or written into manifests.
-    pub(super) fn of_iceberg(spec: &PartitionSpec, columns: &[ColumnSpec]) -> Result<Self, String> {
+    pub(crate) fn of_iceberg(spec: &PartitionSpec, columns: &[ColumnSpec]) -> Result<Self, String> {
         let mut this = Self::default();
         for field in spec.fields() {
             let id = field.id;
@@ -115,7 +118,7 @@ impl Partitioning {
     }
 
     /// The rows of each partition, in their order. There must be a partition field.
-    pub(super) fn split(
+    pub(crate) fn split(
         &self,
         rows: &RecordBatch,
     ) -> Result<Vec<(Partition, RecordBatch)>, WriteError> {
@@ -148,6 +151,10 @@ impl Partitioning {
                 let what = "a partition value is outside the range of its type";
                 WriteError::Unsupported(what.to_owned())
             })?;
+            let mut by_id = Vec::from_iter(self.fields.iter().zip(values));
+            by_id.sort_by_key(|(field, _)| field.id);
+            let canonical = by_id.into_iter().map(|(_, value)| value.map(canonical));
+            partition.key = PartitionKey::from_values(canonical);
             return Ok(partition);
         }
         for (IdentityField { name, kind, .. }, value) in fields {
@@ -190,6 +197,19 @@ fn key(rows: &RecordBatch, path: &[String], transform: Transform) -> Result<Arra
         kind if kind.is_floating() => cast(&key, &DataType::Float64)?,
         _ => cast(&key, &DataType::Int64)?,
     })
+}
+
+/// A value in the form of [`PartitionKey::values`].
+fn canonical(value: SingleValue<'_>) -> Vec<u8> {
+    match value {
+        SingleValue::Boolean(value) => vec![value.into()],
+        SingleValue::Number(number) => number.to_le_bytes().to_vec(),
+        SingleValue::Double(number) if number.is_nan() => f64::NAN.to_le_bytes().to_vec(),
+        SingleValue::Double(number) => number.to_le_bytes().to_vec(),
+        SingleValue::Decimal(digits) => shortest(&digits.to_be_bytes()).to_vec(),
+        SingleValue::Text(text) => text.as_bytes().to_vec(),
+        SingleValue::Bytes(bytes) => bytes.to_vec(),
+    }
 }
 
 fn value_at(key: &ArrayRef, row: usize) -> Option<SingleValue<'_>> {

@@ -5,11 +5,11 @@ use super::metrics::{self, ColumnSpec, METRICS, Mode, StoredName};
 use super::partition::Partitioning;
 use super::properties::{MIB, Properties, compression, flag};
 use super::stats::FileStats;
-use super::transform::murmur3;
 use arrow::array::RecordBatch;
 use lakeport_iceberg_format::{IdentityField, NewDataFile, SimpleType, SortOrder, TableMetadata};
 use lakeport_table_read::delta_schema::{self, Field};
 use lakeport_table_read::low_level::IcebergFacts;
+use lakeport_table_read::low_level::murmur3;
 use lakeport_table_read::{TableMetadata as DeltaMetadata, TableSchema};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
@@ -50,7 +50,7 @@ pub struct WriteSpec {
     pub(super) row_group_bytes: Option<usize>,
     file_bytes: Option<usize>,
     pub(crate) columns: Vec<ColumnSpec>,
-    /// Compaction keeps the partitions of its files, so it does not mind an error here.
+    /// By the default spec. A rewrite uses the spec of its files, so it does not mind an error here.
     partitioning: Result<Partitioning, String>,
     /// Only compaction sorts. The files of other writers claim no order.
     pub(crate) sort_order: Option<SortOrder>,

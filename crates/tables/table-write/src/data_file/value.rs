@@ -2,18 +2,9 @@
 
 use chrono::{DateTime, Datelike};
 use lakeport_iceberg_format::{SimpleType, SingleValue};
+pub(super) use lakeport_table_read::low_level::shortest;
 
 const DAY_MICROS: i64 = 86_400_000_000;
-
-/// A big-endian number without the leading bytes that only repeat its sign, as Iceberg stores decimals.
-pub(super) fn shortest(mut bytes: &[u8]) -> &[u8] {
-    while let [first, next, ..] = bytes
-        && ((*first == 0 && *next < 0x80) || (*first == 0xff && *next >= 0x80))
-    {
-        bytes = &bytes[1..];
-    }
-    bytes
-}
 
 /// A value as text. `None` for a year outside 0 to 9999, which readers parse differently.
 pub(super) fn text(kind: SimpleType, value: SingleValue<'_>) -> Option<String> {

@@ -6,7 +6,7 @@
 use super::bounds::PartitionBounds;
 use super::summary::Changes;
 use super::{SnapshotError, SnapshotOperation, StagedSnapshot};
-use crate::FileIo;
+use crate::{FileIo, Partition};
 use lakeport_env::Randomness;
 use lakeport_iceberg_format::{
     DataFile, DeletedAs, Entry, FieldSummary, FileError, Json, ListedManifest, ManifestHead,
@@ -52,7 +52,7 @@ struct OpenManifest {
     bounds: Option<PartitionBounds>,
 }
 
-/// The partition of an existing file, for a new file beside it.
+/// The partition of a new file, with the Avro type that it is encoded in.
 #[derive(Clone, Debug)]
 pub struct PartitionTuple {
     spec_id: i32,
@@ -72,6 +72,15 @@ pub struct NewDeletes {
 }
 
 impl PartitionTuple {
+    pub(crate) fn computed(spec_id: i32, partition: Partition, avro_type: &Arc<str>) -> Self {
+        Self {
+            spec_id,
+            key: partition.key,
+            avro_type: Arc::clone(avro_type),
+            avro: partition.tuple,
+        }
+    }
+
     pub(crate) fn of(file: &DataFile<'_>, scope: Scope, avro_type: &Arc<str>) -> Self {
         let (spec_id, key) = scope;
         Self { spec_id, key, avro_type: Arc::clone(avro_type), avro: file.raw_partition().to_vec() }
@@ -206,6 +215,20 @@ impl SnapshotBuilder {
         let key = Some(&partition.key);
         files
             .try_for_each(|file| self.add(&kind, file, &partition.avro, key, Some(sequence_number)))
+    }
+
+    /// Adds a file with rows of a removed one to another partition. They keep the data sequence number `sequence_number`.
+    pub fn add_moved(
+        &mut self,
+        file: &NewDataFile,
+        partition: &PartitionTuple,
+        sequence_number: i64,
+    ) -> Result<(), FileError> {
+        let PartitionTuple { spec_id, key, avro_type, avro } = partition;
+        let partition_type = Arc::clone(avro_type);
+        let kind = Kind { has_deletes: false, spec_id: *spec_id, partition_type, partitions: None };
+        self.changes.partitions.insert((*spec_id, key.as_bytes().to_vec()));
+        self.add(&kind, file, avro, Some(key), Some(sequence_number))
     }
 
     /// Adds position deletes with the data sequence number `sequence_number`. The caller removes

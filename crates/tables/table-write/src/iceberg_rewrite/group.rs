@@ -6,7 +6,7 @@ use super::fault::Fault;
 use super::input::Inputs;
 use super::new_files::{Layout, NewFiles};
 use super::survey::Survey;
-use crate::FileIo;
+use crate::{FileIo, PartitionTuple};
 use lakeport_iceberg_format::{DeletedRows, NewDataFile};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{DeleteReader, Files};
@@ -37,8 +37,10 @@ pub struct RewriteOptions {
 pub struct Rewritten {
     /// Those whose rows are in the new files.
     pub old: Vec<usize>,
-    /// The new files. None, if no row was left.
+    /// The new files in their partition. None, if no row was left there.
     pub new: Vec<NewDataFile>,
+    /// The new files with the rows that belong in other partitions.
+    pub moved: Vec<(NewDataFile, PartitionTuple)>,
     /// Those that have to stay as they are, and why: [`Error::Unsupported`] if nothing is wrong with them. If there are
     /// many, nothing was written, and the others should be tried again without them.
     pub left: Vec<(usize, Error)>,
@@ -122,5 +124,5 @@ fn write(
             file.sort_order_id = inputs.survey.files[only].sort_order_id;
         }
     }
-    Ok(Rewritten { old, new, left })
+    Ok(Rewritten { old, new, moved: std::mem::take(&mut new_files.moved), left })
 }

@@ -15,8 +15,8 @@ use arrow::error::ArrowError;
 use lakeport_iceberg_format::{DeletedRows, Json, PartitionKey, PartitionSpec, Schema};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
-    Calendar, DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type, is_int96,
-    precision, read_as_micros,
+    Calendar, DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type,
+    fields_by_id, is_int96, precision, read_as_micros,
 };
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -406,8 +406,7 @@ pub(super) fn identities<'a>(
     partition: &'a PartitionKey,
 ) -> Option<HashMap<i32, Option<&'a [u8]>>> {
     let values = partition.values()?;
-    let mut fields: Vec<_> = spec.fields().iter().collect();
-    fields.sort_by_key(|field| field.id);
+    let fields = fields_by_id(spec);
     if fields.len() != values.len() {
         return None;
     }

@@ -8,11 +8,12 @@
 //! All of it runs on the threads that also read tables for recipients, and on one more that reads while they write.
 //! Beside the deletes of a partition, memory holds the row group that is being written and the one that is being
 //! sent, what is read ahead, and some thousand rows: half a gigabyte at the very most. A table with a sort order adds
-//! [`RewriteOptions::sort_bytes_max`].
+//! [`RewriteOptions::sort_bytes_max`], and the rows that move to other partitions add 64 MiB.
 
 mod ahead;
 pub(crate) mod convert;
 mod deleted;
+mod derived;
 mod encryption;
 mod fault;
 mod group;
@@ -26,12 +27,14 @@ mod projection;
 mod readers;
 mod scan;
 mod sort;
+mod strays;
 mod survey;
 mod suspects;
 mod table_columns;
 mod target;
 mod values;
 
+pub use derived::DerivedValue;
 pub use group::{RewriteOptions, Rewritten};
 pub use mode::{RewriteMode, Selection};
 pub use readers::{IcebergReader, ParquetReader, StoredFile};

@@ -9,7 +9,8 @@ pub enum RewriteMode {
     /// Small files, files with many deleted rows, and files that lack values which only metadata has. A file that
     /// engines read differently from one another is left alone.
     Compact,
-    /// Every file. A column that the name mapping does not list is matched by its name, ignoring case.
+    /// Every file, and each row goes to the partition that its values give.
+    /// A column that the name mapping does not list is matched by its name, ignoring case.
     All {
         /// Whether timestamps may lose digits that their column can't hold.
         truncates_timestamps: bool,

@@ -4,13 +4,16 @@ use super::ahead::Rows;
 use super::fault::Fault;
 use super::group::RewriteOptions;
 use super::input::Inputs;
+use super::mode::RewriteMode;
 use super::output::{self, Upload};
 use super::sort::{SortKeys, Sorter};
+use super::strays::Strays;
 use super::survey::SurveyedFile;
-use crate::data_file::partition_folder;
-use crate::{FileIo, FileWriter, WriteSpec, data_file_name};
+use super::target::unsupported;
+use crate::data_file::{Partitioning, partition_folder};
+use crate::{FileIo, FileWriter, PartitionTuple, WriteSpec, data_file_name};
 use arrow::array::RecordBatch;
-use lakeport_iceberg_format::NewDataFile;
+use lakeport_iceberg_format::{IdentityField, NewDataFile, PartitionKey};
 use lakeport_table_read::Error;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -21,6 +24,10 @@ pub(super) struct Layout {
     sort: Option<SortKeys>,
     /// Empty, or such as `region=eu/day=2026-01-01/`.
     partition: String,
+    spec_id: i32,
+    key: PartitionKey,
+    /// Set if the partition of each row is computed again.
+    partitioning: Option<Partitioning>,
 }
 
 impl Layout {
@@ -37,7 +44,24 @@ impl Layout {
         let mut specs = table.partition_specs().iter();
         let fields = specs.find(|fields| fields.id() == file.spec_id);
         let partition = fields.and_then(|f| partition_folder(f, &spec.columns, &file.partition));
-        Ok(Self { sort: sort.transpose()?, partition: partition.unwrap_or_default(), spec })
+        let fields =
+            fields.filter(|f| inputs.survey.mode != RewriteMode::Compact && !f.fields().is_empty());
+        let partitioning = match fields.map(|f| Partitioning::of_iceberg(f, &spec.columns)) {
+            Some(Err(why)) if file.is_misplaced => {
+                return unsupported(format!(
+                    "it is in a wrong partition, and {why}; rewrite it with an engine"
+                ));
+            }
+            partitioning => partitioning.and_then(Result::ok),
+        };
+        Ok(Self {
+            sort: sort.transpose()?,
+            partition: partition.unwrap_or_default(),
+            spec_id: file.spec_id,
+            key: file.partition.clone(),
+            partitioning,
+            spec,
+        })
     }
 }
 
@@ -53,6 +77,9 @@ pub(super) struct NewFiles<'a> {
     /// The file that is being written, and its URI.
     open: Option<(FileWriter<Upload>, String)>,
     done: Vec<NewDataFile>,
+    strays: Option<Strays<'a>>,
+    /// The files of other partitions. They are not sorted.
+    pub(super) moved: Vec<(NewDataFile, PartitionTuple)>,
     /// Counts abandoned files too: a name is never used twice.
     n_begun: usize,
 }
@@ -74,6 +101,8 @@ impl<'a> NewFiles<'a> {
             unsorted: (0, 0),
             open: None,
             done: Vec::new(),
+            strays: None,
+            moved: Vec::new(),
             n_begun: 0,
         }
     }
@@ -82,17 +111,29 @@ impl<'a> NewFiles<'a> {
     pub(super) fn take(&mut self, rows: Receiver<Rows>) -> Result<(), Fault> {
         self.open = None;
         self.done.clear();
+        self.moved.clear();
+        let layout = self.layout;
+        self.strays = layout.partitioning.as_ref().map(|by| Strays::new(by, &layout.key));
         if let Some(sorter) = &mut self.sorter {
             sorter.clear();
             self.unsorted = (0, 0);
         }
         for rows in rows {
+            let fault = |error| Fault {
+                at: matches!(error, Error::Unsupported { .. }).then_some(rows.at),
+                error,
+            };
+            let own = match &mut self.strays {
+                Some(strays) => strays.set_aside(&rows.batch).map_err(fault)?,
+                None => rows.batch.clone(),
+            };
             match &mut self.sorter {
-                Some(sorter) => sorter.push(rows.batch.clone())?,
-                None => self.write(&rows.batch).map_err(|error| Fault {
-                    at: matches!(error, Error::Unsupported { .. }).then_some(rows.at),
-                    error,
-                })?,
+                _ if own.num_rows() == 0 => {}
+                Some(sorter) => sorter.push(own)?,
+                None => self.write(&own).map_err(fault)?,
+            }
+            if self.strays.as_ref().is_some_and(Strays::is_full) {
+                self.write_strays()?;
             }
             let old = &self.inputs.survey.files[rows.at];
             let n_rows = rows.batch.num_rows() as u64;
@@ -118,16 +159,39 @@ impl<'a> NewFiles<'a> {
             })?;
         }
         self.end()?;
+        self.write_strays()?;
         Ok(std::mem::take(&mut self.done))
+    }
+
+    /// Writes the rows that wait for other partitions, into one file for each.
+    fn write_strays(&mut self) -> Result<(), Error> {
+        let layout = self.layout;
+        let Some((strays, partitioning)) = self.strays.as_mut().zip(layout.partitioning.as_ref())
+        else {
+            return Ok(());
+        };
+        let avro_type =
+            Arc::from(IdentityField::partition_type(&partitioning.fields).unwrap_or_default());
+        for (partition, batches) in strays.take() {
+            let (mut file, uri) = self.begin(&partition.folder)?;
+            for batch in batches {
+                file.write(&batch)?;
+            }
+            let (stats, size) = output::finish(file)?;
+            let tuple = PartitionTuple::computed(layout.spec_id, partition, &avro_type);
+            self.moved.push((layout.spec.iceberg_entry(uri, size, &stats), tuple));
+        }
+        Ok(())
     }
 
     fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
         let file_bytes = usize::try_from(self.options.bytes_max).unwrap_or(usize::MAX);
+        let layout = self.layout;
         let mut rest = Some(batch.clone());
         while let Some(rows) = rest.filter(|rows| rows.num_rows() > 0) {
             let (mut file, uri) = match self.open.take() {
                 Some(open) => open,
-                None => self.begin()?,
+                None => self.begin(&layout.partition)?,
             };
             rest = file.fill(&rows, file_bytes)?;
             self.open = Some((file, uri));
@@ -138,12 +202,12 @@ impl<'a> NewFiles<'a> {
         Ok(())
     }
 
-    fn begin(&mut self) -> Result<(FileWriter<Upload>, String), Error> {
+    fn begin(&mut self, partition_folder: &str) -> Result<(FileWriter<Upload>, String), Error> {
         let name = data_file_name(format!("{}-{:05}", self.options.name, self.n_begun));
         self.n_begun += 1;
         let folder = &self.options.folder;
         let spec = &self.layout.spec;
-        let path = spec.path_in(folder, &self.layout.partition, &name);
+        let path = spec.path_in(folder, partition_folder, &name);
         let uri = format!("{folder}/{path}");
         Ok((output::begin(self.inputs, self.store, &uri, spec)?, uri))
     }

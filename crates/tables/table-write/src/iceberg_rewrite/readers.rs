@@ -1,4 +1,4 @@
-//! Reads single data files for `lakeport-share-rewrite`. Deleted rows are not left out. All reads block.
+//! Reads single data files for shared tables. Deleted rows are not left out. All reads block.
 
 use super::input::{
     FOOTER, Inputs, check_row_count, file_windows, identities, read_footer, reader_options,
@@ -10,8 +10,8 @@ use super::survey::{Oldest, Survey, SurveyedFile};
 use super::target::{Target, find_field, unsupported};
 use super::values::of_partition;
 use crate::data_file::{
-    Chunks, ColumnSource, DerivedValue, FileStats, FileWriter, OffsetIndexes, Splice, SpliceCheck,
-    Transform, WriteSpec, surplus,
+    Chunks, ColumnSource, FileStats, FileWriter, OffsetIndexes, Splice, SpliceCheck, Trim,
+    WriteSpec, surplus, trim,
 };
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
@@ -19,7 +19,7 @@ use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
     Calendar, DeleteIndex, Files, IcebergFacts, IcebergOrigin, KeyColumns, NAME_MAPPING,
-    NameMapping, ParquetFile, Windows, is_int96, read_as_micros,
+    NameMapping, ParquetFile, Windows, fields_by_id, is_int96, precision, read_as_micros,
 };
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::{ArrowSchemaConverter, parquet_to_arrow_schema};
@@ -120,6 +120,27 @@ impl<'a> ParquetReader<'a> {
         Ok(column.map_err(|error| parquet.explain(&error))?.is_some())
     }
 
+    fn int96_leaves(&self) -> impl Iterator<Item = usize> {
+        let leaves = self.metadata.parquet_schema().columns().iter().enumerate();
+        leaves.filter(|(_, leaf)| is_int96(leaf)).map(|(at, _)| at)
+    }
+
+    pub fn has_int96(&self) -> bool {
+        self.int96_leaves().next().is_some()
+    }
+
+    /// Whether an INT96 timestamp lies outside the range of 64-bit nanoseconds. Decodes such columns.
+    pub fn has_wrapping_int96(&self) -> Result<bool, Error> {
+        let parquet = Arc::new(self.for_rows()?);
+        for leaf in self.int96_leaves() {
+            let found = precision(&parquet, self.footer(), leaf);
+            if found.map_err(|error| parquet.explain(&error))?.exceeds_nanos {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether it may hold values that none of its rows has: in dictionaries, bounds, bloom filters or the footer.
     pub fn has_surplus(&self) -> Result<bool, Error> {
         if let Some(known) = self.has_surplus_by_footer() {
@@ -134,16 +155,29 @@ impl<'a> ParquetReader<'a> {
         surplus::by_footer(self.metadata.metadata())
     }
 
-    /// Writes a file with the same Parquet schema and rows, and nothing else. Returns its bytes and its number of rows.
-    pub fn copy_without_surplus(
+    /// Writes a trimmed file with the rows at the positions that `is_kept` accepts, and no other value. `constants` are the
+    /// values of the added columns. If no row is left, it writes nothing and returns `None`.
+    pub fn copy_trimmed(
         &self,
+        trim: &Trim,
+        constants: &[ArrayRef],
+        is_kept: &dyn Fn(u64) -> bool,
         sink: impl std::io::Write + Send,
-    ) -> Result<(u64, i64), Error> {
+    ) -> Result<Option<FileStats>, Error> {
         let parquet = Arc::new(self.for_rows()?);
-        let footer = self.metadata.metadata();
-        let size =
-            surplus::copy_without(&parquet, footer, sink).map_err(|e| parquet.explain(&e))?;
-        Ok((size, footer.file_metadata().num_rows()))
+        let copied = trim::copy(&parquet, self.footer(), trim, constants, is_kept, sink);
+        copied.map_err(|error| parquet.explain(&error))
+    }
+
+    /// Describes a trimmed file with all rows, made of this one's chunks. `None` if it needs a copy.
+    pub fn splice_trimmed(
+        &self,
+        trim: &Trim,
+        constants: &[ArrayRef],
+    ) -> Result<Option<Splice>, Error> {
+        let offsets = OffsetIndexes::read(&self.tail, self.footer());
+        let offsets = offsets.map_err(|error| self.tail.explain(&error))?;
+        Ok(Splice::trimmed(self.footer(), self.footer_start, trim, constants, &offsets))
     }
 
     fn for_rows(&self) -> Result<ParquetFile, Error> {
@@ -235,10 +269,10 @@ impl<'a> ParquetReader<'a> {
 /// Reads some columns of an Iceberg table's files as one of its schemas has them.
 #[derive(Clone)]
 pub struct IcebergReader {
-    table: Arc<TableMetadata>,
+    pub(super) table: Arc<TableMetadata>,
     schema_id: i32,
     /// The field ids of the columns, and of all that is read in them.
-    ids: HashSet<i32>,
+    pub(super) ids: HashSet<i32>,
     /// The columns with their types.
     columns: OnceLock<Fields>,
 }
@@ -258,25 +292,6 @@ impl IcebergReader {
         (self.ids, self.columns) = (ids, OnceLock::new());
     }
 
-    /// A file's partition values that transforms derive from the columns, unless they are null.
-    pub fn derived_values(&self, origin: &IcebergOrigin) -> Option<Vec<DerivedValue>> {
-        let spec = self.table.partition_specs().iter().find(|spec| spec.id() == origin.spec_id)?;
-        let mut fields = Vec::from_iter(spec.fields());
-        let partition = origin.partition()?;
-        fields.sort_by_key(|field| field.id);
-        let values = partition.values().filter(|values| values.len() == fields.len())?;
-        let derived = fields.into_iter().zip(values).filter_map(|(field, value)| {
-            match (Transform::parse(&field.transform)?, &field.source_ids[..]) {
-                (Transform::Identity | Transform::Void, _) => None,
-                (transform, &[column]) => {
-                    Some(DerivedValue { column, transform, bytes: value?.to_vec() })
-                }
-                _ => None,
-            }
-        });
-        Some(derived.collect())
-    }
-
     /// Changes with whatever gives values to columns that a file lacks, apart from its partition.
     pub fn fallbacks(&self) -> String {
         let schema = self.table.schema(self.schema_id);
@@ -293,12 +308,8 @@ impl IcebergReader {
         fields.any(|f| f.transform.eq_ignore_ascii_case("identity") && f.source_ids[..] == [id])
     }
 
-    /// Whether files may be partitioned in different ways.
-    pub fn has_several_specs(&self) -> bool {
-        self.table.partition_specs().len() > 1
-    }
-
-    /// The identity partition values of a file among the columns, by field id, as arrays of one row.
+    /// The identity partition values of a file among the columns, by field id, as arrays of one row. Those that its bounds
+    /// contradict are left out, so that the stored column is read.
     pub fn partition_values(&self, origin: &IcebergOrigin) -> Result<Vec<(i32, ArrayRef)>, Error> {
         let unfit = || Error::invalid_metadata("a partition does not fit its spec".to_owned());
         let columns = match self.columns.get() {
@@ -311,7 +322,12 @@ impl IcebergReader {
         let mut specs = self.table.partition_specs().iter();
         let spec = specs.find(|spec| spec.id() == origin.spec_id);
         let (spec, partition) = spec.zip(origin.partition()).ok_or_else(unfit)?;
-        let values = identities(spec, &partition).ok_or_else(unfit)?;
+        let mut values = identities(spec, &partition).ok_or_else(unfit)?;
+        for (position, field) in fields_by_id(spec).into_iter().enumerate() {
+            if origin.placement().is_contradicted(position) {
+                values.retain(|column, _| !field.source_ids.contains(column));
+            }
+        }
         let values = values.into_iter().filter_map(|(id, value)| {
             let (_, field) = find_field(columns, id)?;
             let value = of_partition(value, field.data_type());
@@ -389,6 +405,7 @@ impl IcebergReader {
             manifest: "".into(),
             is_due: true,
             needs_repair: false,
+            is_misplaced: origin.placement().is_misplaced(),
             first_row_id: None,
             sort_order_id: None,
         };

@@ -11,8 +11,8 @@ use lakeport_iceberg_format::{
 };
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
-    Applicable, DeleteIndex, DeleteReader, DeleteTarget, Files, KeyColumns, NameMapping, Scope,
-    explain, key_columns, manifests_of, without_partitions,
+    Applicable, DeleteIndex, DeleteReader, DeleteTarget, Files, KeyColumns, NameMapping,
+    PartitionCheck, Scope, explain, key_columns, manifests_of, without_partitions,
 };
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -81,6 +81,8 @@ pub struct SurveyedFile {
     pub is_due: bool,
     /// Whether older readers reject its footer. It is then due.
     pub needs_repair: bool,
+    /// Whether its bounds contradict its partition. It is then not merged with a file whose bounds agree.
+    pub is_misplaced: bool,
     /// The id of its first row, in tables that keep identities of rows.
     pub first_row_id: Option<i64>,
     /// The sort order that its rows have.
@@ -108,6 +110,7 @@ struct Look<'a> {
     delete_reader: &'a DeleteReader,
     selection: &'a Selection,
     suspects: Suspects,
+    partition_check: PartitionCheck,
     /// Positions of the survey's files whose footers are to be checked.
     doubtful: Vec<usize>,
     /// Positions of those whose footers may need repair.
@@ -171,6 +174,7 @@ pub(super) fn survey(
         delete_reader,
         selection,
         suspects: Suspects::new(&survey.table),
+        partition_check: PartitionCheck::new(&survey.table, survey.table.current_schema()),
         doubtful: Vec::new(),
         unchecked: Vec::new(),
         survey,
@@ -242,7 +246,9 @@ impl Look<'_> {
             self.unchecked.push(self.survey.files.len());
         }
         self.wear.push(wear);
-        self.survey.files.push(SurveyedFile::of(entry, scope, manifest, takes_all));
+        let is_misplaced = self.partition_check.placement(scope.0, file, &scope.1).is_misplaced();
+        let surveyed = SurveyedFile::of(entry, scope, manifest, takes_all);
+        self.survey.files.push(SurveyedFile { is_misplaced, ..surveyed });
         Ok(())
     }
 
@@ -373,6 +379,7 @@ impl SurveyedFile {
             manifest: Arc::clone(manifest),
             is_due,
             needs_repair: false,
+            is_misplaced: false,
             first_row_id: file.first_row_id,
             sort_order_id: file.sort_order_id,
         }

@@ -138,6 +138,10 @@ impl PartitionColumn {
         for file in files {
             let group = file.group;
             if let Some(position) = fallbacks.identity(group.spec_id, column.id) {
+                // In a file without field ids, the partition value goes before the stored column.
+                if group.placement.is_contradicted(position) && !group.schema.lacks_ids {
+                    return Err("a file stores other values than that of its partition".to_owned());
+                }
                 let extremes = group.partition.get(position).into_iter().flatten();
                 let mut samples = extremes.flat_map(|extremes| extremes.samples());
                 match samples.find(|sample| text_of(kind, &sample.value).is_none()) {

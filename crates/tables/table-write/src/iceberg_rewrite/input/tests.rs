@@ -33,6 +33,7 @@ fn deleted_by_a_column_that_was_dropped() {
         manifest: "m".into(),
         is_due: false,
         needs_repair: false,
+        is_misplaced: false,
         first_row_id: None,
         sort_order_id: None,
     };

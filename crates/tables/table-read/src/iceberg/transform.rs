@@ -1,6 +1,6 @@
 //! Iceberg's transforms, applied to columns to make partition values and sort keys.
 
-use super::value::shortest;
+use crate::timestamps::NANOS_PER_MICRO;
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, Decimal128Array, Int64Array, StringArray, new_null_array,
 };
@@ -8,15 +8,15 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type, TimeUnit};
 use arrow::error::ArrowError;
 use chrono::{DateTime, Datelike};
-use lakeport_table_read::low_level::NANOS_PER_MICRO;
+use lakeport_iceberg_format::SimpleType;
 use std::sync::Arc;
 
-pub(super) const EPOCH_YEAR: i64 = 1970;
+pub const EPOCH_YEAR: i64 = 1970;
 
-const HOUR_MICROS: i64 = 3_600_000_000;
+pub(crate) const HOUR_MICROS: i64 = 3_600_000_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transform {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Transform {
     Identity,
     Year,
     Month,
@@ -29,7 +29,7 @@ pub(crate) enum Transform {
 
 impl Transform {
     /// `None` for a transform that the specification does not define.
-    pub(crate) fn parse(name: &str) -> Option<Self> {
+    pub fn parse(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         let width = |prefix: &str| {
             let width = name.strip_prefix(prefix)?.strip_suffix(']')?;
@@ -46,8 +46,33 @@ impl Transform {
         }
     }
 
+    /// The result for one integer, date or time of the type `kind`. `None` if the transform does not accept that type.
+    pub(crate) fn of_number(self, kind: SimpleType, number: i64) -> Option<i64> {
+        let (micros, hour) = match kind {
+            SimpleType::Date => (number, number.checked_mul(24)),
+            SimpleType::Timestamp | SimpleType::TimestampTz => {
+                (number, Some(number.div_euclid(HOUR_MICROS)))
+            }
+            SimpleType::TimestampNs | SimpleType::TimestampTzNs => {
+                let micros = number.div_euclid(NANOS_PER_MICRO);
+                (micros, Some(micros.div_euclid(HOUR_MICROS)))
+            }
+            _ => (number, None),
+        };
+        match self {
+            Self::Identity => Some(number),
+            Self::Year => Some(month_of(hour?).div_euclid(12)),
+            Self::Month => hour.map(month_of),
+            Self::Day => Some(hour?.div_euclid(24)),
+            Self::Hour => hour,
+            Self::Bucket(n) => Some(bucket_of(&micros.to_le_bytes(), n)),
+            Self::Truncate(width) => number.checked_sub(number.rem_euclid(width.into())),
+            Self::Void => None,
+        }
+    }
+
     /// The transform's results. Integers that it computes have 64 bits.
-    pub(crate) fn apply(self, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    pub fn apply(self, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
         let of_hours = |key: fn(i64) -> i64| -> Result<ArrayRef, ArrowError> {
             let keys: Int64Array = hours(column)?.unary(key);
             Ok(Arc::new(keys))
@@ -62,38 +87,6 @@ impl Transform {
             Self::Truncate(width) => truncate(column, width),
             Self::Void => Ok(new_null_array(&DataType::Int64, column.len())),
         }
-    }
-}
-
-/// A file's value of a partition field that is derived from a column.
-pub struct DerivedValue {
-    /// The column's field id.
-    pub column: i32,
-    pub(crate) transform: Transform,
-    /// As in a partition key.
-    pub(crate) bytes: Vec<u8>,
-}
-
-impl DerivedValue {
-    /// Whether the file may have values below, at and above the first of `values`. A number is followed by its predecessor.
-    pub fn orders(&self, values: &ArrayRef) -> Option<[bool; 3]> {
-        let derived = self.transform.apply(values).ok()?;
-        let is_bucket = matches!(self.transform, Transform::Bucket(_));
-        let (order, is_lowest) = match derived.as_primitive_opt::<Int64Type>() {
-            Some(numbers) => {
-                // Early writers rounded times before 1970 upward.
-                let own = Some(i64::from_le_bytes(self.bytes[..].try_into().ok()?))
-                    .filter(|own| *own > 0 || is_bucket)?;
-                (
-                    own.cmp(&numbers.value(0)),
-                    numbers.values().get(1).is_some_and(|before| *before < own),
-                )
-            }
-            None => {
-                (self.bytes[..].cmp(derived.as_string_opt::<i32>()?.value(0).as_bytes()), false)
-            }
-        };
-        Some([is_bucket || order.is_le() && !is_lowest, order.is_eq(), is_bucket || order.is_ge()])
     }
 }
 
@@ -126,8 +119,23 @@ fn month_of(hour: i64) -> i64 {
     }
 }
 
+/// A big-endian number without the leading bytes that only repeat its sign, as Iceberg stores decimals.
+pub fn shortest(mut bytes: &[u8]) -> &[u8] {
+    while let [first, next, ..] = bytes
+        && ((*first == 0 && *next < 0x80) || (*first == 0xff && *next >= 0x80))
+    {
+        bytes = &bytes[1..];
+    }
+    bytes
+}
+
+/// The bucket of a value in the form that the specification hashes.
+pub(crate) fn bucket_of(bytes: &[u8], n_buckets: u32) -> i64 {
+    i64::from((murmur3(bytes) & 0x7fff_ffff) % n_buckets)
+}
+
 fn bucket(column: &ArrayRef, n_buckets: u32) -> Result<ArrayRef, ArrowError> {
-    let bucket = |bytes: &[u8]| i64::from((murmur3(bytes) & 0x7fff_ffff) % n_buckets);
+    let bucket = |bytes: &[u8]| bucket_of(bytes, n_buckets);
     let buckets: Int64Array = match column.data_type() {
         DataType::Decimal128(..) => (column.as_primitive::<Decimal128Type>())
             .unary(|digits| bucket(shortest(&digits.to_be_bytes()))),
@@ -169,7 +177,7 @@ fn truncate(column: &ArrayRef, width: u32) -> Result<ArrayRef, ArrowError> {
 }
 
 /// The 32-bit x86 variant of MurmurHash3 with seed 0, which the specification prescribes.
-pub(super) fn murmur3(bytes: &[u8]) -> u32 {
+pub fn murmur3(bytes: &[u8]) -> u32 {
     let scramble = |word: u32| {
         let word = word.wrapping_mul(0xcc9e_2d51).rotate_left(15);
         word.wrapping_mul(0x1b87_3593)

@@ -1,0 +1,48 @@
+//! Sets aside the rows that belong in another partition than the one that their file is listed in.
+
+use crate::data_file::{Partition, Partitioning};
+use arrow::array::RecordBatch;
+use lakeport_iceberg_format::PartitionKey;
+use lakeport_table_read::Error;
+use std::collections::BTreeMap;
+
+/// The memory of the rows that wait. Each time it is full, each of their partitions gets a file.
+const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+pub(super) struct Strays<'a> {
+    partitioning: &'a Partitioning,
+    /// The partition of the files that are rewritten.
+    own: &'a PartitionKey,
+    waiting: BTreeMap<Partition, Vec<RecordBatch>>,
+    n_bytes: usize,
+}
+
+impl<'a> Strays<'a> {
+    pub(super) fn new(partitioning: &'a Partitioning, own: &'a PartitionKey) -> Self {
+        Self { partitioning, own, waiting: BTreeMap::new(), n_bytes: 0 }
+    }
+
+    /// Keeps the rows of other partitions, and returns the rest.
+    pub(super) fn set_aside(&mut self, batch: &RecordBatch) -> Result<RecordBatch, Error> {
+        let mut rest = batch.slice(0, 0);
+        for (partition, rows) in self.partitioning.split(batch)? {
+            if partition.key == *self.own && rest.num_rows() == 0 {
+                rest = rows;
+            } else {
+                self.n_bytes += rows.get_array_memory_size();
+                self.waiting.entry(partition).or_default().push(rows);
+            }
+        }
+        Ok(rest)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.n_bytes >= WAITING_BYTES_MAX
+    }
+
+    /// Removes and returns the waiting rows.
+    pub(super) fn take(&mut self) -> BTreeMap<Partition, Vec<RecordBatch>> {
+        self.n_bytes = 0;
+        std::mem::take(&mut self.waiting)
+    }
+}
