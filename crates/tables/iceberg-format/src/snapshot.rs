@@ -74,9 +74,20 @@ impl Snapshot {
         manifests.and_then(Vec::from_json).unwrap_or_default()
     }
 
-    /// `append`, `replace`, `overwrite` or `delete`.
+    /// `append`, `replace`, `overwrite` or `delete`, as its writer chose. An `append` can still delete rows: see
+    /// [`crate::deletes_nothing`].
     pub fn operation(&self) -> Option<&str> {
         self.summary("operation")
+    }
+
+    /// The snapshot with the operation `overwrite`.
+    #[must_use]
+    pub fn as_overwrite(&self) -> Self {
+        let mut json = Object::clone(&self.json);
+        if let Some(summary) = json.get_mut("summary").and_then(Json::as_object_mut) {
+            summary.set("operation", Json::String("overwrite".into()));
+        }
+        Self { json: Arc::new(json), ..self.clone() }
     }
 
     /// An entry of its summary.

@@ -5,6 +5,7 @@
 
 use crate::error::Error;
 use crate::iceberg::IcebergState;
+use crate::iceberg::appends::{AppendCache, Candidate};
 use crate::iceberg::files::{Files, explain, split_uri};
 use crate::iceberg::state::{manifests_of, read_metadata};
 use crate::kernel::Cancel;
@@ -20,6 +21,7 @@ use lakeport_proto::control::DeltaVersionRow;
 use lakeport_types::{ReadView, TimestampMs};
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use uuid::Uuid;
 
 #[cfg(test)]
@@ -311,7 +313,7 @@ impl IcebergFiles {
         Ok(())
     }
 
-    fn read(files: &Files, state: &IcebergState) -> Result<Self, Error> {
+    fn read(files: &Files, state: &IcebergState, cache: &AppendCache) -> Result<Self, Error> {
         let mut all = Self::default();
         let table = state.read_metadata(files)?;
         let earlier = state.earlier.clone().unwrap_or_default();
@@ -319,19 +321,29 @@ impl IcebergFiles {
         for file in earlier.needed_files(&|file| read_earlier(files, file, table.uuid()))? {
             all.add(file);
         }
+        let in_order = |at: usize| {
+            let mut snapshots = earlier.available(at, &table);
+            snapshots.sort_by_key(|snapshot| (snapshot.sequence_number, snapshot.timestamp_ms));
+            snapshots
+        };
+        let by_version: Vec<_> = (0..earlier.versions.len()).map(in_order).collect();
+        let false_appends = match earlier.snapshots {
+            Some(_) => cache.false_appends(files, &Candidate::all(&table, &by_version.concat()))?,
+            None => HashSet::new(),
+        };
         // Each manifest is read once, so the snapshots that keep all their files go first.
         let mut others = Vec::new();
         let mut appends = HashSet::new();
         let mut previous = None::<&Snapshot>;
-        for (at, (version, _)) in earlier.versions.iter().enumerate() {
+        for ((version, _), snapshots) in earlier.versions.iter().zip(by_version) {
             let is_whole = earlier.snapshots.as_ref().is_none_or(|all| all.contains(version));
-            let mut snapshots = earlier.available(at, &table);
-            snapshots.sort_by_key(|snapshot| (snapshot.sequence_number, snapshot.timestamp_ms));
             for snapshot in snapshots {
                 let follows =
                     previous.is_some_and(|previous| snapshot.parent_id == Some(previous.id));
                 match snapshot.operation().filter(|_| follows && !is_whole) {
-                    Some("append") => drop(appends.insert(snapshot.id)),
+                    Some("append") if !false_appends.contains(&snapshot.id) => {
+                        appends.insert(snapshot.id);
+                    }
                     Some("replace") => {}
                     // The rows that a delete has removed can be in any file.
                     _ => {
@@ -445,7 +457,10 @@ impl TableReader {
     ) -> BoxFuture<'_, Result<IcebergFiles, Error>> {
         Box::pin(async move {
             let files = self.files_in(state.table_ref()?);
-            let read = move |cancel: &Cancel| IcebergFiles::read(&files.until(cancel), &state);
+            let caches = Arc::clone(&self.deletes);
+            let read = move |cancel: &Cancel| {
+                IcebergFiles::read(&files.until(cancel), &state, &caches.appends)
+            };
             self.pool.run(SURVEY_DEADLINE, read).await
         })
     }

@@ -6,6 +6,7 @@
 //! All files of a range are described by one schema, in one layout that fits them all: the table's latest schema, unless
 //! the table has since been replaced with one that can't read them.
 
+use super::appends::is_append;
 use super::changed_deletes::{Affected, ChangedDeletes};
 use super::deletes::DeleteIndex;
 use super::files::Files;
@@ -70,7 +71,7 @@ enum Kind {
     Forward,
     /// A rollback, or a jump to another branch.
     Jump,
-    /// `after` is an append whose parent has expired: its own files are the change.
+    /// `after` deletes nothing, and its parent has expired: its own files are the change.
     Append,
 }
 
@@ -99,7 +100,8 @@ impl TableReader {
             let look = move |cancel: &Cancel| {
                 let files = files.until(cancel);
                 let table = latest.read_metadata(&files)?;
-                let mut changes = IcebergChanges::plan(&table, &undo, before.as_ref(), &versions)?;
+                let mut changes =
+                    IcebergChanges::plan(&files, &table, &undo, before.as_ref(), &versions)?;
                 let earlier = versions.iter().rev().chain(&before);
                 let earlier = earlier.collect();
                 let (described_by, other) = changes.survey(&files, &table, &latest, earlier)?;
@@ -125,13 +127,15 @@ impl TableReader {
             };
             let files = self.files_in(table_ref);
             let look = move |cancel: &Cancel| {
-                let table = latest.read_metadata(&files.until(cancel))?;
+                let files = files.until(cancel);
+                let table = latest.read_metadata(&files)?;
                 let is_known = |pair: &&[IcebergState]| {
                     let has_snapshot =
                         pair[1].snapshot_id.is_none_or(|id| table.snapshot(id).is_some());
                     has_snapshot
                         && add_steps(
                             &mut Vec::new(),
+                            &files,
                             &table,
                             &UndoContext::default(),
                             Some(&pair[0]),
@@ -144,14 +148,9 @@ impl TableReader {
                 Ok((earliest, earliest.min(latest.version)))
             };
             match self.pool.run(COMMITS_DEADLINE, look).await {
-                Ok((earliest, snapshot)) => Error::ChangesUnavailable {
-                    version: start.max(earliest - 1),
-                    why: format!(
-                        "a snapshot has expired, and the earliest available version of the changes is {earliest}; read \
-                         version {snapshot} as a snapshot, and follow the changes from version {}",
-                        snapshot + 1
-                    ),
-                },
+                Ok((earliest, snapshot)) => {
+                    Error::ChangesExpired { version: start.max(earliest - 1), earliest, snapshot }
+                }
                 Err(error) => error,
             }
         })
@@ -162,9 +161,24 @@ fn has_deletes(snapshot: &Snapshot) -> bool {
     snapshot.summary("total-delete-files") != Some("0")
 }
 
+/// Whether each of the snapshots is a compaction, or an append that deletes nothing.
+fn keep_all_rows(
+    files: &Files,
+    table: &IcebergMetadata,
+    snapshots: &[&Snapshot],
+) -> Result<bool, Error> {
+    for snapshot in snapshots.iter().filter(|one| one.operation() != Some("replace")) {
+        if !is_append(files, snapshot, snapshot.parent_id.and_then(|id| table.snapshot(id)))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Adds the steps from one snapshot to that of a version.
 fn add_steps(
     steps: &mut Vec<Step>,
+    files: &Files,
     table: &IcebergMetadata,
     undo: &UndoContext,
     previous: Option<&IcebergState>,
@@ -185,13 +199,18 @@ fn add_steps(
             undo.readable.range(version.saturating_sub(TableReader::UNDONE_MAX)..version);
         recent.rfind(|(_, own)| **own == id).map(|(version, _)| *version)
     };
-    let path = path.filter(|(base, chain)| {
-        *base == before
-            || chain.iter().all(|one| matches!(one.operation(), Some("append" | "replace")))
-            || base
-                .and_then(|id| table.snapshot(id))
-                .is_some_and(|base| !has_deletes(base) || version_of(base.id).is_some())
-    });
+    let has_vectors_of = |base: Option<i64>| {
+        let base = base.and_then(|id| table.snapshot(id));
+        base.is_some_and(|base| !has_deletes(base) || version_of(base.id).is_some())
+    };
+    let path = match path {
+        Some((base, chain))
+            if base == before || has_vectors_of(base) || keep_all_rows(files, table, &chain)? =>
+        {
+            Some((base, chain))
+        }
+        _ => None,
+    };
     let base = path.as_ref().map_or(before, |(base, _)| *base);
     if base != before && Some(version) <= undo.refused_until {
         let why = "the files of this rollback have changed since the provider's store was upgraded: reload the table as a \
@@ -235,7 +254,7 @@ fn add_steps(
         }
         match find(first.parent_id) {
             Ok(parent) => add(parent, Some(last.clone()), Kind::Forward),
-            Err(_) if run.iter().all(|one| one.operation() == Some("append")) => {
+            Err(_) if keep_all_rows(files, table, run)? => {
                 for one in run {
                     add(None, Some((*one).clone()), Kind::Append);
                 }
@@ -314,12 +333,8 @@ fn choose_schema<'a>(
         let version = first_break.or(needed.last()).map_or(0, |(version, _)| *version);
         Error::ChangesUnavailable {
             version,
-            why: format!(
-                "the table was replaced, and its schema there can't read the earlier rows; request the changes before \
-                 version {version} separately, then read version {version} as a snapshot, and follow the changes from \
-                 version {}",
-                version + 1
-            ),
+            why: "the table was replaced, and its schema there can't read the earlier rows; request the earlier changes \
+                  separately, then read that version as a snapshot, and follow the changes after it".to_owned(),
         }
     })
 }
@@ -362,6 +377,7 @@ impl Step {
 
 impl IcebergChanges {
     fn plan<'a>(
+        files: &Files,
         table: &IcebergMetadata,
         undo: &UndoContext,
         mut before: Option<&'a IcebergState>,
@@ -369,7 +385,7 @@ impl IcebergChanges {
     ) -> Result<Self, Error> {
         let mut steps = Vec::new();
         for state in versions {
-            add_steps(&mut steps, table, undo, before, state)?;
+            add_steps(&mut steps, files, table, undo, before, state)?;
             before = Some(state);
         }
         let global_specs = without_partitions(table);

@@ -1,5 +1,6 @@
 //! All deletes of a data file as one deletion vector.
 
+use super::appends::AppendCache;
 use super::deletes::{Applicable, DeleteFile, DeleteIndex, DeleteTarget};
 use super::equality::{DeletedKeys, KeyBytes, KeyColumns};
 use super::fallbacks::Fallbacks;
@@ -46,6 +47,7 @@ pub(crate) struct DeleteCaches {
     /// Bytes that deleted values take now, in all queries.
     pub(crate) keys: Arc<KeyBytes>,
     pub(super) inventories: InventoryCaches,
+    pub(crate) appends: AppendCache,
 }
 
 #[derive(Clone)]
@@ -76,6 +78,7 @@ impl DeleteCaches {
             vectors: cache(bytes),
             keys: Arc::default(),
             inventories: InventoryCaches::new(bytes),
+            appends: AppendCache::new(),
         }
     }
 }

@@ -7,10 +7,12 @@ use crate::error::Result;
 use crate::node::Replication;
 use crate::restore::{LATEST, is_transient, retrying};
 use crate::wire::BucketRef;
+use lakeport_iceberg_format::{ListedManifest, deletes_nothing, read_listed_manifests};
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::replicated::tag;
 use lakeport_metadata::control::{ControlView, Share, TableOptions};
 use lakeport_proto::control::GrantRow;
+use lakeport_table_read::low_level::{MANIFESTS_MAX, split_uri};
 use lakeport_table_write::restore::{Failure, PastFiles, PastTable};
 use lakeport_types::HasClass;
 use prost::Message;
@@ -123,9 +125,17 @@ struct Snapshots {
     snapshot_log: Vec<Value>,
 }
 
+/// A snapshot with the operation `append`, and its parent unless that has expired.
+struct Append<'a> {
+    snapshot: &'a Value,
+    parent: Option<&'a Value>,
+}
+
 impl Snapshots {
-    /// Whether only appends and compactions lead from the snapshot `first` to the one that was current at a time.
-    fn only_add(&self, first: Option<i64>, at_ms: u64) -> bool {
+    /// The appends from the snapshot `first` to the one that was current at a time. `None` unless the operations of all
+    /// snapshots between them are `append` or `replace`.
+    fn appends(&self, first: Option<i64>, at_ms: u64) -> Option<Vec<Append<'_>>> {
+        let mut appends = Vec::new();
         let by_id: BTreeMap<_, _> =
             self.snapshots.iter().map(|one| (one["snapshot-id"].as_i64(), one)).collect();
         let then =
@@ -133,17 +143,44 @@ impl Snapshots {
         let mut id = then.and_then(|one| one["snapshot-id"].as_i64());
         for _ in 0..by_id.len() {
             match by_id.get(&id).map(|one| (one["summary"]["operation"].as_str(), one)) {
-                Some((Some("append" | "replace"), one)) if id != first => {
-                    id = one["parent-snapshot-id"].as_i64();
+                Some((Some(operation @ ("append" | "replace")), snapshot)) if id != first => {
+                    id = snapshot["parent-snapshot-id"].as_i64();
+                    if operation == "append" {
+                        appends.push(Append { snapshot, parent: by_id.get(&id).copied() });
+                    }
                 }
                 _ => break,
             }
         }
-        id == first
+        (id == first).then_some(appends)
     }
 }
 
 impl Tables<'_> {
+    /// Whether the manifest lists show that these snapshots have deleted nothing.
+    async fn delete_nothing(&self, appends: &[Append<'_>], at_ms: u64) -> bool {
+        if appends.len() as u64 > LATER_COMMITS_MAX {
+            return false;
+        }
+        for Append { snapshot, parent } in appends {
+            let before = match parent {
+                Some(parent) => self.manifests(parent, at_ms).await,
+                None => None,
+            };
+            let own = snapshot["snapshot-id"].as_i64().zip(self.manifests(snapshot, at_ms).await);
+            if !own.is_some_and(|(id, own)| deletes_nothing(id, &own, before.as_deref())) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn manifests(&self, snapshot: &Value, at_ms: u64) -> Option<Vec<ListedManifest>> {
+        let (_, key) = split_uri(snapshot["manifest-list"].as_str()?)?;
+        let list = self.read(key, at_ms).await.ok()?;
+        read_listed_manifests(&list[..], MANIFESTS_MAX).ok()
+    }
+
     /// Whether the table is known to have had all rows and columns of the restored version at a later time.
     pub(super) async fn had_rows(
         &self,
@@ -164,10 +201,16 @@ impl Tables<'_> {
                 let [then, last] =
                     [past, later].map(|one| one.row.facts.clone().unwrap_or_default());
                 let key = last.metadata_location.splitn(4, '/').nth(3).unwrap_or_default();
-                let file = self.read(key, later.until_ms.map_or(LATEST, |ms| ms - 1)).await;
+                let last_ms = later.until_ms.map_or(LATEST, |ms| ms - 1);
+                let file = self.read(key, last_ms).await;
                 let table = serde_json::from_slice::<Snapshots>(&file.unwrap_or_default());
-                return Ok(then.current_schema_id == last.current_schema_id
-                    && table.is_ok_and(|table| table.only_add(then.current_snapshot_id, at_ms)));
+                let table = table.ok().filter(|_| then.current_schema_id == last.current_schema_id);
+                return Ok(
+                    match table.as_ref().and_then(|t| t.appends(then.current_snapshot_id, at_ms)) {
+                        Some(appends) => Box::pin(self.delete_nothing(&appends, last_ms)).await,
+                        None => false,
+                    },
+                );
             }
         };
         let own = commit_key(root, version);
@@ -207,9 +250,9 @@ mod tests {
             (2..).zip(["append", "replace", "delete", "append"]).map(snapshot).collect();
         let table = Snapshots { snapshot_log: snapshots.clone(), snapshots };
         assert_eq!(
-            [2, 3, 4, 5].map(|at_ms| table.only_add(Some(1), at_ms)),
-            [true, true, false, false]
+            [2, 3, 4, 5].map(|at_ms| table.appends(Some(1), at_ms).map(|all| all.len())),
+            [Some(1), Some(1), None, None]
         );
-        assert!(!table.only_add(Some(0), 3), "an expired snapshot may have been a delete");
+        assert!(table.appends(Some(0), 3).is_none(), "an expired snapshot may have been a delete");
     }
 }
