@@ -51,7 +51,7 @@ def iceberg_texts(loaded: Any) -> Iterator[str]:
     """The same for all files of a table that PyIceberg has loaded."""
     manifests = loaded.current_snapshot().manifests(loaded.io)
     files = [entry.data_file for manifest in manifests for entry in manifest.fetch_manifest_entry(loaded.io)]
-    yield from [f"{dict(file.lower_bounds)} {dict(file.upper_bounds)} {file.partition} {file.file_path}" for file in files]
+    yield from [f"{dict(file.lower_bounds or {})} {dict(file.upper_bounds or {})} {file.partition} {file.file_path}" for file in files]
     uris = [loaded.metadata_location, loaded.current_snapshot().manifest_list, *(manifest.manifest_path for manifest in manifests)]
     for uri in uris + [file.file_path for file in files]:
         with loaded.io.new_input(uri).open() as stream:
