@@ -106,8 +106,7 @@ def test_delete_files(followed, warehouse, cli):
     assert (5, "x5") not in followed.versions[-1]
     # This client would misread a pair of vectors of so large a file, so it gets the whole file as removed and added.
     assert net(followed.feed(use_delta_format=True)) == followed.differences()
-    refused = query(followed.profile, startingVersion=0)
-    assert refused.status_code == 400 and "deletionVectors" in refused.text
+    assert net(followed.feed(use_delta_format=False)) == followed.differences()
     assert len(lines_of(query(followed.profile, startingVersion=0, endingVersion=1))) == 3
 
     update(cli, followed.profile, "--rewrite", "on")
@@ -132,9 +131,10 @@ def test_changes_have_the_latest_schema(followed, cli):
     table.update_schema().add_column("name", StringType()).commit()
     table.overwrite(rows([2]))
     assert followed.feed(ending_version=1, use_delta_format=True) == Counter([(1, "insert", 1, None)])
-    assert query(followed.profile, startingVersion=0).status_code == 400
+    expected = Counter([(1, "insert", 1, None), (4, "delete", 1, None), (4, "insert", 2, "x2")])
+    assert followed.feed(use_delta_format=False) == expected
     update(cli, followed.profile, "--rewrite", "on")
-    assert followed.feed(use_delta_format=True) == Counter([(1, "insert", 1, None), (4, "delete", 1, None), (4, "insert", 2, "x2")])
+    assert followed.feed(use_delta_format=True) == expected
 
 
 def test_expired_snapshots(followed):
