@@ -31,7 +31,7 @@ def stored_columns(fields: list[Json], rows: pa.StructArray) -> pa.StructArray:
               for field, array in zip(fields, arrays, strict=True)]
     ids = [{"PARQUET:field_id": str(field["metadata"][ID])} if field["metadata"] else None for field in fields]
     stored = [pa.field(physical_name(field), array.type, metadata=id_) for field, array, id_ in zip(fields, arrays, ids, strict=True)]
-    return pa.StructArray.from_arrays(arrays, fields=stored)
+    return pa.StructArray.from_arrays(arrays, fields=stored, mask=rows.is_null())
 
 
 def bounds(columns: pa.StructArray, side: str) -> Json:
