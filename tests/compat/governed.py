@@ -38,9 +38,9 @@ MEMBER_KEY, MEMBER_SECRET = "member-key", "member-secret-for-tests"
 VIEWS = {
     "filtered:delta:secret:staff": ["--columns", "id,name", "--row-filter", "salary < 300 AND name IS NOT NULL", "--history", "on"],
     "partition:delta:delta:orders": ["--partition-filter", "region = 'us'", "--history", "off"],
-    "rewritten:uniform:lake:n:people": ["--rewrite", "on", "--history", "on"],
+    "rewritten:uniform:lake:n:people": ["--rewrite", "on", "--history", "on", "--exempt", "on"],
     "imported_iceberg:uniform:lake:n:imported": ["--row-filter", "id IN (1, 3)", "--history", "on"],
-    "imported_delta:delta:delta:imported": ["--start-version", "current", "--delete-protection", "on"],
+    "imported_delta:delta:delta:imported": ["--start-version", "current", "--delete-protection", "on", "--exempt", "on"],
 }
 REPORTS = """
 admin group list it · admin group get it analysts · admin kms list it · admin quota get it/ruled · admin audit status it

@@ -26,7 +26,7 @@ const SAMPLE: &str = "The file:
           tables:
             - name: orders
               delta: s3://analytics/orders
-              options: {history: true, startVersion: current}
+              options: {exempt: true, history: true, startVersion: current}
             - name: customer
               iceberg: {warehouse: lake, namespace: tpch, table: customer}
               options: {columns: [id, name], rowFilter: \"region = 'EMEA'\"}
@@ -36,12 +36,14 @@ const SAMPLE: &str = "The file:
           source:
             iceberg: {warehouse: lake, namespace: tpch}
             exclude: [customer, \"tmp_*\"]
+            options: {exempt: true}
   recipients:
     - name: acme
       shares: [sales]
       limits: {requestsPerSecond: 50}
 
 A listed share or recipient gets exactly the listed tables, options and grants. History is off unless it is set.
+In a share with a filter, mask or column list, a new table without one is withheld unless it is exempt.
 Tokens are not part of the file.";
 
 /// Make shares and recipients match a YAML file, or export them as one

@@ -17,7 +17,7 @@ shares:
         tables:
           - name: orders
             delta: s3://data/orders/
-            options: {history: on, startVersion: current, deleteProtection: true, maintenance: 360m}
+            options: {exempt: true, history: on, startVersion: current, deleteProtection: true, maintenance: 360m}
           - name: customer
             iceberg: {warehouse: lake, namespace: n, table: customer}
             options:
@@ -29,6 +29,7 @@ shares:
         source:
           iceberg: {warehouse: lake, namespace: n}
           exclude: [customer]
+          options: {exempt: true}
 recipients:
   - name: acme
     shares: [sales]

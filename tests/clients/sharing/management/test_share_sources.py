@@ -34,7 +34,7 @@ def test_a_namespace(cli, share, warehouse, namespace):  # noqa: F811
     # A table with its own filter must not be discovered again without it, under any name.
     share.update("--table", "s/b", "--row-filter", "name <> 'secret'")
     catalog.rename_table((ns, "b"), (ns, "renamed"))
-    share.update("--remove", "s/c", "--add", f"s:spaced:iceberg:{warehouse}:{ns}:with space")
+    share.update("--remove", "s/c", "--add", f"s:spaced:iceberg:{warehouse}:{ns}:with space", "--exempt", "on")
     catalog.drop_table((ns, "twin"))
     cli("table", "share", "sync", share.path)
     assert (share.tables(), share.read("b"), skipped(share)) == (["b", "spaced"], ["b"], {})
@@ -42,8 +42,8 @@ def test_a_namespace(cli, share, warehouse, namespace):  # noqa: F811
     records = cli.json("admin", "audit", "search", "it", "--share", share.name, "--principal", "lakeport:discovery")
     assert any('added=["a"]' in record.get("detail", "") for record in records), records
 
-    share.update("--unexclude", "c", "--history", "on")
-    assert share.options()["c"] == {"history": True}
+    share.update("--unexclude", "c", "--history", "on", "--exempt", "on")
+    assert share.options()["c"] == {"history": True, "exempt": True}
     assert "single table" in share.refusal("--start-version", "current")
     share.update("--remove", "s/*")
     assert share.tables() == ["spaced"]

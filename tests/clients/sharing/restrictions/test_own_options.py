@@ -162,7 +162,8 @@ def test_opening_a_new_field_or_a_new_log_is_a_widening(store):
     for one in store.s3().list_objects_v2(Bucket=owner.name, Prefix="d/")["Contents"]:
         store.s3().delete_object(Bucket=owner.name, Key=one["Key"])
     write_deltalake(owner.location, staff(), storage_options=store.storage_options())
-    assert "history of the table that has replaced it" in json.dumps(widens(owner, "--table", "s/d", "--start-version", "0"))
+    assert not widens(owner, "--table", "s/d", "--start-version", "0")
+    assert "the table that has replaced it" in json.dumps(widens(owner, "--reattach", "s/d", "--exempt", "on"))
 
 
 def test_an_approval_covers_only_the_reviewed_version(store):

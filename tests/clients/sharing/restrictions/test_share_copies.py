@@ -118,25 +118,20 @@ def test_a_stream_continues_when_its_table_is_registered_again(store):
 
 
 @pytest.mark.parametrize("spec", ["t:delta:{}:t/", "*:delta:{}:/"])
-def test_a_delta_table_that_is_written_again_has_no_history_until_its_owner_says_so(store, spec):
+def test_a_delta_table_that_is_written_again_gets_new_version_numbers(store, spec):
     bucket = delta_table(store, [1], [2], [3])
     share = Share(store, spec.format(bucket), "--history", "on")
-    if spec.startswith("t"):
-        share.cli("update", "--table", "s/t", "--start-version", "current")
-    assert "written again" not in share.cli("info").stderr
     delete_all(store, bucket)
     share.cli("sync")
     delta_table(store, [7], [8], bucket=bucket)
     share.cli("sync")
+    if spec.startswith("t"):
+        assert share.query().status_code == 404
+        share.cli("update", "--reattach", "s/t")
 
     assert share.ids() == [7, 8] == scan(share.iceberg())
-    refused = share.query(startingVersion=1)
-    assert refused.status_code == 400 and "written again" in refused.text
-    assert share.query(version=0).status_code == 400
-    assert "written again" in share.cli("info").stderr
-    share.cli("update", "--table", "s/t", "--start-version", "0")
-    assert share.ids(startingVersion=1) == [8]
-    assert "written again" not in share.cli("info").stderr
+    assert [share.query(startingVersion=old).status_code for old in (1, 2, 3)] == [400] * 3
+    assert share.ids(startingVersion=share.version()) == [8]
 
 
 @SPLICED_OR_COPIED

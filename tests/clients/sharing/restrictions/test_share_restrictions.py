@@ -75,6 +75,9 @@ class Owner:
         self.run("sync")
         return {table["name"]: self.ids(table["name"]) for table in self.share.ask("tables").json().get("items", [])}
 
+    def version(self):
+        return int(self.share.ask("tables/t/version").headers["delta-table-version"])
+
     def table(self, name="t"):
         return next(table for schema in self.share.info()["schemas"] for table in schema["tables"] if table["name"] == name)
 
@@ -117,7 +120,6 @@ def test_no_relative_of_a_restricted_table_is_discovered(owner, schema, restrict
     owner.create("open")
     owner.share.create(f"*:{owner.iceberg}", "--history", "on")
     added = owner.run("update", "--add", f"{schema}:own:{owner.iceberg}:orders", *restriction)
-    assert "a copy under any other name is published" in added and "any other name" in owner.run("info")
     assert ("is also shared without its restriction" in added) == (schema == "other")
 
     def discovered():
@@ -184,10 +186,8 @@ def test_an_iceberg_table_that_is_shared_by_name_survives_a_rebuild(owner, cli, 
     assert requests.get(url, timeout=60).status_code == 403
 
     stream = owner.share.ask("tables/t/query", {"startingVersion": 1})
-    assert stream.status_code == 400 and "has been replaced" in stream.text
-    assert "--start-version" in owner.run("info")
-    owner.run("update", "--table", "s/t", "--start-version", "0")
-    assert owner.share.ask("tables/t/query", {"startingVersion": 1}).ok
+    assert stream.status_code == 400 and "was replaced" in stream.text
+    assert owner.share.ask("tables/t/query", {"startingVersion": owner.version()}).ok
 
     # A successor without the filter's column is closed, and so is a predecessor that returns with other columns.
     owner.catalog.drop_table((owner.ns, "t"))
@@ -210,9 +210,8 @@ def test_a_stream_does_not_continue_in_a_discovered_successor(owner):
     assert owner.offered() == {}
     owner.create("t", orders("2"))
     assert owner.offered() == {"t": ["a2", "o2"]}
-    assert "has been replaced" in owner.share.ask("tables/t/query", {"startingVersion": 1}).text
-    owner.run("update", "--table", "s/*", "--start-version", "0")
-    assert owner.share.ask("tables/t/query", {"startingVersion": 1}).ok
+    assert "was replaced" in owner.share.ask("tables/t/query", {"startingVersion": 1}).text
+    assert owner.share.ask("tables/t/query", {"startingVersion": owner.version()}).ok
 
 
 def test_a_delta_table_that_is_shared_by_name_keeps_its_start_version(owner):
@@ -225,7 +224,7 @@ def test_a_delta_table_that_is_shared_by_name_keeps_its_start_version(owner):
     for key in sorted(owner.keys("new/"), key=lambda key: key.endswith(f"{0:020}.json")):
         owner.s3.copy_object(Bucket=owner.bucket, Key=key.replace("new/", "t/"), CopySource=f"{owner.bucket}/{key}")
     assert owner.offered() == {"t": ["a3"]}
-    assert "since version 1" in owner.share.ask("tables/t/query", {"version": 0}).text
+    assert f"since version {owner.version()}" in owner.share.ask("tables/t/query", {"version": owner.version() - 1}).text
 
 
 def test_a_later_bucket_of_the_same_name_is_not_shared(owner):
@@ -255,7 +254,7 @@ def test_directory_access_does_not_open_a_filtered_table(owner):
     for path in "p/outer", "p/outer/inner", "p/beside":
         owner.write(path)
     outer, inner = (f"delta:{owner.bucket}:p/outer{path}" for path in ("", "/inner"))
-    opened = "--history", "on", "--directory-access", "on"
+    opened = "--history", "on", "--directory-access", "on", "--exempt", "on"
     owner.share.create(f"inner:{inner}", *ACME)
     assert "would open the unfiltered files of table 's.inner'" in owner.share.refusal("--add", f"s:outer:{outer}", *opened)
     clone = "--add", f"s:b:delta:{owner.bucket}:p/beside", "--allowed-location", f"s3://{owner.bucket}/p/outer"
@@ -302,6 +301,6 @@ def test_repartitioning_keeps_a_table_filtered(owner):
 
     owner.run("update", "--row-filter", "", "--partition-filter", ACME[1])
     owner.write("t", orders("3"), mode="overwrite", schema_mode="overwrite", partition_by=["ssn"])
-    assert owner.ids() is None and "--rewrite on" in owner.table()["closed"]
-    owner.run("update", "--rewrite", "on")
+    assert owner.ids() is None and "--row-filter" in owner.table()["closed"]
+    owner.run("update", "--partition-filter", "", *ACME)
     assert owner.ids() == ["a3"]

@@ -54,7 +54,7 @@ def test_later_tables_inherit_the_rule_or_are_refused(store):
     assert cards(reader, "later") == {3: "nn"}
     assert "widens" in owner.update("--remove-rule", "--table", "s/d", "--row-filter", "tenant = 'b'")
     assert (cards(reader, "later"), cards(reader, "d")) == ({2: "22", 3: "33"}, {3: "33"})
-    assert owner.info()["warnings"][0].startswith("s.i: unrestricted")
+    assert reader.ids("i") == [1, 2, 3] and not owner.info().get("warnings")
 
 
 def test_discovered_and_rebuilt_tables_inherit_it_or_are_withheld(store):
@@ -126,10 +126,10 @@ def test_apply_has_the_rule_apart_from_the_options_of_tables(store, tmp_path):
     assert not json.loads(apply().stdout)["changes"]
 
 
-def test_options_without_a_rule_cover_present_tables_and_warn_of_later_ones(store):
+def test_options_without_a_rule_cover_present_tables_and_warn_of_one_that_ignores_the_recipient(store):
     owner = Owner(store, ROWS).share("--row-filter", TENANT)
-    warning = "s.later: all recipients read the same rows"
-    assert warning in owner.update("--add", create(owner, "later")) and warning in owner.info()["warnings"][0]
+    warning = "s.later: restricted alike for all recipients"
+    assert warning in owner.update("--add", create(owner, "later"), "--mask", "card=null") and warning in owner.info()["warnings"][0]
     assert warning not in owner.update("--table", "s/later", "--exempt", "on")
 
 

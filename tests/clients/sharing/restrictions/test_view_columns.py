@@ -29,7 +29,7 @@ def share_view(owner: Owner, name: str, sources: dict[str, str], where: str = ""
     version = {"version-id": 1, "timestamp-ms": 1, "schema-id": 0, "summary": {}, "default-namespace": ["n"], "representations": [query]}
     body = {"name": name, "schema": schema, "view-version": version, "properties": {}}
     owner.catalog._session.post(owner.catalog.url("namespaces/n/views"), json=body).raise_for_status()
-    owner.update("--add", f"s:{name}:iceberg:{owner.name}:n:{name}", "--history", "on")
+    owner.update("--add", f"s:{name}:iceberg:{owner.name}:n:{name}", "--history", "on", "--exempt", "on")
 
 
 def download(files: list[Any]) -> pa.Table:
