@@ -1,10 +1,11 @@
-//! The defects of an Iceberg client that decide the form of a Delta table's files.
+//! The defects of an Iceberg client that decide the form of an unrestricted table's files.
 //!
 //! A client names itself reliably only to the catalog. So its credentials carry the defects to the
-//! S3 API, in the highest byte of their pin.
+//! S3 API, in the highest bits of their pin.
 
 use lakeport_catalog::extension::CatalogRequest;
 use lakeport_diagnostics::clients::{Client, Quirk};
+use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_table_read::Needs;
 
@@ -13,8 +14,10 @@ const REPLACES_FILES_LEVEL: u32 = 21;
 
 /// The bits of a pin that hold the version of a Delta table.
 const VERSION_BITS: u32 = 56;
+/// The only bit of a pin that the snapshot id of an Iceberg table leaves free.
+const ZONE_BIT: u64 = 1 << 63;
 
-/// The default is a client that reads a Delta table's files as they are stored.
+/// The default is a client that reads files as they are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Defects {
     /// It may read nulls for partition columns that the files lack.
@@ -28,13 +31,21 @@ pub(crate) struct Defects {
 impl Defects {
     /// Returns the defects that matter when the sender of `req` reads `table`.
     pub(crate) fn of(req: &CatalogRequest, view: &ControlView, table: &SharedTable) -> Self {
-        if !is_delta(table) || !replaces_files(view) {
+        if !replaces_files(view) {
             return Self::default();
         }
         // The `User-Agent` of Iceberg Java is that of its HTTP library, or of the engine.
         let java =
             req.header("x-client-version").filter(|text| text.starts_with("Apache Iceberg "));
-        Self::of_client(&Client::of(java.or(req.header("user-agent")).unwrap_or_default()))
+        let defects =
+            Self::of_client(&Client::of(java.or(req.header("user-agent")).unwrap_or_default()));
+        if is_delta(table) { defects } else { Self::for_iceberg(defects.misreads_int96_zone) }
+    }
+
+    /// Returns the defects for an Iceberg table. Its pin has room for only one, so every client is
+    /// taken to misread the rare INT96 timestamps that overflow.
+    fn for_iceberg(misreads_int96_zone: bool) -> Self {
+        Self { ignores_partition_values: false, misreads_int96: true, misreads_int96_zone }
     }
 
     fn of_client(client: &Client) -> Self {
@@ -47,7 +58,7 @@ impl Defects {
 
     /// Returns the defects that the credentials for `table` carry.
     pub(crate) fn of_pin(table: &SharedTable, pin: u64) -> Self {
-        if is_delta(table) { Self::decode(pin) } else { Self::default() }
+        if is_delta(table) { Self::decode(pin) } else { Self::for_iceberg(pin & ZONE_BIT != 0) }
     }
 
     fn decode(pin: u64) -> Self {
@@ -67,6 +78,12 @@ impl Defects {
         (bits << VERSION_BITS) | pinned_version(version)
     }
 
+    /// Returns the pin of credentials for a snapshot of an Iceberg table.
+    pub(crate) fn pin_of_snapshot(self, id: i64) -> u64 {
+        let id = id.cast_unsigned() & !ZONE_BIT;
+        if self.misreads_int96_zone { id | ZONE_BIT } else { id }
+    }
+
     /// States what the files stage must provide for this client.
     pub(crate) fn needs(self, table: &SharedTable) -> Needs {
         Needs {
@@ -84,6 +101,13 @@ impl Defects {
 /// Returns the version in the pin of a Delta table's credentials.
 pub(crate) fn pinned_version(pin: u64) -> u64 {
     pin & ((1 << VERSION_BITS) - 1)
+}
+
+/// Returns the snapshot id in the pin of an Iceberg table's credentials.
+pub(crate) fn pinned_snapshot(table: &TableMetadata, pin: u64) -> i64 {
+    // The pin lacks the sign, although few writers make negative ids.
+    let negative = (pin | ZONE_BIT).cast_signed();
+    if table.snapshot(negative).is_some() { negative } else { (pin & !ZONE_BIT).cast_signed() }
 }
 
 /// Whether files may be replaced where the previous release serves them as stored. If the level

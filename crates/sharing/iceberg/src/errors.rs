@@ -16,7 +16,8 @@ pub(crate) fn explain(error: TableError) -> Error {
         (
             TableError::FilesOverwritten { .. }
             | TableError::CopyRefused { .. }
-            | TableError::ChangesUnavailable { .. },
+            | TableError::ChangesUnavailable { .. }
+            | TableError::ChangesExpired { .. },
             _,
         ) => {
             return Error::new(Kind::Invalid, error.to_string());

@@ -22,12 +22,12 @@ use uuid::Uuid;
 /// goes on if the request ends.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The evidence in an Iceberg table's metadata that its files hold more than its rows and columns.
+/// The evidence in an Iceberg table's metadata that some of its files must be replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evidence {
     /// It has delete files, or has dropped a column.
     Recorded,
-    /// It has a name mapping, so files of other writers may have further columns.
+    /// It has a name mapping, so files of other writers may have further columns, or INT96 timestamps.
     Possible,
 }
 

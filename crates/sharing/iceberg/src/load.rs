@@ -58,8 +58,9 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
     }
+    let forms = req.forms(&view, &found);
     let access =
-        access(req, &view, &found, pin_of(row, state.as_ref()), found.locations()?).await?;
+        access(req, &view, &found, pin_of(&forms, row, state.as_ref()), found.locations()?).await?;
     let loaded = published::table(&req.api, &view, &found.table, warehouse, row).await;
     let mut loaded = loaded.map_err(unnamed)?;
     if let Some(state) = &state {
@@ -67,7 +68,6 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     }
     let history = serves_own_manifests(&view, &found.table);
     let only_refs = snapshots == "refs";
-    let forms = req.forms(&view, &found);
     let json = for_recipients(&req.api, &view, &forms, warehouse, &loaded, only_refs).await?;
     let mut json = with_chain(req, &view, &forms, version, json, &mut start).await?;
     if history && only_refs {
@@ -229,7 +229,7 @@ pub(crate) async fn load_credentials(req: ShareRequest) -> Result<Response, Erro
         _ if found.table.is_filtered() => None,
         Source::Iceberg { row, .. } => {
             let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
-            Some(pin_of(row, state.as_ref()))
+            Some(pin_of(&req.forms(&view, &found), row, state.as_ref()))
         }
         Source::Delta(table) => {
             let forms = req.forms(&view, &found);
@@ -274,9 +274,10 @@ async fn access(
     Ok(Access::with(req, config, &locations))
 }
 
-fn pin_of(row: &EntryRow, published: Option<&IcebergState>) -> u64 {
+fn pin_of(forms: &FileForms, row: &EntryRow, published: Option<&IcebergState>) -> u64 {
     let current = row.facts.as_ref().and_then(|facts| facts.current_snapshot_id);
-    published.map_or(current, |state| state.snapshot_id).unwrap_or_default().cast_unsigned()
+    let id = published.map_or(current, |state| state.snapshot_id);
+    forms.defects.pin_of_snapshot(id.unwrap_or_default())
 }
 
 /// Opens the caller's copies of the table's latest version.

@@ -23,13 +23,18 @@ pub(crate) fn replacement_name(key: &str) -> Option<&str> {
     split_generated(key)?.1.strip_prefix(FOLDER)
 }
 
+/// Whether a download path is that of a splice, whose ETag has the form of a multipart upload's.
+fn is_splice(path: &str) -> bool {
+    path.split('/').next().is_some_and(|name| name.ends_with("-1.parquet"))
+}
+
 /// A splice or a copy of a source file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Replacement {
     /// The path that downloads it: its name, followed by its entry if the rewrite cache lacks that.
     path: Box<str>,
     pub(crate) size: u64,
-    /// Its statistics, if it has fewer rows than its source.
+    /// Its statistics, unless it is a splice, which has the values of its source.
     stats: Option<Box<str>>,
 }
 
@@ -186,7 +191,8 @@ impl Collector {
                 self.stored.push(source_of(path)?);
                 continue;
             };
-            let stats = has_deletes.then(|| row.stats().unwrap_or_default().into());
+            let stats = (has_deletes || !is_splice(download))
+                .then(|| row.stats().unwrap_or_default().into());
             let replacement = Replacement { path: download.into(), size: row.size(), stats };
             self.push(source_of(path)?, Some(replacement))?;
         }

@@ -1,7 +1,7 @@
 //! Decides which files the credentials of a recipient open, and generates those that are not stored.
 
 use crate::chain::SnapshotChain;
-use crate::client::pinned_version;
+use crate::client::{pinned_snapshot, pinned_version};
 use crate::current::{
     ManifestCopies, Origin, ServedSnapshot, folder_of, refusing_list, served, site,
 };
@@ -94,7 +94,7 @@ impl<'a> Session<'a> {
 
     /// Returns the ids of the snapshots of an Iceberg table that the credentials open.
     async fn pinned_snapshots(&self, table: &TableMetadata) -> Result<Vec<i64>, Error> {
-        let pin = self.grant.commit_order.cast_signed();
+        let pin = pinned_snapshot(table, self.grant.commit_order);
         Ok(match published::state(self.api, self.view, &self.forms.table, At::Latest).await? {
             Some(state) => [pin].into_iter().chain(state.snapshot_id).collect(),
             None => snapshots_since(table, pin),

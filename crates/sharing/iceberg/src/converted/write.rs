@@ -8,9 +8,9 @@ use super::metadata::metadata;
 use super::table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile, digest, number};
 use crate::replacements::{Form, Replacement, Replacements};
 use futures::future::BoxFuture;
-use lakeport_iceberg_format::{NewDataFile, SimpleType};
+use lakeport_iceberg_format::NewDataFile;
 use lakeport_table_read::low_level::{
-    Calendar, Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, any_id, explain_store,
+    Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, any_id, explain_store,
 };
 use lakeport_table_read::{ColumnMapping, Error, FileBatch, FileRow, TableReader, TableSnapshot};
 use lakeport_table_write::FileStats;
@@ -186,18 +186,12 @@ impl<'a> NewFile<'a> {
     /// Builds its manifest entry. A replacement has the Parquet types of the file with this footer.
     fn entry(&self, footer: &ParquetMetaData, fit: Fit) -> Result<NewDataFile, Error> {
         let uri = self.uri.clone();
-        let mut measured = fit.measured;
+        let measured = fit.measured;
         let Some(replacement) = self.replacement else {
             return Ok(stored_entry(uri, self.size, &FileStats::of(footer), measured));
         };
         if let Some(stats) = replacement.stats()? {
             return Ok(stored_entry(uri, replacement.size, &stats, measured));
-        }
-        if Calendar::of(footer).is_legacy() {
-            // The replacement may have converted these values.
-            measured.retain(|_, (_, kind)| {
-                !matches!(kind, SimpleType::Date | SimpleType::Timestamp | SimpleType::TimestampTz)
-            });
         }
         let entry = stored_entry(uri, replacement.size, &FileStats::of(footer), measured);
         Ok(NewDataFile { split_offsets: Vec::new(), ..entry })

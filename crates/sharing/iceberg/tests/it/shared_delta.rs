@@ -29,6 +29,11 @@ async fn file(world: &World, name: &str, column: ArrayRef) -> Value {
     json!({"add": {"path": name, "partitionValues": {}, "size": size, "modificationTime": 1, "dataChange": true}})
 }
 
+/// Whether a loaded table is served from copies, which are outside its own folder.
+fn is_of_copies(loaded: &Value) -> bool {
+    text(&loaded["metadata"], "location").starts_with("s3://lake/.lakeport-shared/")
+}
+
 fn longs(numbers: &[i64]) -> ArrayRef {
     Arc::new(Int64Array::from(numbers.to_vec()))
 }
@@ -157,7 +162,7 @@ async fn what_was_written_down_is_tidied_up() {
 }
 
 #[tokio::test]
-async fn refusals_say_why() {
+async fn unfit_tables_are_copied_and_refusals_say_why() {
     let refused = async |world: &World, word: &str| {
         let answer = get(world, TABLE).await;
         answer.is(400, "ValidationException");
@@ -170,10 +175,10 @@ async fn refusals_say_why() {
     let unsigned: ArrayRef = Arc::new(UInt64Array::from(vec![1]));
     let odd = file(&world, "2.parquet", unsigned).await;
     commit(&world, 1, &[odd]).await;
-    refused(&world, "column 'n'").await;
-    // That is written down too: nobody has to look at all files again.
+    assert!(is_of_copies(&get(&world, TABLE).await.ok()));
+    // The reason is stored too, so that no footer is read again.
     let written = converted_files(&world).await;
-    refused(&world, "column 'n'").await;
+    assert!(is_of_copies(&get(&world, TABLE).await.ok()));
     assert_eq!(converted_files(&world).await, written);
 
     let alter = AlterTable {
@@ -197,7 +202,7 @@ async fn refusals_say_why() {
 
 /// `DuckDB` takes times that don't say whether they have a zone for times of its own one.
 #[tokio::test]
-async fn a_client_that_would_read_other_times_is_refused() {
+async fn a_client_that_would_read_other_times_gets_copies() {
     let world = World::on(clock()).await;
     let [protocol, metadata] = table("timestamp");
     let vague: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![1]));
@@ -208,5 +213,5 @@ async fn a_client_that_would_read_other_times_is_refused() {
     assert_eq!(rows(&world, &java).await, [1]);
     let agent = [("user-agent", "duckdb/v1.5.5(linux_amd64)")];
     let duckdb = ask(&world, "GET", TABLE, &agent).await;
-    duckdb.is(400, "ValidationException");
+    assert!(is_of_copies(&duckdb.ok()) && !is_of_copies(&java));
 }
