@@ -5,7 +5,6 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 
 import boto3
-import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -159,30 +158,23 @@ def test_credentials_open_its_files_alone(table, s3, bucket):
         s3.get_object(Bucket=bucket, Key=name)
 
 
-def refusal(shared):
-    with pytest.raises(RESTError) as refused:
-        shared.load()
-    with pytest.raises(duckdb.Error, match="Delta Sharing"):
-        shared.duckdb("FROM shared.s.t")
-    return str(refused.value)
-
-
-def test_deleted_rows_are_refused_until_they_are_gone(table, s3, bucket, cli):
+def test_deleted_rows_are_left_out_also_with_history(table, s3, bucket):
     left = delta_fixture.upload(s3, bucket, "dv")
     shared = table("dv")
-    assert "deletion vectors" in refusal(shared)
-    cli("table", "optimize", f"it/{bucket}/dv")
     assert sorted(shared.load().scan().to_arrow()["value"].to_pylist()) == left
     assert sorted(shared.duckdb("FROM shared.s.t")["value"].to_pylist()) == left
 
 
-def test_ids_of_another_table_are_refused(table):
+def test_files_with_ids_of_another_table_are_copied(table, cli):
     """Rows that come from an Iceberg table bring its ids along, and clients would take one column for the other."""
     plain = pa.table({"id": [1], "a": ["x"], "b": ["y"]})
     ids = zip(plain.schema, ("1", "3", "2"))
     foreign = pa.schema([field.with_metadata({"PARQUET:field_id": id}) for field, id in ids])
     shared = table("sales/t", plain, plain.cast(foreign))
-    assert "ids" in refusal(shared)
+    assert shared.load().scan().to_arrow().to_pylist() == shared.duckdb("FROM shared.s.t").to_pylist() == plain.to_pylist() * 2
+    cli("table", "share", "update", f"it/{shared.profile.share}", "--rewrite", "never")
+    with pytest.raises(RESTError, match="--rewrite never.*ids"):
+        shared.load()
 
 
 def test_an_import_leaves_ids_of_another_table_out(table, bucket, cli, tmp_path):

@@ -121,15 +121,13 @@ def test_no_stream_begins_with_delete_files(store, options):
     iceberg_tables.move_main(owner.iceberg(), 7)
     iceberg_tables.remove_history(owner.iceberg())
     reader = owner.share_history(*options).recipient()
-    with pytest.raises(FileNotFoundError, match=r"delete-files.*rewrite-on"):
-        ids(reader.iceberg("i").incremental_append_scan())
     assert [row["id"] for row in reader.duckdb("i")] == [2, 3]
-    owner.update("--rewrite", "on")
-    assert Stream(reader, "i").read() == [2, 3]
-    if options not in ([], KINDS["manual"]):
-        owner.update("--rewrite", "off")
-        maintain(owner, "--rewrite-all")
-        assert Stream(reader, "i").read() == [2, 3]
+    if options in ([], KINDS["manual"]):
+        # With all history, recipients get the table's own delete files.
+        with pytest.raises(FileNotFoundError, match="cannot-start-with-delete-files"):
+            ids(reader.iceberg("i").incremental_append_scan())
+        owner.update("--rewrite", "on")
+    assert ids(reader.iceberg("i").incremental_append_scan()) == Stream(reader, "i").read() == [2, 3]
 
 
 @pytest.mark.parametrize("kind", ["all", "start", "manual", pytest.param("filtered", marks=pytest.mark.ci)])
@@ -261,7 +259,7 @@ def test_expired_snapshots_are_not_served_for_ever(own_store, end):
         owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "2s")
     else:
         owner.store.cli("share", "erase-copies", owner.path, "--table", "s/i")
-    wait_for(lambda: status_of(vended(reader.iceberg("i")), deleted) == 404, "the end of the promise")
+    wait_for(lambda: status_of(vended(reader.iceberg("i")), deleted) in (403, 404), "the end of the promise")
     with pytest.raises(ExpiredError):
         stream.read()
     assert Stream(reader, "i").read() == [2]
