@@ -17,6 +17,7 @@ from harness.store import Store, wait_for
 from harness.table_restores import CarelessOwner, assert_reads, now, rows
 from pyiceberg.types import StringType
 from pyiceberg.view.metadata import SQLViewRepresentation, ViewVersion
+from sharing.streams.test_false_appends import by_value, delete_as_append
 from sharing.streams.test_share_continuity import BATCH, ask, files, ids, latest, table_id
 
 
@@ -300,6 +301,15 @@ def test_rows_that_were_deleted_before_access_widened_do_not_return(owner, what,
         # An append is no obstacle.
         owner.restore_tables(later)
         owner.assert_has(0)
+
+
+def test_rows_that_a_false_append_deleted_do_not_return_to_a_new_recipient(owner, monkeypatch):
+    owner.share_history()
+    at = now()
+    owner.delta().delete("id = 1")
+    delete_as_append(owner, by_value, monkeypatch)
+    owner.recipient()
+    assert all("has had recipient" in error for error in owner.restore_tables(at, fails=True))
 
 
 def test_only_who_may_change_shares_can_widen_them(owner):

@@ -227,14 +227,12 @@ def test_partition_filter_keeps_vectors_of_other_partitions(s3, bucket, share):
     assert requests.get(vector_url, timeout=30).content == b"\x01" + records[1][1]
 
 
-def test_partition_filter_needs_a_rewrite_for_files_of_an_older_spec(create, share, cli):
+def test_partition_filter_copies_the_files_of_an_older_spec(create, share):
     rows = pa.table({"id": [1, 2], "site": ["eu", "us"]})
     table, source = create(rows)
     table.update_spec().add_identity("site").commit()
     table.append(rows)
-    done = cli.run("table", "share", "create", "it/specs", "s", f"t:{source}", "--partition-filter", "site = 'eu'")
-    assert done.returncode and "--rewrite on" in done.stderr, done.stderr
-    shared = share(source, "--partition-filter", "site = 'eu'", "--rewrite", "on")
+    shared = share(source, "--partition-filter", "site = 'eu'")
     assert shared.rows() == [{"id": 1, "site": "eu"}] * 2
     assert shared.rewritten() == [True, False]
 
@@ -348,7 +346,7 @@ def test_files_of_an_earlier_partitioning_do_not_pass_as_null(s3, bucket, share,
     shared = share(log.source, option, "owner IS NULL", "--history", "on")
     assert len(shared.files()) == 1
     for response in shared.request("/changes?startingVersion=1"), shared.request("/query", {"startingVersion": 1}):
-        assert '"remove"' not in response.text and "can't be read" in response.text
+        assert '"remove"' not in response.text and "changes the partition columns" in response.text
     log.commit({"remove": new | {"extendedFileMetadata": True}})
     assert '"remove"' in shared.request("/changes?startingVersion=2").text
 
