@@ -23,6 +23,10 @@ spark-streams: build spark-venv ## Spark's streams stop inside a version and res
 spark-views: build spark-venv ## Shared views have the rows that Spark reads from them; SPARK_VIEWS_JARS=… names local connector and Iceberg jars
 	@LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/sharing/restrictions/test_views_spark.py
 
+spark-defaults: build spark-venv ## Spark reads deletes, column mapping and INT96 through shares without options, and resumes streams after an upgrade; takes SPARK_VIEWS_JARS
+	@for suite in $(SUITES)/sharing/formats/test_default_shares_spark.py tests/faults/test_upgrade_streams.py; do \
+	  LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $$suite || exit; done
+
 # The same environment, with Spark 4 first on Python's path.
 SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.2
 SPARK4_PYTEST = LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider
@@ -38,6 +42,8 @@ spark4-end-to-end: spark4 ## `spark-end-to-end` on Spark 4.1; SPARK4_JARS=… na
 spark4-streams: spark4 ## `spark-streams` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)
 spark4-views: spark4 ## `spark-views` on Spark 4.1; SPARK4_JARS=… names local jars
+	@$(ON_SPARK4)
+spark4-defaults: spark4 ## `spark-defaults` on Spark 4.1; SPARK4_JARS=… names local jars
 	@$(ON_SPARK4)
 
 spark-delta: build spark4 ## Spark 4 writes Delta tables with newer features, and checks their maintenance; SPARK4_JARS=… names local jars

@@ -98,10 +98,10 @@ def read(spark: Any, case: Case, folder: Path, condition: str = "true") -> list[
     return sorted(map(tuple, spark.sql(f"SELECT id, to_json(struct(*)){tracking} FROM delta.`{folder}` WHERE {condition}").collect()))
 
 
-def upload(s3: Any, bucket: str, folder: Path) -> None:
+def upload(s3: Any, bucket: str, folder: Path, prefix: str = "t") -> None:
     for path in sorted(folder.rglob("[!.]*")):
         if path.is_file():
-            s3.put_object(Bucket=bucket, Key=f"t/{path.relative_to(folder)}", Body=path.read_bytes())
+            s3.put_object(Bucket=bucket, Key=f"{prefix}/{path.relative_to(folder)}", Body=path.read_bytes())
 
 
 def download(s3: Any, bucket: str, folder: Path) -> None:
