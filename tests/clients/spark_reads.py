@@ -170,10 +170,11 @@ def write_tpch(store, home):
 
 
 def share(store, home):
-    store.run("table", "share", "create", f"spark/{SHARE}", "s", f"numbers:delta:{BUCKET}:numbers")
+    store.run("table", "share", "create", f"spark/{SHARE}", "s", f"numbers:delta:{BUCKET}:numbers", "--history", "on")
     deltas = [f"s:{name}:delta:{BUCKET}:{name}" for name in ("vectors", "feed", "fed", "grows")]
-    for table in (*deltas, f"s:people:uniform:{WAREHOUSE}:n:people",
-                  f"tpch:customer:uniform:{WAREHOUSE}:tpch:customer", f"tpch:orders:delta:{BUCKET}:tpch/orders"):
+    for table in (*deltas, f"s:people:uniform:{WAREHOUSE}:n:people"):
+        store.run("table", "share", "update", f"spark/{SHARE}", "--add", table, "--history", "on")
+    for table in (f"tpch:customer:uniform:{WAREHOUSE}:tpch:customer", f"tpch:orders:delta:{BUCKET}:tpch/orders"):
         store.run("table", "share", "update", f"spark/{SHARE}", "--add", table)
     token = json.loads(store.run("table", "share", "token", "create", f"spark/{SHARE}", "--json"))
     profile = Path(home, "profile.share")
@@ -250,8 +251,7 @@ def check_delta(checks, versions, vectors):
     checks.equal("delta: deletion vectors and column mapping",
                  lambda: checks.read("vectors", responseFormat="delta"), vectors)
     checks.equal("no format asked for: the one that the table needs", lambda: checks.read("vectors"), vectors)
-    checks.refused("parquet: deletion vectors are refused", lambda: checks.read("vectors", responseFormat="parquet"),
-                   "deletionVectors")
+    checks.equal("parquet: deletion vectors and column mapping", lambda: checks.read("vectors", responseFormat="parquet"), vectors)
 
 
 def check_feeds(checks, changes, deleted):
@@ -261,9 +261,9 @@ def check_feeds(checks, changes, deleted):
         checks.equal(f"{name}: a part of it", lambda: feed(startingVersion=2, endingVersion=3),
                      [row for row in changes if 2 <= row[0] <= 3])
     fed = lambda **options: checks.read("fed", readChangeFeed="true", startingVersion=0, **options)
-    checks.equal("delta: a feed of deletion vectors",
-                 lambda: fed(responseFormat="delta").select("_commit_version", "_change_type", "value"), deleted)
-    checks.refused("parquet: a feed of deletion vectors is refused", lambda: fed(responseFormat="parquet"), "deletionVectors")
+    for name in ("parquet", "delta"):
+        checks.equal(f"{name}: a feed of deletion vectors",
+                     lambda: fed(responseFormat=name).select("_commit_version", "_change_type", "value"), deleted)
     checks.refused("a feed that was not recorded is refused",
                    lambda: checks.read("numbers", responseFormat="parquet", readChangeFeed="true", startingVersion=0),
                    "delta.enableChangeDataFeed")

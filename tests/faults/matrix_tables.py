@@ -25,15 +25,13 @@ class Table:
     rows: Rows
     # Also those that were deleted.
     inserted: Rows
-    # The reader feature that a client needs unless the table is rewritten.
-    feature: str | None = None
 
 
 def rows_of(ids: range, **more: Any) -> Rows:
     return [{"id": n, "name": f"näme {n}"} | {column: value(n) for column, value in more.items()} for n in ids]
 
 
-def by_deltalake(store: Any, name: str, feature: str | None = None, partition_by: list[str] | None = None, **more: Any) -> Table:
+def by_deltalake(store: Any, name: str, partition_by: list[str] | None = None, **more: Any) -> Table:
     """Read back by the same library."""
     where, options = f"s3://{BUCKET}/{name}", store.storage_options()
     for first in 0, 6:
@@ -42,7 +40,7 @@ def by_deltalake(store: Any, name: str, feature: str | None = None, partition_by
     table = DeltaTable(where, storage_options=options)
     inserted = table.to_pyarrow_table().to_pylist()
     table.delete("id = 7")
-    return Table(f"delta:{BUCKET}:{name}", table.to_pyarrow_table().to_pylist(), inserted, feature)
+    return Table(f"delta:{BUCKET}:{name}", table.to_pyarrow_table().to_pylist(), inserted)
 
 
 def by_hand(store: Any, name: str, feature: str) -> Table:
@@ -81,7 +79,7 @@ def by_hand(store: Any, name: str, feature: str) -> Table:
         commits.append([{"remove": adds[0] | {"extendedFileMetadata": True}}, {"add": adds[0] | {"deletionVector": vector}}])
     for version, actions in enumerate(commits):
         delta_fixture.put_commit(s3, BUCKET, name, version, actions)
-    return Table(f"delta:{BUCKET}:{name}", [row for row in inserted if row["id"] not in deleted], inserted, feature)
+    return Table(f"delta:{BUCKET}:{name}", [row for row in inserted if row["id"] not in deleted], inserted)
 
 
 def iceberg(store: Any, name: str, evolves: bool) -> Table:
@@ -99,7 +97,7 @@ def iceberg(store: Any, name: str, evolves: bool) -> Table:
     with duck.open_lake(store.endpoint, WAREHOUSE, store.user, store.password) as db:
         db.execute(f"DELETE FROM lake.n.{name} WHERE id % 5 = 3")
     assert table.refresh().inspect.delete_files().num_rows
-    return Table(f"uniform:{WAREHOUSE}:n:{name}", table.scan().to_arrow().to_pylist(), inserted, "deletionVectors")
+    return Table(f"uniform:{WAREHOUSE}:n:{name}", table.scan().to_arrow().to_pylist(), inserted)
 
 
 WRITERS = {
@@ -107,7 +105,7 @@ WRITERS = {
     "partitioned": lambda store, name: by_deltalake(store, name, partition_by=["p"], p=lambda n: f"p {n % 3}"),
     "vectors": lambda store, name: by_hand(store, name, "deletionVectors"),
     "mapped": lambda store, name: by_hand(store, name, "columnMapping"),
-    "local_times": lambda store, name: by_deltalake(store, name, "timestampNtz", at=lambda n: datetime(2026, 1, 1, n, 30)),
+    "local_times": lambda store, name: by_deltalake(store, name, at=lambda n: datetime(2026, 1, 1, n, 30)),
     "widened": lambda store, name: by_hand(store, name, "typeWidening"),
     "iceberg_deletes": lambda store, name: iceberg(store, name, evolves=False),
     "iceberg_evolved": lambda store, name: iceberg(store, name, evolves=True),

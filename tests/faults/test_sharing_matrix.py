@@ -1,5 +1,5 @@
-"""Table features by sharing clients, on four nodes behind HAProxy with TLS: every client gets the rows of a direct read, or a
-refusal that names the feature it lacks. Each table is shared as it is, rewritten, and filtered.
+"""Table features by sharing clients, on four nodes behind HAProxy with TLS: every client gets the rows of a direct read.
+Each table is shared without options, and with its history: as it is, rewritten, and filtered.
 
 CI runs three tables with the Python client and the models of Power BI and Tableau. LAKEPORT_FAULTS=long runs all, and adds Spark
 and the Go connector where they are installed (docs/testing.md).
@@ -20,7 +20,7 @@ import pytest
 import requests
 from deltalake import DeltaTable, write_deltalake
 from harness.balancer import Authority, TlsBalancer
-from harness.bi_clients import PowerBi, RefusedError, Tableau
+from harness.bi_clients import PowerBi, Tableau
 from harness.cluster import Cluster
 from harness.selection import LONG
 from harness.spark_packages import connector
@@ -31,7 +31,9 @@ pytestmark = pytest.mark.release_only("clients/sharing/protocol/test_sharing.py 
 
 GO = Path(os.environ.get("LAKEPORT_CLIENTS", Path.home() / ".cache/lakeport-clients"), "bin/go-sharing")
 NAMES = list(WRITERS) if LONG else ["partitioned", "vectors", "iceberg_evolved"]
-OPTIONS = {"raw": [], "rewritten": ["--rewrite", "on"], "filtered": ["--columns", "id", "--row-filter", "name <> 'näme 4' AND id > 0"]}
+HISTORY = ["--history", "on"]
+OPTIONS = {"default": [], "raw": HISTORY, "rewritten": [*HISTORY, "--rewrite", "on"],
+           "filtered": [*HISTORY, "--columns", "id", "--row-filter", "name <> 'näme 4' AND id > 0"]}
 matrix = pytest.mark.parametrize(("share", "name"), [(share, name) for share in OPTIONS for name in NAMES])
 formats = pytest.mark.parametrize("response_format", ["parquet", "delta"])
 long_only = pytest.mark.skipif(not LONG, reason="needs LAKEPORT_FAULTS=long")
@@ -61,11 +63,11 @@ class World:
     def url(self, share, name):
         return f"{self.home / share}#{share}.s.{name}"
 
-    def check(self, share, name, read, lacks=(), inserted=False):
-        """`read` returns rows, or raises. `lacks` are the features that its client can't read."""
+    def check(self, share, name, read, needs_history=False, inserted=False):
+        """`read` returns rows, or raises."""
         table = self.tables[name]
-        if share == "raw" and table.feature and (lacks == "all" or table.feature in lacks):
-            with pytest.raises(Exception, match=table.feature):
+        if share == "default" and needs_history:
+            with pytest.raises(Exception, match="history"):
                 read()
             return
         rows = table.inserted if inserted else table.rows
@@ -126,10 +128,9 @@ def python(world):
 @matrix
 def test_python(world, python, share, name, response_format):
     url, is_delta = world.url(share, name), response_format == "delta"
-    lacks = ["typeWidening"] if is_delta else "all"
-    world.check(share, name, lambda: python("load_as_pandas", url, use_delta_format=is_delta), lacks)
+    world.check(share, name, lambda: python("load_as_pandas", url, use_delta_format=is_delta))
     feed = {"starting_version": 0, "use_delta_format": is_delta}
-    world.check(share, name, lambda: replayed(python("load_table_changes_as_pandas", url, **feed)), lacks)
+    world.check(share, name, lambda: replayed(python("load_table_changes_as_pandas", url, **feed)), needs_history=True)
 
 
 @pytest.mark.parametrize("model", [PowerBi, Tableau])
@@ -137,11 +138,6 @@ def test_python(world, python, share, name, response_format):
 def test_bi_connectors(world, share, name, model):
     client = model(json.loads((world.home / share).read_text()), verify=world.ca)
     assert (share, "s", name) in client.tables()
-    as_stored = {PowerBi: ["plain", "partitioned", "vectors", "mapped"], Tableau: ["plain"]}[model]
-    if share == "raw" and name not in as_stored:
-        with pytest.raises(RefusedError, match="--rewrite on"):
-            client.read(share, "s", name)
-        return
     world.check(share, name, lambda: client.read(share, "s", name))
 
 
@@ -196,12 +192,7 @@ def test_spark(world, spark, share, name, response_format, mode):
         return collected(spark.table(sink))
 
     read = {"batch": batch, "feed": lambda: replayed(batch(readChangeFeed="true", startingVersion=0)), "stream": stream}[mode]
-    if (share, name, response_format) == ("raw", "widened", "delta"):
-        # Delta 3.3 has a preview of type widening, without int to long. It reads the rewritten table.
-        with pytest.raises(Exception, match="DELTA_UNSUPPORTED_TYPE_CHANGE_IN_PREVIEW"):
-            read()
-        return
-    world.check(share, name, read, "all" if response_format == "parquet" else [], inserted=mode == "stream")
+    world.check(share, name, read, needs_history=mode != "batch", inserted=mode == "stream")
 
 
 @long_only
@@ -221,7 +212,7 @@ def test_spark_asynchronous(world, spark, response_format):
 @pytest.mark.parametrize("share", OPTIONS)
 def test_go(world, share):
     """It reads every table of a profile and only the parquet format, and gets partition values wrong."""
-    names = [name for name, table in world.tables.items() if name != "partitioned" and not (share == "raw" and table.feature)]
+    names = [name for name in world.tables if name != "partitioned"]
     world.share(f"go-{share}", [f"{name}:{world.tables[name].spec}" for name in names], *OPTIONS[share])
     done = subprocess.run([GO, world.home / f"go-{share}"], env=os.environ | {"SSL_CERT_FILE": world.ca}, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

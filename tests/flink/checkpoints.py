@@ -60,7 +60,7 @@ class Run:
         self.spark.start(self.rewritten)
 
     def share(self, name: str, *options: str) -> str:
-        self.store.cli("share", "create", f"it/{name}", "sales", "orders:iceberg:lake:sales:orders", *options)
+        self.store.cli("share", "create", f"it/{name}", "sales", "orders:iceberg:lake:sales:orders", "--history", "on", *options)
         new_token(self.store, name, profile := self.store.home / f"{name}.share")
         return f"{profile}#{name}.sales.orders"
 

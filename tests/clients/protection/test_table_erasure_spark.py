@@ -47,7 +47,7 @@ def test_streams_that_have_caught_up_restart_after_an_erasure(own_store, tmp_pat
     spark, marker = session(), new_marker()
     spark.conf.unset("spark.sql.streaming.checkpointFileManagerClass")
     owner = Owner(own_store(n_drives=1), rows(1, "a"))
-    reader = owner.share(*rule).recipient()
+    reader = owner.share_history(*rule).recipient()
     settings = reader.catalog().properties
     add_catalog(owner.name, uri=settings["uri"], warehouse=settings["warehouse"], token=reader.token, **{"s3.endpoint": reader.endpoint})
     skipping = {"skipChangeCommits": "true", "streaming-skip-delete-snapshots": "true", "streaming-skip-overwrite-snapshots": "true"}

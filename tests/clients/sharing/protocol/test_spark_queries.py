@@ -62,6 +62,7 @@ def test_copies_of_files_in_the_legacy_calendar(spark, cli, s3, bucket, shared, 
         return sorted(frame.selectExpr("id", "unix_date(day)", "unix_micros(at)", "unix_micros(m[1])").collect())
 
     profile, expected = shared(f"t:delta:{bucket}:t"), numbers(spark.read.parquet(f"{tmp_path}/*.parquet"))
+    assert numbers(spark.read.format("deltaSharing").load(profile.table("t"))) == expected
     cli("share", "update", f"it/{profile.share}", "--rewrite", "on")
     assert numbers(spark.read.format("deltaSharing").load(profile.table("t"))) == expected
     cli("table", "optimize", f"it/{bucket}/t")

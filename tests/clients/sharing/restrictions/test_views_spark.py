@@ -119,8 +119,8 @@ class Lake:
         self.run(f"CREATE VIEW lake.n.{view} {definition.format(warehouse=self.name)}")
         return view
 
-    def share(self, view: str) -> Any:
-        return self.cli.run("share", "update", f"it/{self.name}", "--add", f"s:{view}:iceberg:{self.name}:n:{view}")
+    def share(self, view: str, *options: str) -> Any:
+        return self.cli.run("share", "update", f"it/{self.name}", "--add", f"s:{view}:iceberg:{self.name}:n:{view}", *options)
 
     def refusal(self, view: str) -> str:
         done = self.share(view)
@@ -194,7 +194,7 @@ def test_a_running_stream_stops_at_a_rename_instead_of_reading_nulls(spark: Any,
     # In the delta format, the connector fails on a table whose only version is 0.
     lake.run(f"CREATE TABLE {table} (a INT, b INT)", f"INSERT INTO {table} VALUES (1, 2)")
     view = lake.view(f"AS SELECT b AS a, a AS b FROM {table} WHERE a > 0")
-    assert lake.share(view).returncode == 0
+    assert lake.share(view, "--history", "on").returncode == 0
     seen: list[tuple[int, ...]] = []
     frame = spark.readStream.format("deltaSharing").option("responseFormat", form).load(lake.reader.url(view))
     writer = frame.writeStream.foreachBatch(lambda batch, _: seen.extend(map(tuple, batch.collect())))

@@ -20,7 +20,7 @@ def rows(number):
 
 
 def test_spark_does_not_replace_the_commit_of_a_faster_writer(own_store):
-    owner, spark, pending = Owner(own_store(n_drives=1), rows(0)).share(), session(), [rows(1)]
+    owner, spark, pending = Owner(own_store(n_drives=1), rows(0)).share_history(), session(), [rows(1)]
 
     class Delay(socketserver.BaseRequestHandler):
         def handle(self):
@@ -47,7 +47,7 @@ def test_spark_does_not_replace_the_commit_of_a_faster_writer(own_store):
 
 
 def test_a_scheduled_change_feed_in_the_delta_format_resumes(own_store, tmp_path):
-    owner, spark, seen = Owner(own_store(n_drives=1), rows(0)).share(), session(), []
+    owner, spark, seen = Owner(own_store(n_drives=1), rows(0)).share_history(), session(), []
     owner.delta().alter.set_table_properties({"delta.enableChangeDataFeed": "true"})
     spark.conf.unset("spark.sql.streaming.checkpointFileManagerClass")
     reader = owner.recipient()
