@@ -222,7 +222,20 @@ def test_a_withheld_table_stays_so_under_another_name(store, tokens):
     tables.rename_table("n.renamed", "n.renamed_again")
     tables.create_table("n.later", staff().schema).append(staff())
     store.cli("share", "sync", "it/withheld")
-    assert retained.shared_tables(Reader(store.endpoint, "withheld", tokens["withheld"], store.home)) == ["later", "open", "private"]
+    reader = Reader(store.endpoint, "withheld", tokens["withheld"], store.home)
+    assert retained.shared_tables(reader) == ["open", "private"]
+    store.cli("share", "update", "it/withheld", "--table", "s/*", "--exempt", "on")
+    assert retained.shared_tables(reader) == ["later", "open", "private"]
+
+
+def test_a_stored_delta_table_is_shared_by_name_until_that_is_turned_off(store):
+    def by_name():
+        (schema,) = store.cli_json("share", "info", "it/sales")[0]["schemas"]
+        return {table["name"]: table["options"].get("byName", False) for table in schema["tables"]}
+
+    assert by_name() == {"orders": True, "people": False}
+    store.cli("share", "update", "it/sales", "--by-name", "off")
+    assert by_name() == {"orders": False, "people": False}
 
 
 @pytest.mark.usefixtures("tokens")
