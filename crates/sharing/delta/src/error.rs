@@ -269,6 +269,7 @@ impl From<lakeport_table_read::Error> for Error {
             | Table::FilesDeleted { .. }
             | Table::FilesOverwritten { .. }
             | Table::ChangesUnavailable { .. }
+            | Table::ChangesExpired { .. }
             | Table::NoSuchTimestamp { .. } => Self::parameter(error.to_string()),
             Table::Parameter { .. } => {
                 forbidden(error.to_string()).with_code(Code::RecipientAttributeNeeded)

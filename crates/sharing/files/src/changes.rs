@@ -59,7 +59,8 @@ impl Pairs {
         action: Option<FileAction>,
         path: &str,
     ) -> Option<Option<&Vector>> {
-        let sides = self.pairs.get(&(version, path.to_owned()))?;
+        let pairs = Some(&self.pairs).filter(|pairs| !pairs.is_empty())?;
+        let sides = pairs.get(&(version, path.to_owned()))?;
         let opposite = match action? {
             FileAction::Add => &sides.removed,
             FileAction::Remove => &sides.added,
@@ -116,7 +117,8 @@ pub(crate) async fn survey(
         plans.insert(start, Arc::new(first));
     }
     let has_vectors = commits.features.contains(&Feature::DeletionVectors);
-    if head.is_plain && has_vectors && request.wanted == ChangesOf::Rows {
+    let applies_vectors = head.is_plain || context.options.applies_vectors();
+    if applies_vectors && has_vectors && request.wanted == ChangesOf::Rows {
         let mut changes = reader.changes_for(commits, request.client).await?;
         while let Some(change) = changes.next().await.transpose()? {
             let end = change.version;
@@ -129,7 +131,9 @@ pub(crate) async fn survey(
         pairs.end_commit(0);
     }
     if !request.with_metadata {
-        for plan in plans.values() {
+        // Files in the table's own schema are the client's to match, unless a filter depends on their partitions.
+        let is_adopted = head.is_plain || head.is_filtered;
+        for plan in plans.values().filter(|_| is_adopted) {
             adopt(head, plan)?;
         }
         plans.clear();
@@ -144,12 +148,9 @@ fn adopt(head: &mut Plan, other: &Plan) -> Result<(), Error> {
         partitions.map(|at| plan.fields[*at].physical.clone()).collect()
     };
     if partitions(head) != partitions(other) || (other.is_mapped && !head.is_mapped) {
-        return Err(Error::Unsupported {
-            what: format!(
-                "the partition columns or the column mapping of version {} differ from those of the latest; request \
-                 changes from a later version",
-                other.version
-            ),
+        return Err(Error::ChangesUnavailable {
+            version: other.version,
+            why: "its partition columns or its column mapping differ from those of the latest; request changes from a later version".to_owned(),
         });
     }
     head.checks_layout |= other.checks_layout || other.fingerprint != head.fingerprint;

@@ -50,9 +50,7 @@ impl PublicationTimes {
             && time > table.added.0.cast_signed()
             && self.versions.committed_by(table, time).await?.is_none()
         {
-            let why = format!(
-                "the table's history no longer reaches back to that time: reload the table, or request changes from version {version}"
-            );
+            let why = "the table's history no longer reaches back to that time: reload the table, or request changes from the next version".to_owned();
             return Err(Error::ChangesUnavailable { version: version - 1, why });
         }
         Ok(version)

@@ -1,4 +1,5 @@
 use crate::store::StoreError;
+use lakeport_diagnostics::Code;
 use lakeport_types::{ErrorClass, HasClass, UnreadableState};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,9 +47,14 @@ pub enum Error {
     ChangesUnavailable {
         /// The first such version in the range asked for.
         version: u64,
-        /// The cause, and where to resume.
+        /// The cause, and where to resume. It has no version number, because recipients may see other ones.
         why: String,
     },
+    /// The changes of an Iceberg table's version need a snapshot that has expired.
+    #[error(
+        "the changes of version {version} are not available: a snapshot has expired, and the earliest available version of the changes is {earliest}; read version {snapshot} as a snapshot, and follow the changes after it"
+    )]
+    ChangesExpired { version: u64, earliest: u64, snapshot: u64 },
     /// No version belongs to the timestamp.
     #[error("no version for timestamp {timestamp}: {reason}")]
     NoSuchTimestamp {
@@ -62,6 +68,15 @@ pub enum Error {
     /// the table's locations.
     #[error("the table can't be read: {what}")]
     Inaccessible { what: String },
+    /// No Delta schema describes all files of an Iceberg table. Opening the table handles it, so no caller gets it.
+    #[error("the table can't be read: {what}")]
+    NoCommonLayout { what: String },
+    /// A file needs a copy, which the table's owner forbids. The text names no path, column or value.
+    #[error(
+        "a file needs a copy because {cause}, and the table is shared with `--rewrite never`: ask its provider to share it {}",
+        Code::RewriteNeeded.advice()
+    )]
+    CopyRefused { cause: &'static str },
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
     UnreadableColumns { columns: String },
@@ -86,6 +101,14 @@ pub enum Error {
         /// For recipients.
         why: &'static str,
     },
+    /// Another Delta table is at the path of the shared one.
+    #[error(
+        "the table was deleted, and the one that has taken its place is not shared: ask its provider"
+    )]
+    Replaced,
+    /// A successor has the path of the shared Delta table, and has not replaced it in the share yet.
+    #[error("the table is being replaced by its successor: try again")]
+    BeingReplaced,
     /// The log breaks the rules of its format.
     #[error("the table's log is invalid: {what}")]
     InvalidLog { what: String },
@@ -125,7 +148,9 @@ impl<E: UnreadableState> From<E> for Error {
 impl HasClass for Error {
     fn class(&self) -> ErrorClass {
         match self {
-            Self::NotATable { .. } | Self::NotPublished { .. } => ErrorClass::NotFound,
+            Self::NotATable { .. } | Self::NotPublished { .. } | Self::Replaced => {
+                ErrorClass::NotFound
+            }
             Self::NoSuchVersion { .. }
             | Self::CleanedUp { .. }
             | Self::NoChangeData { .. }
@@ -134,9 +159,12 @@ impl HasClass for Error {
             | Self::FilesDeleted { .. }
             | Self::FilesOverwritten { .. }
             | Self::ChangesUnavailable { .. }
+            | Self::ChangesExpired { .. }
             | Self::NoSuchTimestamp { .. }
             | Self::Unsupported { .. }
             | Self::Inaccessible { .. }
+            | Self::NoCommonLayout { .. }
+            | Self::CopyRefused { .. }
             | Self::UnreadableColumns { .. }
             | Self::InvalidView { .. }
             | Self::Parameter { .. }
@@ -145,7 +173,7 @@ impl HasClass for Error {
             | Self::OutsidePath { .. } => ErrorClass::InvalidInput,
             Self::Busy => ErrorClass::Throttled,
             Self::Store(error) => error.class(),
-            Self::Deadline | Self::Cancelled => ErrorClass::Unavailable,
+            Self::Deadline | Self::Cancelled | Self::BeingReplaced => ErrorClass::Unavailable,
             Self::Internal { .. } => ErrorClass::Internal,
         }
     }

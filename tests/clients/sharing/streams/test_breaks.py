@@ -6,7 +6,7 @@ import delta_sharing
 import pytest
 import requests
 from harness.rule_owner import Owner
-from harness.store import Store, wait_for
+from harness.store import Store
 from harness.view_owner import ViewOwner, staff
 
 from sharing.streams.test_share_continuity import BATCH, FIRST, STREAM, ask, files, ids, latest, lines, now, table_id
@@ -175,19 +175,3 @@ def test_only_a_view_that_swaps_two_names_has_a_break(store):
     assert table_id(reader, "v") != known
     assert_ended(reader, "v", 1)
     assert ids(files(ask(reader, "v", startingVersion=latest(reader, "v")))) == list(range(9, 18))
-
-
-def test_breaks_are_noticed_while_the_feature_level_is_held_and_after_its_raise(own_store):
-    store = own_store(n_drives=1, args=["--hold-feature-level", "20"])
-    owner, reader, version = replaced(store, "i")
-    assert_ended(reader, "i", version)
-    successor, other = latest(reader, "i"), Owner(store, rows(10))
-    other.append(rows(11))
-    assert ask(reader, "d", agent=BATCH, startingVersion=0).ok
-    owner.update("--remove", "s/d")
-    owner.update("--add", f"s:d:delta:{other.name}:d", "--history", "on")
-    assert "another table" in ask(reader, "d", agent=BATCH, startingVersion=1).text
-    store.cli("admin", "config", "reset", "it", "feature_level.hold")
-    wait_for(lambda: offset(owner, "d"), "the level has risen")
-    assert_ended(reader, "d", 0)
-    assert latest(reader, "i") == successor

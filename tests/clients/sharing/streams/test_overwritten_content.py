@@ -118,15 +118,16 @@ def test_encrypting_a_file_in_place_changes_nothing_but_other_bytes_do(new_store
     file.assert_refused()
 
 
-def without_recovery_window(file):
+def unprotected(file):
     file.owner.store.cli("admin", "recovery-window", "set", file.owner.path, "off", "--yes")
+    file.owner.store.cli("admin", "config", "set", "it", "s3.iceberg_delete_guard", "off")
     return file
 
 
 @pytest.mark.parametrize(("table", "kept_by"), [pytest.param("d", "nothing", marks=pytest.mark.ci), ("i", "nothing"), ("d", "stream"),
                                                 ("d", "versioning"), ("d", "another range")])
 def test_a_file_that_is_deleted_and_uploaded_again_is_compared_with_its_original(new_store, table, kept_by):
-    file = without_recovery_window(DataFile(store := new_store(), table))
+    file = unprotected(DataFile(store := new_store(), table))
     if kept_by == "stream":
         assert file.changes().ok
     elif kept_by == "versioning":
@@ -148,7 +149,7 @@ def test_a_file_that_is_deleted_and_uploaded_again_is_compared_with_its_original
 
 
 def test_a_checksum_outlasts_the_history_window_while_the_log_names_its_file(new_store):
-    file = without_recovery_window(DataFile(store := new_store(), "d"))
+    file = unprotected(DataFile(store := new_store(), "d"))
     store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s")
     file.owner.delete("id = 1")
     file.s3.delete_object(**file.where)

@@ -163,10 +163,10 @@ def test_a_successor_may_lack_only_what_its_like_predecessor_lacked(store):
 def test_another_table_under_the_same_name_ends_streams(store):
     owner = Owner(store, rows(1)).share_history()
     reader, again = owner.recipient(), ["--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i", "--history", "on"]
-    owner.update(*again, "--history", "on")
+    owner.update(*again)
     assert reader.ask("i", startingVersion=1).ok
     swap(owner, 2)
-    owner.update(*again, "--history", "on")
+    owner.update(*again)
     rewrite_delta(owner, 2)
     owner.append(rows(3))
     owner.update("--table", "s/d", "--by-name", "on")

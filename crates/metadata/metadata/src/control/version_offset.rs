@@ -17,7 +17,7 @@ const JUMP_MIN: u64 = 1_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionOffset {
     offset: u64,
-    /// When the table last had a break of its own; 0: never.
+    /// When the table last had a break of its own, or its commits got new times; 0: never.
     pub break_ms: u64,
     /// When the store last resumed after losing commits, if the table was shared by then; 0: never.
     pub fork_ms: u64,
@@ -57,9 +57,10 @@ impl VersionOffset {
             let lineage = options.and_then(|options| options.lineage.as_ref());
             let replaced_ms =
                 lineage.filter(|lineage| lineage.is_successor).map_or(0, |_| added_ms);
-            found.break_ms = replaced_ms.max(timeline.redefined_ms);
-            if found.break_ms > 0 {
-                found.offset = at_time(found.break_ms);
+            let break_ms = replaced_ms.max(timeline.redefined_ms);
+            if break_ms > 0 {
+                found.offset = at_time(break_ms);
+                found.break_ms = found.break_ms.max(break_ms);
             }
         }
         if history.fork_revision > timeline.epoch {

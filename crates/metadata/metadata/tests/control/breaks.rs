@@ -55,11 +55,15 @@ fn history(kind: History) -> Kind {
 }
 
 fn restore_log() -> Kind {
+    restore_log_to(3)
+}
+
+fn restore_log_to(last: u64) -> Kind {
     history(History::Resume(ResumeSharing {
         share_id: id(1),
         schema: "s".to_owned(),
         name: "d".to_owned(),
-        last_version: Some(3),
+        last_version: Some(last),
         ..ResumeSharing::default()
     }))
 }
@@ -113,6 +117,13 @@ fn a_restored_log_is_a_break_even_while_its_table_is_not_shared() {
         "d",
         vec![replace("d", Vec::new()), restore_log(), add(vec![with_log(12, "first")])]
     ));
+}
+
+#[test]
+fn a_log_that_returns_whole_keeps_its_numbers_but_not_its_times() {
+    let world = &mut world_at(VERSION_OFFSETS);
+    assert!(!jumps(world, "d", vec![restore_log_to(u64::MAX)]));
+    assert_eq!(world.view().version_offset(&row(world, "d")).break_ms, world.stamp_ms);
 }
 
 #[test]

@@ -262,8 +262,9 @@ impl Look {
             // What was written down says the same, and more exactly.
             ChangesOf::Rows if facts.has_cdc => Ok(&[FileAction::Cdc]),
             ChangesOf::Rows if facts.is_idle_merge => Ok(&[]),
-            ChangesOf::Rows if facts.lacks_sizes => Err(Error::Unsupported {
-                what: format!("version {version} does not record the sizes of its files"),
+            ChangesOf::Rows if facts.lacks_sizes => Err(Error::ChangesUnavailable {
+                version,
+                why: "it does not record the sizes of its files; request changes from a later version".to_owned(),
             }),
             ChangesOf::Rows => Ok(changed),
         }

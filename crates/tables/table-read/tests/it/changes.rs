@@ -151,7 +151,7 @@ async fn a_feed_that_was_off_is_no_empty_feed() {
     // Without its size nobody could read the file that was removed.
     lake.commit(5, &[remove("2")]);
     let looked = look(&lake, 4..=5, ChangesOf::Rows).await;
-    assert!(matches!(looked, Err(Error::Unsupported { .. })));
+    assert!(matches!(looked, Err(Error::ChangesUnavailable { version: 5, .. })));
     assert!(look(&lake, 4..=5, ChangesOf::Files).await.is_ok());
 }
 

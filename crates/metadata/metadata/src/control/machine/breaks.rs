@@ -169,6 +169,16 @@ pub(super) fn follow(change: &mut Change<'_>, old: &TableRow, row: &mut TableRow
     }
 }
 
+/// Notes that the restore of a table which has left its share has lost no version, but has given the commits new times.
+pub(super) fn end_times(change: &mut Change<'_>, table_key: &[u8]) -> Result<(), Stop> {
+    let former_key = key::former_table(table_key);
+    if let Some(former) = change.lookup::<FormerTableRow>("former table", &former_key)? {
+        let former = FormerTableRow { break_ms: change.now_ms(), ..former };
+        change.put(&former_key, &former);
+    }
+    Ok(())
+}
+
 /// Makes whichever table gets this name next begin with a break.
 pub(super) fn end_name(change: &mut Change<'_>, table_key: &[u8]) -> Result<(), Stop> {
     let former_key = key::former_table(table_key);

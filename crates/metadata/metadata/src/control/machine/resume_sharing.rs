@@ -12,6 +12,9 @@ use lakeport_proto::control::{
 };
 use uuid::Uuid;
 
+/// The `last_version` of a log that is restored with every version that it had.
+const ALL_VERSIONS: u64 = u64::MAX;
+
 pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(), Stop> {
     let id = check::id("share", &resume.share_id)?;
     let schema = &resume.schema;
@@ -62,7 +65,11 @@ pub(super) fn apply(change: &mut Change<'_>, resume: &ResumeSharing) -> Result<(
     } else if let Some(last) = resume.last_version {
         // A discovered table has left its share, but its readers have stayed.
         if breaks::are_recorded(change) {
-            return breaks::end_name(change, &table_key);
+            return if last == ALL_VERSIONS {
+                breaks::end_times(change, &table_key)
+            } else {
+                breaks::end_name(change, &table_key)
+            };
         }
         let row = TableRow {
             schema: schema.clone(),
@@ -86,7 +93,7 @@ fn rebind(resume: &ResumeSharing, bucket: &str, id: &mut u64) -> Result<(), Stop
     Ok(())
 }
 
-/// Forgets what recipients were told about the versions after `last`, and ends the table's version numbers.
+/// Forgets what recipients were told about the versions after `last`, and ends the table's version numbers if any were lost.
 fn renumber(
     change: &mut Change<'_>,
     share: Uuid,
@@ -105,7 +112,14 @@ fn renumber(
     let before = breaks::offset_of(change, row);
     row.timeline = Some(Timeline { epoch: row.generation, ..Timeline::default() });
     if breaks::are_recorded(change) {
-        breaks::jump(change, before.get(), row);
+        if last == ALL_VERSIONS {
+            // The numbers keep their meaning, but restored commits have new times.
+            let timeline = row.timeline.get_or_insert_default();
+            timeline.version_offset = before.get();
+            timeline.break_ms = change.now_ms();
+        } else {
+            breaks::jump(change, before.get(), row);
+        }
         return Ok(());
     }
     // What streams read before the store kept a history is unknown.

@@ -8,7 +8,7 @@ use crate::node::run_all;
 use crate::wire::{BucketRef, Item};
 use bytes::Bytes;
 use futures::FutureExt;
-use lakeport_object::ListObjects;
+use lakeport_object::{ListObjects, ReadView};
 use lakeport_table_read::{
     DELETE_KEYS_MAX, Error as TableError, MemoryTableStore, Payload, Settings, TableReader,
     TableRef, TableStore, WriteMode, commit_name,
@@ -102,7 +102,8 @@ impl Tables<'_> {
         if !self.may(name, step)? {
             return Ok(None);
         }
-        let restored = Restored::Delta { root, location: &table.prefix, version };
+        let is_last = Box::pin(self.is_last_commit(root, version, &past)).await?;
+        let restored = Restored::Delta { root, location: &table.prefix, version, is_last };
         self.check_shares(restored, step).await?;
         if rollback.is_none() && step != Step::Nothing {
             self.check_undelayed(restored, &table, version).await?;
@@ -138,6 +139,32 @@ impl Tables<'_> {
         }
         self.resume_shares(restored, step).await?;
         Ok(Some((step, format!("version {version}"))))
+    }
+
+    /// Whether this store knows that the log has had no other commit from `version` on since the restored time.
+    async fn is_last_commit(&self, root: &str, version: u64, past: &Log) -> Result<bool> {
+        let run = self.run;
+        let area = self.area;
+        let is_same_bucket = area.is_new
+            || area
+                .target
+                .as_ref()
+                .is_none_or(|target| target.id.0 == self.shares.former_bucket_id);
+        if run.spec.from.is_some()
+            || run.spec.copy.is_some()
+            || !self.is_in_place()
+            || !is_same_bucket
+        {
+            return Ok(false);
+        }
+        let view = ReadView::Newest { removed_after: TimestampMs(0) };
+        let bucket = run.node.past_handle(&area.source, view).await?;
+        let newest =
+            |version| run.node.past_item(&bucket, &area.source, commit_key(root, version), false);
+        let own = newest(version).await?;
+        let is_restored =
+            past.get(&commit_name(version)).is_some_and(|restored| restored == etag(&own));
+        Ok(is_restored && newest(version + 1).await?.object.is_none())
     }
 
     /// One file of a log is restored only below a commit that the store still has. Otherwise it could make an earlier

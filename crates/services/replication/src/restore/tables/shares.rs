@@ -21,9 +21,21 @@ use uuid::Uuid;
 #[derive(Clone, Copy)]
 pub(super) enum Restored<'a> {
     /// `root` is its folder in the source, and `location` that in the store.
-    Delta { root: &'a str, location: &'a str, version: u64 },
+    /// `is_last` says that the log is known to have had no later version.
+    Delta { root: &'a str, location: &'a str, version: u64, is_last: bool },
     /// `later` is its next recorded state, or the same.
     Iceberg { past: &'a PastTable, later: &'a PastTable },
+}
+
+impl Restored<'_> {
+    /// The version after which a Delta log will use its numbers again; the highest number if it uses none again.
+    fn last_kept(self) -> Option<u64> {
+        match self {
+            Self::Delta { is_last: true, .. } => Some(u64::MAX),
+            Self::Delta { version, .. } => Some(version),
+            Self::Iceberg { .. } => None,
+        }
+    }
 }
 
 pub(super) struct Shared<T> {
@@ -38,7 +50,7 @@ pub(super) struct Shared<T> {
 /// What is shared from the destination's bucket, or from the source's. That of any other bucket of the name stays closed.
 #[derive(Default)]
 pub(super) struct Shares {
-    former_bucket_id: u64,
+    pub(super) former_bucket_id: u64,
     pub(super) tables: Vec<Shared<SharedTable>>,
     /// With the name of the schema.
     pub(super) sources: Vec<Shared<(String, SchemaSource)>>,
@@ -317,11 +329,11 @@ impl Tables<'_> {
 
     /// Comes before a log is written whose next version numbers recipients may have seen.
     pub(super) async fn renumber_shares(&self, restored: Restored<'_>) -> Result<()> {
-        let Restored::Delta { location, version, .. } = restored else {
+        let Restored::Delta { location, version, is_last, .. } = restored else {
             return Ok(());
         };
         for Shared { share, item: table, .. } in self.shares.tables_of(restored) {
-            self.resume(share, &table.schema, &table.name, false, Some(version)).await?;
+            self.resume(share, &table.schema, &table.name, false, restored.last_kept()).await?;
             let consequence = match &table.publishing {
                 _ if table
                     .published
@@ -331,7 +343,7 @@ impl Tables<'_> {
                     "has published a later version, so it must be published again"
                 }
                 Publishing::Delayed(_) => "may not serve it until its delay has passed",
-                Publishing::Immediate if table.history => {
+                Publishing::Immediate if table.history && !is_last => {
                     "gives it new version numbers, so recipients must reload it, and start their streams with new checkpoints"
                 }
                 _ => continue,
@@ -346,7 +358,7 @@ impl Tables<'_> {
         let view = self.run.node.view().await?;
         for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
             if view.table(share.id, schema, name)?.is_none() {
-                self.resume(share, schema, name, false, Some(version)).await?;
+                self.resume(share, schema, name, false, restored.last_kept()).await?;
             }
         }
         Ok(())
@@ -356,11 +368,7 @@ impl Tables<'_> {
         let tables = self.shares.tables_of(restored);
         for Shared { share, item: table, is_detached, .. } in &tables {
             if *is_detached {
-                let last = match restored {
-                    Restored::Delta { version, .. } => Some(version),
-                    Restored::Iceberg { .. } => None,
-                };
-                self.resume(share, &table.schema, &table.name, true, last).await?;
+                self.resume(share, &table.schema, &table.name, true, restored.last_kept()).await?;
             }
             if *is_detached || step != Step::Nothing || self.run.spec.table.is_some() {
                 if share.updated.0 > self.run.at_ms {
