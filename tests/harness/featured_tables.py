@@ -15,7 +15,8 @@ from harness.delta_writer import DeltaWriter
 from harness.rule_readers import Reader
 from harness.sites import catalog
 
-TIMES = [dt.datetime.fromisoformat(f"{time}Z") for time in ("2026-03-29 01:30:00.123456", "9999-12-31 00", "1600-01-01 00", "1969-12-31 23")]
+TIMES = [dt.datetime.fromisoformat(f"{time}Z")
+         for time in ("2026-03-29 01:30:00.123456", "9999-12-31 00", "1600-01-01 00", "1969-12-31 23")]
 DELETED = {2, 5}
 # Every value that a recipient must not get begins like this.
 SECRET = "MK"

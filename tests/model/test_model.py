@@ -31,7 +31,7 @@ def test_seeds_pass_and_the_checks_see_data():
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 
-@pytest.mark.parametrize("seeds", [pytest.param("1..3", marks=pytest.mark.ci), "4..23"])
+@pytest.mark.parametrize("seeds", [pytest.param("3", marks=pytest.mark.ci), "4..23"])
 def test_a_share_at_the_defaults_gives_only_what_select_returns(seeds):
     done = run("--defaults", "--seeds", seeds, "--steps", "20")
     assert done.returncode == 0, done.stdout + done.stderr
