@@ -30,8 +30,9 @@ def assert_ended(reader, table, version):
     """A job has read up to this version, and another job of its recipient reloads first."""
     assert ask(reader, table, agent=BATCH, version=latest(reader, table)).ok
     for agent in AGENTS:
-        for route, body in [("query", {"version": version}), ("query", {"startingVersion": version + 1}), ("metadata", {"version": version}),
-                            ("changes", {"startingVersion": version + 1}), ("changes", {"startingVersion": 0, "endingVersion": version})]:
+        for route, body in [("query", {"version": version}), ("query", {"startingVersion": version + 1}),
+                            ("metadata", {"version": version}), ("changes", {"startingVersion": version + 1}),
+                            ("changes", {"startingVersion": 0, "endingVersion": version})]:
             refused = ask(reader, table, route, agent, **body)
             assert refused.status_code == 400 and "from before" in refused.text, (route, body, refused.text)
 

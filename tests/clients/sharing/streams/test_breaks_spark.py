@@ -9,7 +9,8 @@ from model.streams.spark import session
 from sharing.streams.test_share_continuity import latest
 from sharing.streams.test_share_successors import rows, swap
 
-pytestmark = [pytest.mark.release_only("needs Spark"), pytest.mark.skipif(not os.environ.get("LAKEPORT_SPARK_JARS"), reason="needs Spark's jars")]
+pytestmark = [pytest.mark.release_only("needs Spark"),
+              pytest.mark.skipif(not os.environ.get("LAKEPORT_SPARK_JARS"), reason="needs Spark's jars")]
 
 
 @pytest.mark.parametrize("form", ["parquet", "delta"])
