@@ -53,7 +53,7 @@ spark-erasure: build spark4 ## Spark 4 reads and streams erased tables; SPARK4_J
 	@$(SPARK4_PYTEST) $(SUITES)/protection/test_table_erasure_spark.py
 
 spark-commits: build spark4 ## Spark 4 races a writer, and resumes a change feed; SPARK4_JARS=… names the Delta, Iceberg, S3A and sharing jars
-	@$(SPARK4_PYTEST) $(SUITES)/sharing/streams/test_delta_commits_spark.py
+	@$(SPARK4_PYTEST) $(SUITES)/sharing/streams/test_delta_commits_spark.py $(SUITES)/sharing/streams/test_breaks_spark.py
 
 spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
 	@$(SPARK4_PYTEST) $(SUITES)/sharing/formats/test_variant_spark.py

@@ -168,20 +168,28 @@ WEIGHTS = {append: 1.5, delete_rows: 5, drop_column: 3, add_column: 2, compact: 
 
 
 def run_defaults(world: World, counts: Counter[str], n_steps: int, only: frozenset[str]) -> None:
-    """Three seeds in four restrict a table after a third of their steps."""
+    """Three seeds in four restrict a table after a third of their steps, and then create another.
+
+    Those with both formats begin with every kind of delete and a dropped column, so that one seed covers them all.
+    """
     world.formats = [[DELTA, ICEBERG], [DELTA], [ICEBERG]][world.seed % 3]
     world.encryptions = [world.pick([None, None, SSE_S3])]
     with world.step(f"create and share tables of {world.formats}, encryption {world.encryptions[0]}"):
         for name in (DATA, WAREHOUSE) if world.encryptions[0] else ():
             operator.encrypt_by_default(world, world.buckets[name], SSE_S3)
         for name, format in zip("ab", world.formats * 2, strict=False):
-            create_source(world, format, f"{PARENTS[format]}/{name}")
+            table = create_source(world, format, f"{PARENTS[format]}/{name}")
+            if len(world.formats) > 1:
+                table.append()
+                for kind in table.delete_kinds:
+                    table.delete([world.pick(table.live_rows())], kind)
+                table.drop(world.pick(name for name in DROPPABLE if table.column_named(name)))
         share = DefaultShare(world)
         world.invariants = [Storage(world).list_objects, share.check, Plaintext(world).check]
     weights = {event: n for event, n in WEIGHTS.items() if not only or event.__name__ in only or event is append}
     while world.now < n_steps:
         is_due = world.seed % 4 and world.now >= n_steps // 3 and share.state_of_new_tables() == "served"
-        event = restrict if is_due else world.rng.choices(list(weights), list(weights.values()))[0]
-        with suppress(NotApplicable):
-            event(share)
-            counts[event.__name__] += 1
+        for event in (restrict, discover_table) if is_due else world.rng.choices(list(weights), list(weights.values())):
+            with suppress(NotApplicable):
+                event(share)
+                counts[event.__name__] += 1
