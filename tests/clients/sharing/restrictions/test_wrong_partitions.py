@@ -43,7 +43,8 @@ def misplace(owner, source, partition, has_bounds=True):
     table, facts = owner.iceberg(), {}
     if has_bounds:
         for name, bound in ("lower_bounds", min), ("upper_bounds", max):
-            facts[name] = {field.field_id: to_bytes(field.field_type, bound(source[field.name].to_pylist())) for field in table.schema().fields}
+            fields = table.schema().fields
+            facts[name] = {field.field_id: to_bytes(field.field_type, bound(source[field.name].to_pylist())) for field in fields}
     iceberg_tables.adopt(table, [iceberg_tables.put(table, iceberg_tables.with_ids(source, 1, 2, 3), [partition], **facts)], mapping=False)
 
 

@@ -10,6 +10,7 @@ use arrow::datatypes::{Field, Int64Type};
 use bytes::Bytes;
 use lakeport_iceberg_format::{ColumnFacts, TableMetadata};
 use lakeport_table_read::TableMetadata as DeltaMetadata;
+use lakeport_table_read::low_level::murmur3;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::metadata::ParquetMetaDataReader;
@@ -227,7 +228,7 @@ fn mixed_rows_give_one_file_per_partition_in_little_memory() {
         let entry = spec.iceberg_entry(String::new(), file.size, &file.stats);
         assert!(values.is_sorted() && entry.split_offsets.len() > 1);
         for n in &values {
-            let bucket = (transform::murmur3(&n.to_le_bytes()) & 0x7fff_ffff) % 7;
+            let bucket = (murmur3(&n.to_le_bytes()) & 0x7fff_ffff) % 7;
             assert_eq!(file.partition.folder, format!("t={bucket}/"));
         }
         all.extend(values);
