@@ -13,8 +13,8 @@ use lakeport_proto::control::NewTable;
 use lakeport_restrictions::bound_table;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{
-    At, Error, Head, IcebergState, IcebergUse, Needs, TableReader, TableRef, TableReport,
-    TableSnapshot,
+    At, ClientFault, Error, Feature, Head, IcebergState, IcebergUse, Needs, Readability,
+    TableReader, TableRef, TableReport, TableSnapshot,
 };
 use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass};
@@ -136,6 +136,13 @@ impl Source {
         recorded.map_err(|error| self.unreadable(&error))?;
         let names = [share, self.schema.as_str(), self.name.as_str()];
         report.warnings.extend(name_warning(&names));
+        if let Some(faults) = &mut report.faults_without_copies
+            && !options.partition_filter.is_empty()
+            && report.features.contains(&Feature::DeletionVectors)
+        {
+            let cause = Readability::VECTORS_ARE_NO_FILES.to_owned();
+            faults.push(ClientFault { client: "Power BI", cause });
+        }
         Ok(TableCheckView {
             clients: clients(&report, &names),
             table: format!("{}.{}", self.schema, self.name),

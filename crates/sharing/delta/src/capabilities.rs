@@ -3,8 +3,8 @@
 use crate::error::Error;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue};
-use lakeport_diagnostics::clients::Client;
-use lakeport_table_read::Feature;
+use lakeport_diagnostics::clients::{Client, Quirk};
+use lakeport_table_read::{Feature, Features, Needs};
 use serde::{Deserialize, Serialize};
 
 /// Name of the header, in requests and answers.
@@ -41,6 +41,8 @@ pub(crate) struct Capabilities {
     pub(crate) end_stream_action: bool,
     pub(crate) async_query: bool,
     pub(crate) client: Client,
+    /// Whether its `User-Agent` names version 3 of Spark.
+    pub(crate) runs_on_spark_3: bool,
     /// Echoed when asked for; there is one scheme of ids for all.
     pub(crate) file_id_hash: Option<&'static str>,
 }
@@ -48,7 +50,9 @@ pub(crate) struct Capabilities {
 impl Capabilities {
     /// Unknown keys and parts that can't be read are passed over.
     pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Error> {
-        let mut this = Self { client: client_of(headers), ..Self::default() };
+        let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+        let runs_on_spark_3 = agent.is_some_and(|agent| agent.contains(" Spark/3."));
+        let mut this = Self { client: client_of(headers), runs_on_spark_3, ..Self::default() };
         let mut formats: Option<Vec<String>> = None;
         for value in headers.get_all(CAPABILITIES) {
             let text = value.to_str().unwrap_or_default().to_ascii_lowercase();
@@ -105,6 +109,50 @@ impl Capabilities {
     /// Whether the client lists a feature among its reader features.
     pub(crate) fn reads(&self, feature: Feature) -> bool {
         feature.wire_names().iter().any(|name| self.has(name))
+    }
+
+    /// Derives what the client can read from what it announces and from its known defects. `is_feed` says that it asks for
+    /// the change data feed.
+    pub(crate) fn needs(&self, is_feed: bool) -> Needs {
+        let has = |quirk| self.client.has(quirk);
+        let mut lacks = Features::ALL;
+        for feature in Feature::ALL.into_iter().filter(|feature| self.delta && self.reads(*feature))
+        {
+            lacks.remove(feature);
+        }
+        // The Python client reads this type in a feed, but lists it for snapshots only. A client that does not know it
+        // fails on the protocol and the schema, and reads no wrong value.
+        if is_feed && self.delta && !self.parquet {
+            lacks.remove(Feature::TimestampNtz);
+        }
+        if has(Quirk::IgnoresVectors) {
+            lacks.insert(Feature::DeletionVectors);
+        }
+        // The preview's name does not count: Spark 3 lists it, and has no variant type.
+        if !self.reader_features.iter().any(|name| name == "varianttype") {
+            lacks.insert(Feature::Variant);
+        }
+        let is_spark_3 = has(Quirk::NeedsSpark4ForNewTypes) && self.runs_on_spark_3;
+
+        // A stream of the delta format lists mostly new files, and would stop at the loss of its column mapping.
+        let fails_on_promoted_types = is_spark_3 && !(has(Quirk::ChecksTableId) && self.delta);
+        if fails_on_promoted_types {
+            lacks.insert(Feature::TypeWidening);
+        }
+        let uses_kernel = has(Quirk::ReadsWithKernel) && !self.parquet;
+        Needs {
+            lacks,
+            misreads_int96: !has(Quirk::ReadsInt96),
+            misreads_legacy_calendar: !has(Quirk::ReadsLegacyCalendar),
+            ignores_partition_values: has(Quirk::MixesPartitionValues),
+            ignores_schema: has(Quirk::ReadsBareFiles),
+            ignores_field_ids: has(Quirk::IgnoresFieldIds) || has(Quirk::ReadsSomeDelta),
+            fails_on_iceberg_mapping: has(Quirk::ReadsSomeDelta) || (is_feed && uses_kernel),
+            fails_on_promoted_types,
+            uses_kernel,
+            flattens_paths: has(Quirk::ReadsSomeDelta) && self.delta,
+            ..Needs::default()
+        }
     }
 
     /// Adds to what [`Self::echo`] wrote that the query is asynchronous.

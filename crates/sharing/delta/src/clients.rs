@@ -6,31 +6,27 @@ use crate::error::Error;
 use http::HeaderMap;
 use lakeport_diagnostics::clients::Quirk;
 use lakeport_sharing_policy::KeptTypes;
+use lakeport_table_read::Feature;
 
 impl FoundTable {
     pub(crate) async fn for_client(
         mut self,
         api: &SharingApi,
         headers: &HeaderMap,
+        is_feed: bool,
     ) -> Result<Self, Error> {
         let capabilities = Capabilities::parse(headers).unwrap_or_default();
-        if capabilities.client.has(Quirk::ReadsBareFiles) {
-            self.table.prefer_self_contained();
-        }
+        let needs = capabilities.needs(is_feed);
+        let rules = &mut self.table.rules;
+        rules.needs = needs;
         // pandas would get times without a zone from spliced files, and with one from copies.
-        if capabilities.client.has(Quirk::MisreadsInt96) {
-            self.table.avoid_int96();
-        }
-        // The preview's name does not count: Spark 3 lists it, and has no variant type.
-        let reads = |name: &str| {
-            capabilities.delta && capabilities.reader_features.iter().any(|f| f == name)
-        };
-        self.table.keep_types(KeptTypes {
-            variant: reads("varianttype"),
-            geospatial: reads("geospatial"),
+        rules.avoids_int96 = capabilities.client.has(Quirk::MisreadsInt96);
+        rules.keep_types(KeptTypes {
+            variant: !needs.lacks.contains(Feature::Variant),
+            geospatial: !needs.lacks.contains(Feature::Geospatial),
+            local_times: !needs.lacks.contains(Feature::TimestampNtz),
         });
-        let may_have_streams = self.table.history || self.table.serves_reference();
-        if may_have_streams && !capabilities.client.has(Quirk::KeepsNoPosition) {
+        if self.table.history && !capabilities.client.has(Quirk::KeepsNoPosition) {
             api.pipeline
                 .history
                 .streams

@@ -146,8 +146,9 @@ async fn serve(
     let headers = &parts.headers;
     let query = parts.uri.query();
     let name = names.table.as_str();
+    let is_feed = matches!(endpoint, Endpoint::Files(FilesRoute::Changes));
     let table = || async move {
-        api.table(caller, share, schema, name).await?.for_client(api, headers).await
+        api.table(caller, share, schema, name).await?.for_client(api, headers, is_feed).await
     };
     let response = match endpoint {
         Endpoint::Shares => lists::shares(api, caller, &parts).await,

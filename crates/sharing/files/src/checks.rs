@@ -1,5 +1,6 @@
 //! Remembers what a node has found out about source files, so that each is read once.
 
+use lakeport_table_write::Trim;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 
@@ -16,9 +17,11 @@ pub(crate) type Digest = u128;
 pub(crate) struct Checks {
     /// Whether files are plain. Also has the files that can't be spliced, under the ids of that form.
     pub(crate) plain_files: Cache<blake3::Hash, bool>,
-    /// Whether files hold values that none of their rows has, and whether all their rows pass a condition.
+    /// Whether files have a flaw, whether all their rows pass a condition, and whether they were found to need no trimming.
     pub(crate) verdicts: Cache<blake3::Hash, bool>,
     pub(crate) absent_columns: Cache<blake3::Hash, Arc<[String]>>,
+    /// The columns that files lose and gain when they are trimmed.
+    pub(crate) trims: Cache<blake3::Hash, Arc<Trim>>,
     /// The digests of the rows of copies, by the copies' ids.
     pub(crate) digests: Cache<String, Digest>,
 }
@@ -29,6 +32,7 @@ impl Checks {
             plain_files: Cache::new(FOOTERS_REMEMBERED),
             verdicts: Cache::new(CHECKS_REMEMBERED),
             absent_columns: Cache::new(FOOTERS_REMEMBERED),
+            trims: Cache::new(FOOTERS_REMEMBERED),
             digests: Cache::new(FOOTERS_REMEMBERED),
         }
     }

@@ -56,7 +56,9 @@ pub fn state_for_plan(
     at: At,
 ) -> Result<IcebergState, Error> {
     let found = options.catalog(found);
-    if needs_view(options) { found.state(at) } else { found.for_rewrite().state(at) }
+    let keeps_use =
+        (needs_view(options) || options.needs_partitions) && options.arguments.layout.is_any();
+    if keeps_use { found.state(at) } else { found.for_rewrite().state(at) }
 }
 
 impl Context {

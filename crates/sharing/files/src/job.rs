@@ -76,10 +76,25 @@ impl Job {
             selection.only = Some(context.rows_of(vector).await?);
         }
         let stored = (&bucket, &object.key, object.size, identity, modified_ms);
-        let described = (&file.partition_values, &file.origin, file.is_change_data);
+        // All shares and both protocols have such a file in common, though they describe its source differently.
+        let is_common =
+            !file.is_split && file.trim.as_ref().is_some_and(|trim| trim.added.is_empty());
+        let described =
+            (!is_common).then_some((&file.partition_values, &file.origin, file.is_change_data));
         let only = selection.only.as_ref().map(DeletedRows::to_blob);
+        let form = match &file.trim {
+            // It outlasts every schema change that leaves its columns alone.
+            Some(trim) if !file.is_split => {
+                blake3::hash(&serde_json::to_vec(trim).map_err(internal)?)
+            }
+            Some(trim) => {
+                let filters = plan.fingerprint_of(&file, &context.options)?;
+                blake3::keyed_hash(filters.as_bytes(), &serde_json::to_vec(trim).map_err(internal)?)
+            }
+            None => plan.fingerprint_of(&file, &context.options)?,
+        };
         let id = context.hash(&[
-            plan.fingerprint_of(&file, &context.options)?.as_bytes(),
+            form.as_bytes(),
             &serde_json::to_vec(&(stored, described)).map_err(internal)?,
             &selection.deleted.to_blob(),
             &only.unwrap_or_default(),

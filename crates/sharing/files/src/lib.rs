@@ -6,6 +6,9 @@
 //! come of one reading of their source (`split`) and share objects (`packs`). While the cache can't be written, each node makes
 //! them in memory (`in_memory`).
 //!
+//! Files are *plain*, with the names and types of the shared columns, or keep the table's own schema. Then the table's metadata clears
+//! most of them (`screen`), and the others are *trimmed*: they lose deleted rows and dropped columns (`mapping/stored`).
+//!
 //! **Invariants:** the paths, sizes and statistics of a generated file are made only of what it shares. The same input gives the
 //! same bytes.
 
@@ -21,6 +24,7 @@ mod entry;
 mod erasure;
 mod eviction;
 mod file_plan;
+mod flaws;
 mod hints;
 mod in_memory;
 mod job;
@@ -38,11 +42,12 @@ mod progress;
 mod resources;
 mod rewrite;
 mod schema_changes;
+mod screen;
 mod source_file;
 mod splice;
 mod spliced;
 mod split;
-mod surplus;
+
 mod unchanged;
 mod unstored;
 mod urls;
@@ -67,6 +72,7 @@ pub use placeholder::{PLACEHOLDER_PREFIX, Placeholder};
 pub use plan::{Constants, Plan};
 pub use progress::{CopyProgress, Progress, Running};
 pub use resources::Resources;
+pub use screen::may_misread_times;
 pub use source_file::{Decision, SourceFile, Vector};
 pub use split::{Encoded, Memory, split};
 pub use unstored::Unstored;

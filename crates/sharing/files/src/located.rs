@@ -8,6 +8,7 @@ use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::Files;
 use lakeport_table_write::{EachBatch, ParquetReader, RowFilter, StoredFile};
+use serde_json::Value;
 use std::collections::HashSet;
 
 /// With this property, the bytes of a copy depend on the capacity of its arrays, which string views would change.
@@ -20,6 +21,15 @@ pub(crate) struct Located<'a> {
     /// Confined to the object's bucket.
     pub(crate) files: Files,
     pub(crate) object: StoredFile,
+}
+
+/// Whether pandas takes a column of a file for its index. The Python client then discards it, and fills in nulls.
+fn has_pandas_index(file: &ParquetReader<'_>) -> bool {
+    let mut notes = file.footer().file_metadata().key_value_metadata().into_iter().flatten();
+    let frame = notes.find(|note| note.key == "pandas").and_then(|note| note.value.as_deref());
+    let frame: Value = serde_json::from_str(frame.unwrap_or_default()).unwrap_or_default();
+    // A range index is an object here, and no column of the file.
+    frame["index_columns"].as_array().is_some_and(|all| all.iter().any(Value::is_string))
 }
 
 impl Located<'_> {
@@ -46,7 +56,8 @@ impl Located<'_> {
 
     /// Whether recipients can read the file as it is, and find no other column in it. Reads its footer, and blocks.
     pub(crate) fn is_plain(&self) -> Result<bool, Error> {
-        let stored = self.stored_columns(None)?;
+        let reader = ParquetReader::open(&self.files, &self.object)?;
+        let stored = self.stored_columns(Some(&reader))?.filter(|_| !has_pandas_index(&reader));
         if !self.plan.checks_layout {
             return Ok(stored.is_some_and(|stored| {
                 // Writers of a change data feed leave this column in data files too.

@@ -1,20 +1,23 @@
 //! Maps each file of the source to what recipients get for it: itself, a splice, a copy, or nothing.
 
+mod stored;
+
 use crate::changes::{ChangesView, Pairs, survey};
 use crate::context::Context;
 use crate::copier::Copier;
 use crate::job::Job;
 use crate::plan::Plan;
 use crate::progress::Progress;
+use crate::screen::Screen;
 use crate::source_file::SourceFile;
 use crate::unchanged::Unchanged;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use lakeport_sharing_policy::{binding, internal};
-use lakeport_table_read::low_level::{VectorContent, ViewFile, ViewVector};
+use lakeport_table_read::low_level::ViewFile;
 use lakeport_table_read::{
-    ChangesOf, Commits, DeletionVector, Error, FileAction, FileBatch, FileRow, StoreError,
-    TableSnapshot, Totals,
+    ChangesOf, Commits, Error, FileAction, FileBatch, FileRow, StoreError, TableSnapshot, Totals,
+    rewrites_files,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +57,8 @@ pub struct Mapping {
     plans: BTreeMap<u64, Arc<Plan>>,
     pairs: Pairs,
     unchanged: Unchanged,
+    /// Whether deleted rows are taken out of files, so that no deletion vector is listed.
+    pub applies_vectors: bool,
     /// Whether the client reads the rows of removed files.
     pub reads_removed: bool,
     known_partitions: Option<Box<dyn KnownPartitions>>,
@@ -72,21 +77,25 @@ impl Mapping {
         let mut head = context.plan(source).await?;
         let mut plans = BTreeMap::new();
         let mut pairs = Pairs::default();
-        let mut uses_vectors = false;
-        match changes {
-            Some((commits, request)) => {
-                (plans, pairs) = survey(&context, commits, request, &mut head).await?;
-            }
-            None if head.is_plain => {}
-            None => uses_vectors = context.reader.uses_deletion_vectors(source).await?,
+        if let Some((commits, request)) = changes {
+            (plans, pairs) = survey(&context, commits, request, &mut head).await?;
         }
-        let mut protocol = head.protocol(&source.protocol);
+        add_screens(&context, source, &mut head, &mut plans).await?;
         let options = &context.options;
-        // A later version may add a column whose type needs a feature.
-        for plan in plans.values().filter(|plan| plan.is_plain) {
-            protocol = protocol.union(&plan.protocol(&source.protocol));
-        }
-        let snapshot = source.as_view(protocol, head.metadata(options)?, uses_vectors)?;
+        let applies_vectors = head.is_plain || options.applies_vectors();
+        let snapshot = if head.is_plain || head.is_filtered {
+            let mut protocol = head.protocol(&source.protocol);
+            // A later version may add a column whose type needs a feature.
+            for plan in plans.values().filter(|plan| plan.is_plain) {
+                protocol = protocol.union(&plan.protocol(&source.protocol));
+            }
+            let uses_vectors = !applies_vectors
+                && changes.is_none()
+                && context.reader.uses_deletion_vectors(source).await?;
+            Arc::new(source.as_view(protocol, head.metadata(options)?, uses_vectors)?)
+        } else {
+            Arc::clone(source)
+        };
         let mut mapping = Self {
             copier: Arc::clone(copier),
             progress: copier.running.begin(
@@ -97,7 +106,8 @@ impl Mapping {
             unchanged: Unchanged::default(),
             reads_removed: changes.is_none_or(|(_, request)| request.wanted == ChangesOf::Rows),
             source: Arc::clone(source),
-            snapshot: Arc::new(snapshot),
+            snapshot,
+            applies_vectors,
             head: Arc::new(head),
             context,
             plans,
@@ -113,6 +123,11 @@ impl Mapping {
                 Unchanged::survey(&mapping.context, commits, request.client, &candidate).await?;
         }
         Ok(Arc::new(mapping))
+    }
+
+    /// Whether recipients get the table's own metadata, and all its files or trimmed ones in their place.
+    pub fn keeps_table(&self) -> bool {
+        !self.head.is_plain && !self.head.is_filtered
     }
 
     /// Returns the plan with which the files of a version are read.
@@ -132,93 +147,77 @@ impl Mapping {
         let mut file = SourceFile::of(row, action);
         // A missing partition value would be taken for null, and could pass a filter.
         let is_removed = action == Some(FileAction::Remove);
-        if is_removed && plan.iceberg.is_none() && !plan.has_partitions_of(&file) {
-            return Err(Error::Unsupported {
-                what: format!(
-                    "version {version} changes the partition columns, or does not record the partitions of removed \
-                     files; request changes from a later version"
-                ),
-            });
+        if is_removed
+            && !self.keeps_table()
+            && plan.iceberg.is_none()
+            && !plan.has_partitions_of(&file)
+        {
+            let why = "it changes the partition columns, or does not record the partitions of removed files; request changes from a later version";
+            return Err(Error::ChangesUnavailable { version, why: why.to_owned() });
         }
         match self.pairs.opposite(version, action, row.path()) {
             Some(None) => return Ok(None),
             Some(Some(vector)) => file.only = Some(vector.clone()),
             None => {}
         }
-        if !plan.is_plain {
-            return Ok(plan.decide_unread(&file)?.then_some((file, true)));
-        }
+
         Ok(plan.all_pass(&file, row)?.map(|all_pass| (file, all_pass)))
     }
 
-    /// A file of the table with its own vector, but without the vectors of other files that share an object with it.
-    fn as_it_is(&self, file: SourceFile, row: &FileRow<'_>) -> Result<ViewFile, Error> {
-        file.locate(&self.context.table)?;
-        let of_vector = |vector: DeletionVector<'_>| {
-            let content = match self.context.table.own_record(&vector)? {
-                Some(location) => VectorContent::Virtual(location),
-                None => VectorContent::Inline(vector.path_or_inline.to_owned()),
-            };
-            Ok::<_, Error>(ViewVector {
-                content,
-                size: vector.size_in_bytes.max(0).unsigned_abs().into(),
-                cardinality: vector.cardinality.max(0).unsigned_abs(),
-            })
-        };
-        Ok(ViewFile {
-            vector: row.deletion_vector().map(of_vector).transpose()?,
-            path: file.path,
-            size: row.size(),
-            modified: row.modification_time(),
-            stats: row.stats().unwrap_or_default().to_owned(),
-            partition_values: file.partition_values,
-        })
-    }
-
-    /// The table's own file, or a copy of it without surplus, which takes the same deletion vector.
-    async fn with_stored_schema(
+    /// Makes `mapped` describe a file with the names and types of the shared columns. Returns `false` if no row is left.
+    async fn list_plain(
         &self,
         plan: &Arc<Plan>,
-        file: SourceFile,
+        mut file: SourceFile,
         row: &FileRow<'_>,
-    ) -> Result<Mapped, Error> {
-        let has_surplus = match self.context.has_surplus(plan, &file, None).await {
-            // Streams list removed files that a vacuum has deleted.
-            Err(Error::Store(StoreError::NotFound { .. })) => false,
-            checked => checked?,
-        };
-        let whole = has_surplus.then(|| SourceFile { deleted: None, ..file.clone() });
-        let mut mapped = Mapped { file: self.as_it_is(file, row)?, ..Mapped::default() };
-        if let Some(whole) = whole {
-            Box::pin(self.list_copy(plan, whole, None, &mut mapped)).await?;
-            if row.stats().is_none() {
-                mapped.file.stats.clear();
-            }
-        }
-        Ok(mapped)
-    }
-
-    /// Makes `mapped` describe the copy of a file. Returns `false` if no row is left. A file that comes with its
-    /// statistics in the log is spliced instead, if it can be.
-    async fn list_copy(
-        &self,
-        plan: &Arc<Plan>,
-        file: SourceFile,
-        to_splice: Option<&str>,
         mapped: &mut Mapped,
     ) -> Result<bool, Error> {
-        let job = Job::new(&self.context, plan, file).await?;
+        let context = &self.context;
+        if Box::pin(context.is_ruled_out(plan, &file)).await? {
+            return Ok(false);
+        }
+        let all_pass = Box::pin(context.decide(plan, &mut file, row)).await?;
+        if all_pass
+            && let Some(found) = context.plain_object(plan, &file).await?
+            && !context.has_surplus(plan, &file, &found).await?
+            && (plan.screen.times.are_safe(row.stats())
+                || !self.is_misread(plan, &file, &found).await?)
+        {
+            return self.list_unchanged(&file, row, mapped);
+        }
+        let cause = if file.deleted.is_some() || file.only.is_some() {
+            stored::HAS_DELETED_ROWS
+        } else if binding::is_needed(&context.options) {
+            "the table is restricted"
+        } else {
+            "this client can't read it as it is stored"
+        };
+        let to_splice = all_pass.then(|| row.stats().unwrap_or_default());
+        self.list_generated(&Job::new(context, plan, file).await?, to_splice, cause, mapped).await
+    }
+
+    /// Makes `mapped` describe the copy of a file, which `cause` explains. Returns `false` if no row is left. A file that comes
+    /// with its statistics in the log is spliced instead, if it can be.
+    async fn list_generated(
+        &self,
+        job: &Arc<Job>,
+        to_splice: Option<&str>,
+        cause: &'static str,
+        mapped: &mut Mapped,
+    ) -> Result<bool, Error> {
         let spliced = match to_splice {
             Some(stats) => Box::pin(job.spliced(stats)).await?,
             None => None,
         };
         let (id, entry, is_stored) = match spliced {
             Some(spliced) => spliced,
-            None => self
-                .copier
-                .entry(&job)
-                .await
-                .map(|(entry, is_stored)| (job.id.clone(), entry, is_stored))?,
+            None if self.context.options.forbids_copies() => {
+                return Err(Error::CopyRefused { cause });
+            }
+            None => {
+                let (entry, is_stored) = self.copier.entry(job).await?;
+                (job.id.clone(), entry, is_stored)
+            }
         };
         let name = self.context.url_name(&id, &entry, is_stored)?;
         mapped.file.path = ViewFile::rewritten_path(&name);
@@ -240,38 +239,26 @@ impl Mapping {
         let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
             return Ok(None);
         };
-        if !plan.is_plain {
-            return self.with_stored_schema(plan, file, &row).await.map(Some);
-        }
+
         if self.unchanged.contains(&self.context, plan, version, action, &file).await? {
             return Ok(None);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
-        let partitions = plan.listed_partitions();
-        let listed = ViewFile {
-            modified: row.modification_time(),
-            partition_values: partitions
-                .map(|f| (plan.projection.shared_name(&f.name), value(f)))
-                .collect(),
-            ..ViewFile::default()
+        let partition_values = if plan.is_plain {
+            let partitions = plan.listed_partitions();
+            partitions.map(|f| (plan.projection.shared_name(&f.name), value(f))).collect()
+        } else {
+            file.partition_values.clone()
         };
+        let listed =
+            ViewFile { modified: row.modification_time(), partition_values, ..ViewFile::default() };
         let mut mapped = Mapped { file: listed, ..Mapped::default() };
-        let has_rows = async {
-            let mut file = file.clone();
-            let all_pass = Box::pin(self.context.decide(plan, &mut file, &row)).await?;
-            if all_pass
-                && let Some(found) = self.context.plain_object(plan, &file).await?
-                && !self.context.has_surplus(plan, &file, Some(found)).await?
-            {
-                mapped.file.path.clone_from(&file.path);
-                mapped.file.size = row.size();
-                row.stats().unwrap_or_default().clone_into(&mut mapped.file.stats);
-                return Ok(true);
-            }
-            let to_splice = all_pass.then(|| row.stats().unwrap_or_default());
-            self.list_copy(plan, file, to_splice, &mut mapped).await
+        let has_rows = if plan.is_plain {
+            Box::pin(self.list_plain(plan, file.clone(), &row, &mut mapped)).await
+        } else {
+            Box::pin(self.list_stored(plan, file.clone(), all_pass, &row, &mut mapped)).await
         };
-        let has_rows = match has_rows.await {
+        let has_rows = match has_rows {
             Err(Error::Store(StoreError::NotFound { key })) => {
                 if self.reads_removed || action != Some(FileAction::Remove) {
                     // A stream lists its last batch again at each start, and reads none of it, so it gets a URL that
@@ -337,7 +324,8 @@ impl Mapping {
     /// Returns the totals for recipients, or [`Totals::UNKNOWN`] if that would take rewriting a large table.
     pub async fn count(self: Arc<Self>) -> Result<Totals, Error> {
         let version = self.source.version;
-        let is_plain = self.head.is_plain;
+        // The size of the stored files will do where only a client's needs change them.
+        let is_plain = rewrites_files(&self.context.options);
         let is_restricted = binding::is_needed(&self.context.options);
         let mut files = self.context.reader.files(&self.source).await?;
         let mut totals = Totals::default();
@@ -345,7 +333,10 @@ impl Mapping {
         while let Some(batch) = files.next().await.transpose()? {
             let mut rows = Vec::new();
             for (at, row) in batch.rows().enumerate() {
-                if self.candidate(version, None, &row)?.is_some() {
+                if let Some((_, all_pass)) = self.candidate(version, None, &row)? {
+                    if !all_pass && !is_plain {
+                        return Ok(Totals::UNKNOWN);
+                    }
                     totals.n_files += 1;
                     totals.bytes = totals.bytes.saturating_add(row.size());
                     rows.push(at);
@@ -366,9 +357,11 @@ impl Mapping {
         };
         let mut totals = Totals::default();
         for batch in small {
-            for Mapped { file, .. } in
-                Arc::clone(&self).files(version, None, batch, false).await?.iter().flatten()
-            {
+            let files = match Arc::clone(&self).files(version, None, batch, false).await {
+                Err(Error::CopyRefused { .. }) => return Ok(Totals::UNKNOWN),
+                files => files?,
+            };
+            for Mapped { file, .. } in files.iter().flatten() {
                 totals.n_files += 1;
                 totals.bytes += file.size;
             }
@@ -380,4 +373,28 @@ impl Mapping {
     pub fn is_pair(&self, version: u64, action: Option<FileAction>, path: &str) -> bool {
         self.pairs.opposite(version, action, path).is_some()
     }
+}
+
+/// Gives each plan what its files are screened for. `source` is the snapshot of `head`, and the first one of `plans`.
+async fn add_screens(
+    context: &Context,
+    source: &TableSnapshot,
+    head: &mut Plan,
+    plans: &mut BTreeMap<u64, Arc<Plan>>,
+) -> Result<(), Error> {
+    let rules = &context.options;
+    let facts = source.iceberg_facts()?;
+    let mut dropped = None;
+    // Plain files have only the shared columns anyway.
+    if rules.withholds_deleted && !head.is_plain {
+        dropped = Some(context.reader.dropped_columns(source).await?);
+    }
+    head.screen = Arc::new(Screen::new(head, rules, facts, dropped.clone()));
+    for plan in plans.values_mut().map(Arc::make_mut) {
+        dropped = dropped
+            .map(|earlier| earlier.after(&plan.source_metadata).map(Arc::new))
+            .transpose()?;
+        plan.screen = Arc::new(Screen::new(plan, rules, facts, dropped.clone()));
+    }
+    Ok(())
 }

@@ -29,6 +29,12 @@ pub struct Selection {
     pub(crate) only: Option<DeletedRows>,
 }
 
+impl Selection {
+    pub(crate) fn contains(&self, row: u64) -> bool {
+        !self.deleted.contains(row) && self.only.as_ref().is_none_or(|only| only.contains(row))
+    }
+}
+
 type EachRows<'a> = &'a mut dyn FnMut(RecordBatch) -> Result<(), Error>;
 
 /// Consecutive rows of a source file, before any filter.
@@ -88,6 +94,19 @@ pub(crate) fn decode(
             each(Decoded { first, n_rows, columns: columns.of(&stored)?, change_type })
         },
     )
+}
+
+/// Evaluates the plan's conditions on every row of a file. Blocks.
+pub(crate) fn passing_rows(source: &Located<'_>) -> Result<Vec<bool>, Error> {
+    let mut all = Vec::new();
+    decode(source, Vec::new(), &mut |batch| {
+        let first = usize::try_from(batch.first).map_err(internal)?;
+        all.resize(first, false);
+        all.resize(first + batch.n_rows, true);
+        let mut conditions = source.plan.conditions.iter();
+        conditions.try_for_each(|condition| condition.apply(&batch.columns, &mut all[first..]))
+    })?;
+    Ok(all)
 }
 
 /// Passes on the rows that recipients get, in batches that may be empty. Blocks.
@@ -163,11 +182,11 @@ impl<'a> Output<'a> {
         columns: &[Option<ArrayRef>],
     ) -> Result<Vec<bool>, Error> {
         let Selection { deleted, only } = self.selection;
-        let counts = |row| !deleted.contains(row) && only.as_ref().is_none_or(|o| o.contains(row));
+
         let mut passes: Vec<bool> = if deleted.is_empty() && only.is_none() {
             vec![true; positions.len()]
         } else {
-            positions.map(counts).collect()
+            positions.map(|row| self.selection.contains(row)).collect()
         };
         for condition in &self.source.plan.conditions {
             condition.apply(columns, &mut passes)?;

@@ -96,7 +96,7 @@ impl Job {
         let plan = &self.plan;
         let file = &self.file;
         // Without a filter, a copy is as large as its source, and may need no decoding.
-        if !plan.is_plain || plan.conditions.is_empty() {
+        if file.trim.is_some() || plan.conditions.is_empty() {
             return blake3::hash(self.name.as_bytes());
         }
         let read = plan.read.iter().map(|at| (at, schema::cache_key(&plan.fields[*at])));

@@ -2,12 +2,13 @@
 
 mod fingerprint;
 
+use crate::screen::Screen;
 use crate::source_file::SourceFile;
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Schema};
 use lakeport_sharing_policy::projection::Projection;
 use lakeport_sharing_policy::{Policy, Rules, binding, convert, filter, internal, invalid, schema};
-use lakeport_table_read::delta_schema::{Field, LocalTimes};
+use lakeport_table_read::delta_schema::{Field, Kind, LocalTimes};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{
@@ -65,6 +66,8 @@ pub struct Plan {
     pub fingerprint: blake3::Hash,
     /// Whether the table has a filter, even if this plan is for a file that needs none.
     pub is_filtered: bool,
+    /// Set by a mapping, which lists the files.
+    pub(crate) screen: Arc<Screen>,
     file_plans: FilePlans,
 }
 
@@ -129,10 +132,17 @@ impl Plan {
         let source = TableSchema::parse(metadata)?;
         let policy = Policy::new(version, metadata, &source, facts, options)?;
         let Policy { fields, projection, partitions, conditions, is_mapped, .. } = &policy;
+        let has_no_layout =
+            facts.is_some_and(|facts| facts.is_for_rewrite) && !options.needs.is_iceberg;
+        let is_plain =
+            rewrites_files(options) || !options.arguments.layout.is_any() || has_no_layout;
+        // Without such a column, all clients share their copies.
+        let keeps_local_times =
+            options.arguments.kept_types.local_times && source.has_type("timestamp_ntz");
         let mut plan = Self {
-            written: written_columns(projection, partitions, options.self_contained),
-            is_self_contained: options.self_contained,
-            is_plain: rewrites_files(options) || facts.is_some_and(|facts| facts.is_for_rewrite),
+            written: written_columns(projection, partitions, options.is_self_contained()),
+            is_self_contained: options.is_self_contained(),
+            is_plain,
             rewrites_all: projection.shared.len() < fields.len(),
             withholds_surplus: options.rewrite || binding::is_needed(options),
             mask_key: options.mask_key.clone(),
@@ -142,7 +152,7 @@ impl Plan {
                 || source.is_widened
                 || source.has_type("timestamp_ntz")
                 || source.has_type("variant"),
-            times: if rewrites_files(options) && !options.is_for_iceberg {
+            times: if is_plain && !options.is_for_iceberg && !keeps_local_times {
                 LocalTimes::AsUtc
             } else {
                 LocalTimes::Kept
@@ -160,6 +170,7 @@ impl Plan {
 
             fingerprint: blake3::hash(&[]),
             is_filtered: !conditions.is_empty(),
+            screen: Arc::default(),
             file_plans: FilePlans::default(),
             policy,
         };
@@ -379,7 +390,8 @@ impl Plan {
 
     /// The written columns that a copy may lack if its source does, because clients read them as null.
     pub(crate) fn optional_columns(&self) -> impl Iterator<Item = usize> {
-        let may_lack = !self.is_self_contained || self.layout.is_some();
+        let has_fragile_list = self.written.iter().any(|at| has_fragile_list(&self.fields[*at]));
+        let may_lack = !(self.is_self_contained || has_fragile_list) || self.layout.is_some();
         self.written.iter().copied().filter(move |at| {
             may_lack && self.projection.is_whole(*at) && !self.partitions.contains(at)
         })
@@ -429,6 +441,21 @@ impl Plan {
         }
         Ok(plan)
     }
+}
+
+/// Whether a column has a list that delta-kernel 0.22 fails on in a file that lacks any other column.
+fn has_fragile_list(column: &Field) -> bool {
+    let mut is_fragile = false;
+    column.walk(&mut |field| {
+        if let Kind::Array(element) = &field.kind {
+            is_fragile |= match &element.kind {
+                Kind::Struct(_) => field.is_nullable && !element.is_nullable,
+                Kind::Array(inner) => inner.is("struct"),
+                _ => false,
+            };
+        }
+    });
+    is_fragile
 }
 
 /// Whether readers need a key of a field's metadata. They don't need identity counters, defaults or expressions.

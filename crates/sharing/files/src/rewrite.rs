@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use bytes::Bytes;
 use lakeport_sharing_policy::convert;
 use lakeport_table_read::Error;
-use lakeport_table_write::{FileStats, ParquetReader};
+use lakeport_table_write::{FileStats, ParquetReader, Trim};
 use std::io;
 use std::io::{BufWriter, Write};
 use tokio::sync::mpsc;
@@ -43,8 +43,8 @@ pub(crate) fn rewrite(
     sink: &mpsc::Sender<Bytes>,
 ) -> Result<Option<Written>, Error> {
     let write = || {
-        let stats = if !source.plan.is_plain {
-            Some(without_surplus(source, sink)?)
+        let stats = if let Some(trim) = &source.file.trim {
+            trimmed(source, trim, selection, sink)?
         } else if let Some(patch) = source.write_patch(pipe(sink))? {
             return Ok(Some(patch));
         } else if let Some(stats) = copy_chunks(source, selection, sink)? {
@@ -57,11 +57,23 @@ pub(crate) fn rewrite(
     write().map_err(|error| if sink.is_closed() { Error::Cancelled } else { error })
 }
 
-/// Copies a file without its surplus, for recipients who get the table's own schema and deletion vectors. The bounds in the log may be surplus too.
-fn without_surplus(source: &Located<'_>, sink: &mpsc::Sender<Bytes>) -> Result<String, Error> {
+/// Copies a file with its own Parquet schema, and returns the copy's statistics.
+fn trimmed(
+    source: &Located<'_>,
+    trim: &Trim,
+    selection: &Selection,
+    sink: &mpsc::Sender<Bytes>,
+) -> Result<Option<String>, Error> {
+    let passing = source.file.is_split.then(|| output::passing_rows(source)).transpose()?;
+    let passes = |row: u64| {
+        let at = usize::try_from(row).unwrap_or(usize::MAX);
+        passing.as_ref().is_none_or(|all| all.get(at) == Some(&true))
+    };
+    let is_kept = |row: u64| selection.contains(row) && passes(row);
     let reader = ParquetReader::open(&source.files, &source.object)?;
-    let (_, n_rows) = reader.copy_without_surplus(pipe(sink))?;
-    Ok(serde_json::json!({ "numRecords": n_rows }).to_string())
+    let stats =
+        reader.copy_trimmed(trim, &source.file.added_values(trim)?, &is_kept, pipe(sink))?;
+    Ok(stats.map(|stats| stats.to_json()))
 }
 
 /// Whether a file of this size only loses columns.

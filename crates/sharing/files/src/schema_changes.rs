@@ -41,7 +41,7 @@ impl VerifiedSchemas {
             return Err(Error::InvalidView {
                 what: format!(
                     "the table is closed to recipients at version {}: it is not partitioned by the columns of its \
-                     partition filter there. To filter its rows instead, add `--rewrite on` with `lakeport table share \
+                     partition filter there. Its provider can replace that with `--row-filter` in `lakeport table share \
                      update ALIAS/SHARE --table SCHEMA/TABLE`",
                     plan.version
                 ),

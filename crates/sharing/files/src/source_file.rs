@@ -1,10 +1,13 @@
 //! A data file of the source table, as its log lists it.
 
+use arrow::array::ArrayRef;
 use arrow::error::ArrowError;
-use lakeport_table_read::delta_schema::Field;
+use lakeport_sharing_policy::convert;
+use lakeport_table_read::delta_schema::{Field, LocalTimes, arrow_type};
 use lakeport_table_read::low_level::IcebergOrigin;
 use lakeport_table_read::matching::position;
 use lakeport_table_read::{DeletionVector, Error, FileAction, FileRow, TableRef};
+use lakeport_table_write::Trim;
 use serde::{Deserialize, Serialize};
 
 /// The column of change data files that says what happened to a row.
@@ -23,9 +26,15 @@ pub struct SourceFile {
     pub deleted: Option<Vector>,
     /// If there is one, only its rows are kept.
     pub only: Option<Vector>,
-    /// The filters' decision. Without one, the whole plan applies: to a preview, a digest, and a copy with the stored schema.
+    /// The filters' decision. Without one, the whole plan applies: to a preview and a digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
+    /// Set if the generated file keeps the Parquet schema of this one. The plan then does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trim: Option<Trim>,
+    /// Whether the plan's conditions choose the rows of the trimmed file, because its partition does not decide them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_split: bool,
 }
 
 /// The conditions that remain to be applied to a file that may have passing rows.
@@ -89,7 +98,26 @@ impl SourceFile {
             deleted: Vector::of(row),
             only: None,
             decision: None,
+            trim: None,
+            is_split: false,
         }
+    }
+
+    /// The values of the partition columns that a trim adds, as arrays of one row.
+    pub(crate) fn added_values(&self, trim: &Trim) -> Result<Vec<ArrayRef>, Error> {
+        let values = trim.added.iter().map(|column| {
+            let text = self.partition_value(&Field::primitive(&column.name, &column.type_name));
+            let kind = arrow_type(&column.type_name, LocalTimes::Kept);
+            kind.and_then(|kind| convert::of_partition(text, &kind)).ok_or_else(|| {
+                Error::Unsupported {
+                    what: format!(
+                        "a partition value of '{}' does not have its column's type",
+                        self.path
+                    ),
+                }
+            })
+        });
+        values.collect()
     }
 
     /// Whether it is a data file of which no deletion vector leaves out rows.

@@ -14,14 +14,10 @@ use crate::splice::generated;
 use lakeport_object::ReadView;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::{Cancel, Files, REWRITE_DEADLINE};
-use lakeport_table_read::{Error, StoreError};
+use lakeport_table_read::{Error, MODERN_YEARS, StoreError, rewrites_files};
 use lakeport_table_write::{ColumnSource, ParquetReader, Part, Splice, SpliceCheck};
 use serde_json::Value;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-
-/// In any time zone, these are the same in both of Spark's calendars, and fit 64-bit nanoseconds.
-const MODERN_YEARS: RangeInclusive<u16> = 1901..=2261;
 
 /// Whether a file's statistics in the log put a column's values into [`MODERN_YEARS`].
 fn is_modern(stats: &Value, path: &[String]) -> bool {
@@ -40,7 +36,11 @@ impl Job {
         // Such a file may only need other names or field ids.
         let is_decided =
             plan.is_filtered && file.decision.is_some() && self.object.size >= COPIED_BYTES_MIN;
-        file.keeps_rows() && (plan.only_drops_columns(rules) || is_decided && plan.keeps_values())
+        // The owner has not asked for plain files, so nothing is copied that need not be.
+        let is_for_client = !rewrites_files(rules);
+        let keeps_values = plan.only_drops_columns(rules)
+            || ((is_decided || is_for_client) && plan.keeps_values());
+        file.trim.is_some() || (file.keeps_rows() && keeps_values)
     }
 
     fn spliced_id(&self, allows_int96: bool) -> blake3::Hash {
@@ -92,11 +92,14 @@ impl Job {
                 object: job.object.clone(),
             };
             let reader = ParquetReader::open(&source.files, &source.object)?;
-            let columns = source
-                .column_sources(&reader)?
-                .filter(|all| !all.iter().any(|one| matches!(one, ColumnSource::Patch)));
-            let splice =
-                columns.map_or(Ok(None), |columns| source.splice(&reader, &columns, None))?;
+            let splice = if let Some(trim) = &job.file.trim {
+                reader.splice_trimmed(trim, &job.file.added_values(trim)?)?
+            } else {
+                let columns = source
+                    .column_sources(&reader)?
+                    .filter(|all| !all.iter().any(|one| matches!(one, ColumnSource::Patch)));
+                columns.map_or(Ok(None), |columns| source.splice(&reader, &columns, None))?
+            };
             splice.map(|splice| then(&reader, splice)).transpose()
         };
         resources.reader.run_blocking(deadline, work).await
@@ -108,6 +111,9 @@ impl Job {
         allows_int96: bool,
         logged: &str,
     ) -> Result<Option<Splice>, Error> {
+        if self.file.trim.is_some() {
+            return self.with_splice(false, |_, splice| Ok(splice)).await;
+        }
         let is_filtered = self.plan.is_filtered;
         let has_bounds = self.plan.iceberg.is_none() && reads_dates(&self.plan);
         for decodes in [false, true] {
@@ -137,7 +143,11 @@ impl Job {
         Written {
             size: splice.size,
             etag: self.spliced_etag(splice),
-            stats: listed_stats(&self.plan, &splice.stats),
+            stats: if self.file.trim.is_some() {
+                splice.stats.to_json()
+            } else {
+                listed_stats(&self.plan, &splice.stats)
+            },
             patched: None,
         }
     }

@@ -19,7 +19,7 @@ use lakeport_sharing_files::{
 use lakeport_sharing_history::{Chains, PromisedFiles, Versions, granted_at};
 use lakeport_sharing_policy::{Arguments, Rules};
 use lakeport_table_read::{
-    At, Body, Error, StoreError, TableReader, VectorObject, VirtualVector, needs_view,
+    At, Body, Error, Needs, StoreError, TableReader, VectorObject, VirtualVector,
 };
 use lakeport_table_store::CatalogTable;
 use lakeport_table_write::Part;
@@ -55,15 +55,13 @@ impl VirtualFiles for Urls {
         let head = self.0.versions.head(&view, &table).await.map_err(|error| error.class())?;
         let promised = view.promised(&table).map_err(|error| error.class())?;
         let object = match &table.source {
-            TableSource::Delta { .. } if !table.restrictions().withholds_columns_or_rows() => {
-                return Err(ErrorClass::NotFound);
-            }
             TableSource::Delta { .. } => {
                 reader.open_delta_vector(&vector, ReadView::WITH_RETAINED).await
             }
             source @ TableSource::Uniform(_) => {
                 let state = |found: CatalogTable<'_>| {
-                    let found = found.for_view(&table.options).with_head(head.as_ref());
+                    let found =
+                        found.for_view(&table.options, Needs::default()).with_head(head.as_ref());
                     let mut state = found.with_promised(&promised).state(at)?;
                     if at == At::Latest {
                         state.earlier.get_or_insert_default();
@@ -143,11 +141,6 @@ impl Downloads {
             .await;
         }
         let table = &granted.table;
-        let has_copies = granted.is_for_iceberg || needs_view(&table.options);
-        // A Delta log could name such a path itself.
-        if matches!(table.source, TableSource::Delta { .. }) && !has_copies {
-            return Err(gone(path));
-        }
         let (file, sealed) = match path.split_once('/') {
             Some((file, sealed)) => (file, Some(sealed)),
             None => (path, None),
@@ -226,17 +219,19 @@ struct Download(Arc<Listed>);
 impl Listed {
     async fn own_rules(&self) -> Result<Rules, Error> {
         let Granted { view, share, table, is_for_iceberg, .. } = &self.granted;
+        let source = &self.entry.source;
         // Another share, with other conditions, may have written the entry.
         let arguments = Arguments {
-            are_partial: self.entry.source.decision.is_some(),
+            are_partial: source.decision.is_some() || (source.trim.is_some() && !source.is_split),
             ..self.entry.arguments.clone()
         };
         let rules = self.downloads.versions.rules(view, *share, table, arguments).await?;
-        Ok(if *is_for_iceberg { rules.for_iceberg() } else { rules })
+        let is_trimmed = source.trim.is_some();
+        Ok(if *is_for_iceberg && !is_trimmed { rules.for_iceberg() } else { rules })
     }
 
     async fn job_at(&self, at: At) -> Result<Arc<Job>, Error> {
-        let mut options = self.own_rules().await?;
+        let options = self.own_rules().await?;
         let (mut context, snapshot) = open_source(
             &self.downloads.versions,
             &self.downloads.resources,
@@ -259,17 +254,11 @@ impl Listed {
         }
         // A promised source stays retained when its key is written again.
         let listed = retains.then_some(self.entry.object.identity);
-        // Some clients get self-contained files without the option. Both forms share the same columns and rows.
-        for is_self_contained in [options.self_contained, true] {
-            options.options.self_contained = is_self_contained;
-            let plan = Arc::new(Plan::of(&snapshot, &options)?);
-            let found = context.find_listed(&self.entry.source, listed).await?;
-            let job = Job::of_object(&context, &plan, self.entry.source.clone(), found).await?;
-            if job.id == self.id || (self.entry.is_spliced && job.is_spliced_as(&self.id)) {
-                return Ok(job);
-            }
-        }
-        Err(gone(&self.id))
+        let plan = Arc::new(Plan::of(&snapshot, &options)?);
+        let found = context.find_listed(&self.entry.source, listed).await?;
+        let job = Job::of_object(&context, &plan, self.entry.source.clone(), found).await?;
+        let is_listed = job.id == self.id || (self.entry.is_spliced && job.is_spliced_as(&self.id));
+        if is_listed { Ok(job) } else { Err(gone(&self.id)) }
     }
 
     async fn job(&self) -> Result<Arc<Job>, Error> {

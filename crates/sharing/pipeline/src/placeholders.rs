@@ -8,7 +8,7 @@ use futures::stream::{BoxStream, StreamExt};
 use lakeport_gateway::{Gateway, VirtualFile};
 use lakeport_sharing_files::{PLACEHOLDER_PREFIX, Placeholder, Plan, gone};
 use lakeport_sharing_history::Versions;
-use lakeport_sharing_policy::{Arguments, KeptTypes, today};
+use lakeport_sharing_policy::{Arguments, KeptTypes, NeededLayout, today};
 use lakeport_table_read::{At, Error};
 use lakeport_types::{ByteRange, ErrorClass};
 use std::io;
@@ -27,24 +27,34 @@ pub(crate) async fn download_placeholder(
     let version = version.parse().map_err(|_| gone(name))?;
     let arguments = Arguments::new(&table.options, None, today(gateway))?;
     let mut rules = versions.rules(&granted.view, granted.share, table, arguments).await?;
-    // The changes of an Iceberg table are listed with its latest schema.
+    // So an Iceberg table has the layout that a query gives it.
+    rules.needs_partitions = true;
     let mut failure = gone(name);
-    let forms = [At::Version(version), At::Latest].map(|at| KeptTypes::ALL.map(|kept| (at, kept)));
-    for &(at, kept) in forms.as_flattened() {
-        rules.arguments.kept_types = kept;
+    let layouts = [NeededLayout::Any, NeededLayout::Plain, NeededLayout::SelfContained];
+    // The changes of an Iceberg table are listed with its latest schema.
+    let forms = [At::Version(version), At::Latest].map(|at| layouts.map(|layout| (at, layout)));
+    for &(at, layout) in forms.as_flattened() {
+        rules.arguments.layout = layout;
         let generate = async {
             let snapshot = versions.open_source(&table.source, &rules, at).await?;
-            let file =
-                Placeholder::new(&Plan::of(&snapshot, &rules)?, &rules, is_change_data == "true")?;
-            Ok::<_, Error>((file, snapshot))
+            for kept in KeptTypes::all() {
+                rules.arguments.kept_types = kept;
+                let file = Placeholder::new(
+                    &Plan::of(&snapshot, &rules)?,
+                    &rules,
+                    is_change_data == "true",
+                )?;
+                if file.hash == hash {
+                    let location =
+                        (snapshot.table.bucket.clone(), snapshot.table.key(PLACEHOLDER_PREFIX));
+                    return Ok(Some(Download { bytes: file.bytes, location }));
+                }
+            }
+            Ok::<_, Error>(None)
         };
         match generate.await {
-            Ok((file, snapshot)) if file.hash == hash => {
-                let location =
-                    (snapshot.table.bucket.clone(), snapshot.table.key(PLACEHOLDER_PREFIX));
-                return Ok(Box::new(Download { bytes: file.bytes, location }));
-            }
-            Ok(_) => {}
+            Ok(Some(download)) => return Ok(Box::new(download)),
+            Ok(None) => {}
             Err(error) => failure = error,
         }
     }

@@ -15,7 +15,7 @@ use lakeport_sharing_files::{
     SourceFile, Vector, holders, unavailable,
 };
 use lakeport_sharing_history::{ResolvedTable, Versions};
-use lakeport_sharing_policy::{Arguments, Rules, internal, today};
+use lakeport_sharing_policy::{Arguments, KeptTypes, Rules, internal, today};
 use lakeport_table_read::{At, Error, FileBatch, TableSnapshot, rewrites_files};
 use lakeport_types::NodeId;
 use std::collections::{BTreeMap, HashMap};
@@ -135,7 +135,8 @@ impl Preparer {
                 for (is_for_iceberg, has_copies) in
                     [(false, rewrites_files(&table.options)), (true, table.is_filtered())]
                 {
-                    if has_copies && is_chosen(&view, &share.name, is_for_iceberg) {
+                    let may_copy = !table.options.never_rewrite;
+                    if has_copies && may_copy && is_chosen(&view, &share.name, is_for_iceberg) {
                         tables.insert(
                             (is_for_iceberg, table.id),
                             (share.id, share.name.clone(), table.clone()),
@@ -216,7 +217,9 @@ impl Preparer {
             return Ok(None);
         }
         let holders = holders(&view)?;
-        let rules = self.versions.rules(&view, share, &table, Arguments::default()).await?;
+        let mut rules = self.versions.rules(&view, share, &table, Arguments::default()).await?;
+        // Spark and the Python client both read this type.
+        rules.keep_types(KeptTypes { local_times: true, ..KeptTypes::default() });
         let rules = if is_for_iceberg { rules.for_iceberg() } else { rules };
         let table = ResolvedTable::new(table, rules, 0);
         let snapshot = self.versions.published_snapshot(&table, At::Latest).await?;
@@ -325,11 +328,13 @@ impl Preparer {
         let mut jobs = BTreeMap::new();
         for (context, plan) in variants {
             let mut file = SourceFile::of(&row, None);
-            if plan.all_pass(&file, &row)?.is_some() {
+            if plan.all_pass(&file, &row)?.is_some()
+                && !Box::pin(context.is_ruled_out(plan, &file)).await?
+            {
                 let all_pass = Box::pin(context.decide(plan, &mut file, &row)).await?;
                 if all_pass
                     && let Some(found) = context.plain_object(plan, &file).await?
-                    && !context.has_surplus(plan, &file, Some(found)).await?
+                    && !context.has_surplus(plan, &file, &found).await?
                 {
                     continue;
                 }

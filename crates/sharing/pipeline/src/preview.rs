@@ -16,7 +16,7 @@ use lakeport_sharing_files::{Context, Job, Plan, Resources, SourceFile};
 use lakeport_sharing_history::{ResolvedTable, Versions};
 use lakeport_sharing_policy::{Arguments, Rules, binding, internal, schema, today};
 use lakeport_table_read::delta_schema::LocalTimes;
-use lakeport_table_read::{At, Error, TableSnapshot, rewrites_files};
+use lakeport_table_read::{At, Error, TableSnapshot};
 pub use notes::{MaskedField, TableNotes};
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,7 +169,7 @@ impl Previews {
         )
         .await?;
         let mut plan = context.plan(&snapshot).await?;
-        if !rewrites_files(&table.options) {
+        if !table.rules.asks_for_plain() {
             plan.times = LocalTimes::Kept;
         }
         Ok((context, snapshot, plan))

@@ -5,10 +5,11 @@ use crate::table::Tables;
 use futures::future::BoxFuture;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::{ControlView, SharedTable, TableOptions, TableSource};
-use lakeport_sharing_files::{Context, Plan, Resources, SourceFile};
+use lakeport_sharing_files::{Context, Plan, Resources};
 use lakeport_sharing_history::Versions;
 use lakeport_sharing_policy::{Policy, Rules, binding, delta_table_ref};
-use lakeport_table_read::{At, Error, Head, TableReport, TableSnapshot, needs_view};
+use lakeport_table_read::{At, Error, Head, Needs, TableReport, needs_view, rewrites_files};
+use lakeport_table_store::CatalogTable;
 use std::sync::Arc;
 
 /// Checks that tables can be shared with given options.
@@ -41,28 +42,35 @@ impl Validator {
         Box::pin(async move {
             let reader = &self.resources.reader;
             let mut bound = options.schema_binding.clone();
-            let report = if needs_view(options) || head.is_some() {
+            let snapshot = if needs_view(options) || head.is_some() {
                 let options = &Rules {
                     head: head.cloned(),
+                    // So an Iceberg table has the layout that a query gives it.
+                    needs_partitions: true,
                     ..Rules::of_owner(&self.resources.cache.gateway, options)?
                 };
                 let (context, snapshot) =
                     open_source(&self.versions, &self.resources, source, options, At::Latest)
                         .await?;
-                let plan = if bound.is_empty() {
+                if bound.is_empty() {
                     bound = self.bind(source, options, head, "", None, &[]).await?;
-                    Plan::unbound(&snapshot, options)?
+                    Plan::unbound(&snapshot, options)?;
                 } else {
-                    context.plan(&snapshot).await?
-                };
-                self.check_specs(&plan, &snapshot).await?;
-                reader.check_view(&snapshot, plan.is_plain).await?
+                    context.plan(&snapshot).await?;
+                }
+                snapshot
             } else if let TableSource::Delta { bucket, location } = source {
-                reader.check(&delta_table_ref(bucket, location, options)).await?
+                reader.open(&delta_table_ref(bucket, location, options), At::Latest).await?
             } else {
-                let state = self.versions.in_catalog(source, |t| t.state(At::Latest)).await?;
-                reader.check_iceberg(&state).await?
+                let state = |found: CatalogTable<'_>| {
+                    found.for_view(options, Needs::default()).state(At::Latest)
+                };
+                reader.open_iceberg(&self.versions.in_catalog(source, state).await?).await?
             };
+            let mut report = reader.check_view(&snapshot).await?;
+            if options.never_rewrite && !rewrites_files(options) {
+                reader.check_stored_files(&snapshot, &mut report).await?;
+            }
             Ok((bound, report))
         })
     }
@@ -81,7 +89,7 @@ impl Validator {
                     view.shared_entry(source)?.is_none()
                         && view.entry_for_recipients(table)?.is_some()
                 }
-                (source, Some(lineage)) if table.options.by_name => {
+                (source, Some(lineage)) if table.follows_name() => {
                     let live = self.identify(source, &table.options).await;
                     !live.is_ok_and(|(id, _)| id == lineage.table_id)
                 }
@@ -206,19 +214,5 @@ impl Validator {
                 open_source(&self.versions, &self.resources, source, &rules, At::Latest).await?;
             Ok((snapshot.metadata.id.clone(), snapshot.version))
         })
-    }
-
-    /// Refuses a partition filter that the partitions of an Iceberg table's older files don't decide.
-    async fn check_specs(&self, plan: &Plan, snapshot: &Arc<TableSnapshot>) -> Result<(), Error> {
-        if plan.is_plain || !plan.iceberg.as_ref().is_some_and(|r| r.has_several_specs()) {
-            return Ok(());
-        }
-        let mut files = self.resources.reader.files(snapshot).await?;
-        while let Some(batch) = files.next().await.transpose()? {
-            for row in batch.rows() {
-                plan.decide_unread(&SourceFile::of(&row, None))?;
-            }
-        }
-        Ok(())
     }
 }

@@ -4,10 +4,10 @@ use crate::batch::SourceBatch;
 use futures::future::BoxFuture;
 use lakeport_sharing_files::{Mapped, Mapping, Placeholder};
 use lakeport_sharing_history::{Label, Slots};
-use lakeport_sharing_policy::internal;
+use lakeport_sharing_policy::{binding, internal};
 use lakeport_table_read::{
-    Commits, Error, Feature, FileAction, FileBatch, Pruning, Readability, TableMetadata,
-    TableProtocol, TableReader, TableSnapshot, Totals,
+    Commits, Error, Feature, FileAction, FileBatch, Pruning, TableMetadata, TableProtocol,
+    TableReader, TableSnapshot, Totals,
 };
 use std::sync::Arc;
 
@@ -53,9 +53,18 @@ impl TableView {
         }
     }
 
-    /// Whether recipients get the source table as it is.
-    pub fn is_identity(&self) -> bool {
-        self.mapping.is_none()
+    /// Whether [`Self::list`] may return other files than it is given.
+    pub fn may_replace_files(&self) -> bool {
+        self.mapping.is_some()
+    }
+
+    /// Whether recipients get the table's own metadata, and all its files or trimmed ones in their place.
+    pub fn keeps_table(&self) -> bool {
+        self.mapping.as_ref().is_none_or(|mapping| mapping.keeps_table())
+    }
+
+    fn applies_vectors(&self) -> bool {
+        self.mapping.as_ref().is_some_and(|mapping| mapping.applies_vectors)
     }
 
     pub fn source(&self) -> &Arc<TableSnapshot> {
@@ -67,7 +76,7 @@ impl TableView {
     }
 
     pub(crate) fn set_slots(&mut self, slots: Slots) {
-        self.slots = (!self.is_identity() || !slots.are_plain()).then(|| Arc::new(slots));
+        self.slots = (self.may_replace_files() || !slots.are_plain()).then(|| Arc::new(slots));
     }
 
     /// Runs [`TableReader::check_distinct_files`] on the source.
@@ -80,27 +89,37 @@ impl TableView {
         self.mapping.as_ref().is_some_and(|m| m.head.is_plain)
     }
 
-    /// The protocol, metadata and schema for recipients. Unless the view is the identity, it lists no files.
+    /// The protocol, metadata and schema for recipients. Unless the view [keeps the table](Self::keeps_table), it lists no files.
     pub fn snapshot(&self) -> &Arc<TableSnapshot> {
         self.mapping.as_ref().map_or(&self.source, |m| &m.snapshot)
     }
 
     /// Whether a live file that recipients get may have a deletion vector.
     pub fn uses_deletion_vectors(&self) -> BoxFuture<'_, Result<bool, Error>> {
-        self.reader.uses_deletion_vectors(self.snapshot())
+        Box::pin(async move {
+            Ok(!self.applies_vectors()
+                && self.reader.uses_deletion_vectors(self.snapshot()).await?)
+        })
     }
 
-    /// Runs [`TableReader::for_power_bi`] on the files that recipients get.
-    pub async fn for_power_bi(&self) -> Result<Readability, Error> {
-        if !self.is_identity() && self.uses_deletion_vectors().await? {
-            return Ok(Readability::Unreadable(Readability::VECTORS_ARE_NO_FILES));
-        }
-        self.reader.for_power_bi(&self.source).await
+    /// Whether the client gets some timestamps converted, as far as a few files tell. It says nothing of a restricted table.
+    pub fn converts_timestamps(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            match self.mapping.as_ref().filter(|m| !binding::is_needed(&m.context.options)) {
+                Some(mapping) => mapping.converts_timestamps().await,
+                None => Ok(false),
+            }
+        })
     }
 
-    /// Runs [`TableReader::for_tableau`] on the table's own files.
-    pub fn for_tableau(&self) -> BoxFuture<'_, Readability> {
-        self.reader.for_tableau(&self.source)
+    /// Fails with [`Error::CopyRefused`] if the table's metadata shows that listing all files of the snapshot would.
+    pub fn check_copies(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match &self.mapping {
+                Some(mapping) => mapping.check_copies().await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// A protocol under which recipients read all of its commits correctly, and the features that these use.
@@ -112,6 +131,7 @@ impl TableView {
         let mut features = commits.features.clone();
         let of_head = self.source.schema_features().into_iter();
         features.extend(of_head.filter(|feature| !commits.features.contains(feature)));
+        features.retain(|feature| *feature != Feature::DeletionVectors || !self.applies_vectors());
         (self.source.protocol.union(&commits.protocol), features)
     }
 
@@ -125,7 +145,7 @@ impl TableView {
         version: u64,
         of_source: TableMetadata,
     ) -> Result<TableMetadata, Error> {
-        match &self.mapping {
+        match self.mapping.as_ref().filter(|mapping| !mapping.keeps_table()) {
             Some(mapping) => mapping.plan_of(version).metadata(&mapping.context.options),
             None => Ok(of_source),
         }
@@ -139,16 +159,18 @@ impl TableView {
         json_hints: Option<&str>,
         prunes_before_copy: bool,
     ) -> Pruning {
+        let withholds = |m: &&Arc<Mapping>| !m.keeps_table() || m.context.options.withholds_deleted;
         let mapped = self
             .mapping
             .as_ref()
-            .map(|m| m.head.schema_for_hints(&m.source, &m.context.options, prunes_before_copy));
+            .filter(withholds)
+            .map(|m| m.head.schema_for_hints(&m.source, prunes_before_copy));
         Pruning::new(mapped.as_ref().unwrap_or(&self.source.schema), sql_hints, json_hints)
     }
 
-    /// The rows of a file by its statistics, if the view is the identity.
+    /// The rows of a file by its statistics, if the view replaces no file.
     pub fn n_rows(&self, batch: &SourceBatch, at: usize) -> Option<u64> {
-        self.is_identity().then(|| batch.files.row(at).n_rows())?
+        self.mapping.is_none().then(|| batch.files.row(at).n_rows())?
     }
 
     /// How many files to pass to [`Self::list`] at a time. A query with a limit names how many it has passed: it starts
@@ -175,11 +197,12 @@ impl TableView {
         let slots = self.slots.clone();
         let is_for_stream = slots.as_ref().is_some_and(|slots| slots.is_for_stream);
         Box::pin(async move {
-            if mapping.is_none() && slots.is_none() {
-                return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
-            }
             let version = batch.version;
             let action = batch.commit.map(|(_, action)| action);
+            let mapping = mapping.filter(|m| !m.are_stored(version, action, &batch.files, &rows));
+            if mapping.is_none() && slots.as_ref().is_none_or(|slots| slots.are_plain()) {
+                return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
+            }
             let mut batch = batch.files.take(&rows)?;
             let mut labels = Vec::new();
             if let Some(mapping) = mapping {
@@ -205,7 +228,8 @@ impl TableView {
     /// [`Totals::UNKNOWN`] if counting would take rewriting a large table.
     pub fn count(&self) -> BoxFuture<'_, Result<Totals, Error>> {
         Box::pin(async move {
-            let Some(mapping) = &self.mapping else {
+            let Some(mapping) = self.mapping.as_ref().filter(|mapping| !mapping.keeps_table())
+            else {
                 return self.reader.totals(&self.source).await;
             };
             let totals = Arc::clone(mapping).count().await?;

@@ -21,7 +21,7 @@ mod source;
 
 pub use error::{internal, invalid};
 pub use filter::{Arguments, parameters};
-pub use kept_types::KeptTypes;
+pub use kept_types::{KeptTypes, NeededLayout};
 pub use policy::Policy;
 pub use rules::{Rules, has_hash_mask, today};
 pub use source::{delta_table_ref, in_catalog};

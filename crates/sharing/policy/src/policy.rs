@@ -29,7 +29,7 @@ pub struct Policy {
     pub pruning: Pruning,
     /// Whether the table is a Delta table with column mapping.
     pub is_mapped: bool,
-    pub(crate) iceberg_table: Option<Arc<lakeport_iceberg_format::TableMetadata>>,
+    pub iceberg_table: Option<Arc<lakeport_iceberg_format::TableMetadata>>,
     /// The table's metadata, before any restriction.
     pub source_metadata: TableMetadata,
 }

@@ -2,13 +2,13 @@
 
 use crate::error::internal;
 use crate::filter::Arguments;
-use crate::kept_types::KeptTypes;
+use crate::kept_types::{KeptTypes, NeededLayout};
 use lakeport_gateway::Gateway;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{ControlView, Promised, SharedTable, TableOptions};
 use lakeport_proto::control::ShareHistory;
-use lakeport_restrictions::Mask;
-use lakeport_table_read::{Error, Head, needs_view};
+use lakeport_restrictions::{Mask, Rewrite};
+use lakeport_table_read::{Error, Feature, Head, Needs, needs_view};
 use lakeport_table_store::CatalogTable;
 use lakeport_types::Secret;
 use std::ops::Deref;
@@ -41,6 +41,10 @@ pub struct Rules {
     pub share_history: Option<ShareHistory>,
     /// Whether the client takes the types of columns from the files, in which INT96 has no time zone.
     pub avoids_int96: bool,
+    /// What the client can read. A protocol sets it before it opens the table.
+    pub needs: Needs,
+    /// Whether deleted rows and dropped columns must not leave the store.
+    pub withholds_deleted: bool,
 }
 
 impl Deref for Rules {
@@ -77,6 +81,9 @@ impl Rules {
 
             share_history: view.share_history(),
             avoids_int96: false,
+            needs: Needs::default(),
+            withholds_deleted: !table.restrictions().shares_all_history()
+                || table.serves_reference(),
             arguments,
         })
     }
@@ -95,12 +102,12 @@ impl Rules {
     /// An Iceberg table as these rules read it.
     pub fn catalog<'a>(&self, table: CatalogTable<'a>) -> CatalogTable<'a> {
         let table = if self.needs_partitions && !needs_view(self) {
-            table.for_view(&TableOptions {
-                partition_filter: "TRUE".to_owned(),
-                ..TableOptions::default()
-            })
+            table.for_view(
+                &TableOptions { partition_filter: "TRUE".to_owned(), ..TableOptions::default() },
+                self.needs,
+            )
         } else {
-            table.for_view(self)
+            table.for_view(self, self.needs)
         };
         table.with_head(self.head.as_ref()).with_promised(&self.promised)
     }
@@ -112,13 +119,38 @@ impl Rules {
 
     /// Whether a spliced file may have Spark's INT96 timestamps, which a copy converts.
     pub fn allows_int96(&self) -> bool {
-        !self.avoids_int96 && !self.asks_for_plain()
+        !self.avoids_int96 && !self.asks_for_plain() && !self.is_self_contained()
+    }
+
+    /// Whether every file must have all shared columns.
+    pub fn is_self_contained(&self) -> bool {
+        self.self_contained || self.arguments.layout == NeededLayout::SelfContained
+    }
+
+    /// Whether the store takes deleted rows out of files, and lists no deletion vector.
+    pub fn applies_vectors(&self) -> bool {
+        self.withholds_deleted
+            || self.needs.is_iceberg
+            || self.needs.lacks.contains(Feature::DeletionVectors)
+    }
+
+    pub fn forbids_copies(&self) -> bool {
+        Rewrite::of(self) == Rewrite::Never
+    }
+
+    /// Makes plain files keep the types that the client reads, unless the owner has asked for those that every client reads.
+    pub fn keep_types(&mut self, mut types: KeptTypes) {
+        // Delta 4.4 for Spark lists the feature, but refuses such columns unless a preview is enabled.
+        types.geospatial &= !self.asks_for_plain();
+        types.local_times &= !self.asks_for_plain();
+        self.arguments.kept_types = types;
     }
 
     pub fn for_iceberg(mut self) -> Self {
         // Iceberg clients announce no types, so the owner chooses.
         let keeps = !self.asks_for_plain();
-        self.arguments.kept_types = KeptTypes { variant: keeps, geospatial: keeps };
+        self.arguments.kept_types =
+            KeptTypes { variant: keeps, geospatial: keeps, local_times: true };
         (self.is_for_iceberg, self.options.self_contained) = (true, true);
         self
     }

@@ -12,7 +12,11 @@ pub fn for_copies(field: &mut Field, rules: &Rules) {
     field.physical.clone_from(&field.name);
     field.children_mut().iter_mut().for_each(|child| for_copies(child, rules));
     field.kind = match &field.kind {
-        Kind::Variant(encoding) if rules.has_variant_structs => Kind::Struct(encoding.clone()),
+        Kind::Variant(encoding)
+            if rules.has_variant_structs && lakeport_table_read::rewrites_files(rules) =>
+        {
+            Kind::Struct(encoding.clone())
+        }
         Kind::Variant(_) if !kept.variant => Kind::Primitive("string".to_owned()),
         _ if field.geo_type().is_some() && !kept.geospatial => Kind::Primitive("binary".to_owned()),
         _ => return,

@@ -8,7 +8,7 @@ use lakeport_table_read::low_level::{
     ANCHOR_SPACINGS, COMMITS_MAX, SURVIVOR_DISTANCE_MAX, SURVIVOR_SPACING,
 };
 use lakeport_table_read::{
-    At, EarlierVersions, Error, Head, IcebergState, IcebergUse, needs_view, rewrites_files,
+    At, EarlierVersions, Error, Head, IcebergState, IcebergUse, Needs, needs_view, rewrites_files,
 };
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -165,16 +165,18 @@ impl<'a> CatalogTable<'a> {
         Ok((described_by, states))
     }
 
-    /// Makes its states fit for a view with these options. They must not be listed without one.
+    /// Makes its states fit for a view with these options, for a client with these needs. They must not be listed without one.
     #[must_use]
-    pub fn for_view(mut self, options: &TableOptions) -> Self {
+    pub fn for_view(mut self, options: &TableOptions, needs: Needs) -> Self {
         self.has_column_list = !options.columns.is_empty();
-        self.used = if !needs_view(options) {
-            IcebergUse::Readable
+        self.used = if needs.is_iceberg {
+            IcebergUse::Rewritten
+        } else if !needs_view(options) {
+            IcebergUse::Readable(needs.for_layout())
         } else if rewrites_files(options) {
             IcebergUse::Rewritten
         } else {
-            IcebergUse::Filtered
+            IcebergUse::Filtered(needs.for_layout())
         };
         self
     }

@@ -14,7 +14,6 @@ use arrow::array::{Array, ArrayData, ArrayRef, AsArray, RecordBatch, make_array}
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use arrow::error::ArrowError;
-use lakeport_diagnostics::Code;
 use parquet::arrow::ProjectionMask;
 use parquet::basic::{ConvertedType, LogicalType, Type as Physical};
 use parquet::column::reader::{ColumnReader, get_column_reader};
@@ -177,15 +176,6 @@ impl<'a> Calendar<'a> {
         self.find(file, &|leaf| is_modern(leaf.path().parts()))
     }
 
-    /// What owners and recipients are told of a [`Self::shifted_column`] in a shared table.
-    pub fn warning(column: &str) -> String {
-        format!(
-            "column '{column}' has early dates in Spark's legacy calendar, which only Spark's Delta Sharing connector \
-             reads correctly; all clients do if the table is shared {}",
-            Code::RewriteNeeded.advice()
-        )
-    }
-
     /// The error that [`Self::rebase`] would give for some row of the file.
     pub fn refusal<R: ChunkReader + 'static>(
         &self,
@@ -237,6 +227,13 @@ impl<'a> Calendar<'a> {
              {zone}; rewrite the file with Spark, with spark.sql.parquet.datetimeRebaseModeInWrite and \
              spark.sql.parquet.int96RebaseModeInWrite set to CORRECTED"
         )
+    }
+
+    /// Converts one stored value of a leaf column to the proleptic Gregorian calendar, an INT96 as microseconds. An error
+    /// has the remedy.
+    pub fn rebase_value(&self, leaf: &ColumnDescriptor, value: i64) -> Result<i64, String> {
+        let rebased = self.unit(leaf).map_or(Some(value), |unit| self.zone.rebase(value, unit));
+        rebased.ok_or_else(|| self.inexact(&leaf.path().string()))
     }
 
     /// Converts rows that were decoded with `mask` to the proleptic Gregorian calendar. An error has the remedy.

@@ -32,7 +32,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    const ALL: [Self; 7] = [
+    pub const ALL: [Self; 7] = [
         Self::DeletionVectors,
         Self::ColumnMapping,
         Self::TimestampNtz,

@@ -1,3 +1,4 @@
+use crate::dropped::LogCaches;
 use crate::error::Error;
 use crate::file_stream::{FileStream, Order, files_of};
 use crate::iceberg::{CurrentManifests, DeleteCaches};
@@ -74,6 +75,7 @@ pub struct TableReader {
     pub(crate) current_manifests: Cache<(Uuid, Option<i64>), Arc<CurrentManifests>>,
     /// Past Delta versions all of whose files have a UUID in their name: by table id, version and the order of the commit.
     pub(crate) uniquely_named: Arc<Cache<(String, u64, u64), ()>>,
+    pub(crate) logs: LogCaches,
     pub(crate) listings: Arc<Listings>,
     pub(crate) indexes: Arc<FileIndexes>,
 }
@@ -106,6 +108,7 @@ impl TableReader {
             deletes: Arc::new(DeleteCaches::new(eighth)),
             current_manifests: Cache::new(CURRENT_SNAPSHOTS_MAX),
             uniquely_named: Arc::new(Cache::new(CACHED_TABLES)),
+            logs: LogCaches::new(),
             listings: Listings::new(settings.cache_bytes / 2),
             handle,
             store: ReadOnlyStore::new(store),

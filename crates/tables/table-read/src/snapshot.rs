@@ -1,3 +1,4 @@
+use crate::dropped::DroppedColumns;
 use crate::error::Error;
 use crate::iceberg::{IcebergSnapshot, IcebergState, LoadedIceberg};
 use crate::kernel::{KernelEngine, KernelSnapshot, Loaded, checkpoint_of};
@@ -85,6 +86,8 @@ pub struct TableSnapshot {
     pub(crate) uses_vectors: OnceLock<bool>,
     /// Set by the first complete scan.
     pub(crate) totals: Arc<OnceCell<Totals>>,
+    /// Set once somebody had to know.
+    pub(crate) dropped: Arc<OnceCell<Arc<DroppedColumns>>>,
     /// Whether it only describes the view of a shared table.
     pub(crate) is_view: bool,
 }
@@ -107,6 +110,7 @@ impl TableSnapshot {
             source: Source::Log(Log { kernel: loaded.kernel, engine, head, revision }),
             indexing: Semaphore::new(1),
             uses_vectors: OnceLock::new(),
+            dropped: Arc::default(),
             is_view: false,
             table,
             schema,
@@ -133,6 +137,7 @@ impl TableSnapshot {
             source: Source::Iceberg(Arc::new(loaded.iceberg), state),
             indexing: Semaphore::new(1),
             uses_vectors: OnceLock::new(),
+            dropped: Arc::default(),
             is_view: false,
             table,
         }
@@ -157,6 +162,7 @@ impl TableSnapshot {
             indexing: Semaphore::new(0),
             uses_vectors: OnceLock::from(uses_vectors),
             totals: Arc::default(),
+            dropped: Arc::default(),
             is_view: true,
         })
     }
@@ -175,6 +181,7 @@ impl TableSnapshot {
             indexing: Semaphore::new(0),
             uses_vectors: self.uses_vectors.clone(),
             totals: Arc::clone(&self.totals),
+            dropped: Arc::clone(&self.dropped),
             ..**self
         })
     }

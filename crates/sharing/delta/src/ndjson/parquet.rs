@@ -4,10 +4,9 @@ use super::facts::TableFacts;
 use super::file::{FileLines, file_id};
 use super::json;
 use crate::error::Error;
-use crate::gate::needs_delta_format;
 use lakeport_sharing_history::Label;
 use lakeport_table_read::delta_schema::retain_metadata;
-use lakeport_table_read::{Feature, FileAction, FileRow, TableMetadata, TableRef};
+use lakeport_table_read::{FileAction, FileRow, TableMetadata, TableRef};
 use serde_json::{Map, Value};
 
 /// `protocol`
@@ -62,7 +61,8 @@ pub(super) fn file(
     label: Option<&Label>,
 ) -> Result<(), Error> {
     if row.deletion_vector().is_some() {
-        return Err(needs_delta_format(&[Feature::DeletionVectors]));
+        let what = "a file with a deletion vector can't be listed in the parquet format".to_owned();
+        return Err(lakeport_table_read::Error::Internal { what }.into());
     }
     out.extend_from_slice(match action {
         None => b"{\"file\":{\"url\":".as_slice(),

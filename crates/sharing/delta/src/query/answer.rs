@@ -14,39 +14,29 @@ use lakeport_proto::index::{GroupStatus, answer, query};
 use lakeport_sharing_pipeline::TableView;
 use lakeport_table_read::{Feature, TableRef};
 
-/// Chooses the form of an answer, and counts what clients lack.
-pub(super) fn choose_for(
-    capabilities: &Capabilities,
-    needed: &[Feature],
-    possible: &[Feature],
-) -> Result<Format, Error> {
-    let chosen = choose(capabilities, needed, possible);
-    if chosen.is_err() {
-        for feature in needed {
-            metrics::counter!("lakeport_sharing_unsupported_feature_total",
-                "feature" => feature.to_string())
-            .increment(1);
-        }
-    }
-    chosen
-}
-
 impl SharingApi {
     pub(crate) async fn format_for(
         &self,
         capabilities: &Capabilities,
+        found: &FoundTable,
         view: &TableView,
     ) -> Result<Format, Error> {
         let snapshot = view.snapshot();
         let mut needed = snapshot.schema_features();
         // Such a client gets the delta format for every table that may have vectors.
+        let needs = &found.table.rules.needs;
         let is_settled = capabilities.delta
-            && capabilities.reads(Feature::DeletionVectors)
-            && !capabilities.client.has(Quirk::ReadsSomeDelta);
+            && !needs.lacks.contains(Feature::DeletionVectors)
+            && !needs.flattens_paths;
         if !is_settled && view.uses_deletion_vectors().await? {
             needed.insert(0, Feature::DeletionVectors);
         }
-        choose_for(capabilities, &needed, &snapshot.possible_features())
+        let format = choose(capabilities, needs, &needed, &snapshot.possible_features())?;
+        // In the parquet format, pandas would mix times without a zone from INT96 with converted ones that have one.
+        let may_mix = format == Format::Parquet
+            && capabilities.delta
+            && capabilities.client.has(Quirk::MisreadsInt96);
+        Ok(if may_mix && view.converts_timestamps().await? { Format::Delta } else { format })
     }
 
     /// Makes URLs of the files of a table that was read before this call.

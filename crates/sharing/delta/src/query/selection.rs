@@ -6,8 +6,8 @@ use crate::error::Error;
 use crate::ndjson::Versioned;
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, try_join_all};
-use lakeport_metadata::control::{Share, SharedTable};
-use lakeport_sharing_history::Label;
+use lakeport_metadata::control::Share;
+use lakeport_sharing_history::{Label, ResolvedTable};
 use lakeport_sharing_pipeline::{ListedFiles, SourceBatch, SourceFiles, SourceItem, TableView};
 use lakeport_table_read::{
     Change, Error as TableError, FileAction, FileBatch, FileRow, Position, Pruning,
@@ -82,7 +82,7 @@ struct AtHand {
 pub(super) struct Selection {
     files: SourceFiles,
     pub(super) view: TableView,
-    table: SharedTable,
+    table: ResolvedTable,
     at_hand: Option<AtHand>,
     /// A state that came after files that are not listed yet.
     state: Option<Change>,
@@ -109,7 +109,7 @@ impl Selection {
         mut files: SourceFiles,
         view: TableView,
         share: &Share,
-        table: &SharedTable,
+        table: &ResolvedTable,
         hints: Option<&QueryRequest>,
         rows_left: Option<u64>,
         page: Option<Page>,
@@ -121,10 +121,10 @@ impl Selection {
         files.skip_unmatched(&source_pruning);
         Self {
             source_pruning,
-            view_pruning: if view.is_identity() {
-                Pruning::new(schema, &[], None)
-            } else {
+            view_pruning: if view.may_replace_files() {
                 Pruning::new(schema, sql, json)
+            } else {
+                Pruning::new(schema, &[], None)
             },
             table: table.clone(),
             at_hand: None,
@@ -153,7 +153,7 @@ impl Selection {
     /// What comes next: at most so many files.
     pub(super) async fn next(&mut self, n_files: usize) -> Result<Selected, Error> {
         let selected = self.select(n_files).await;
-        let selected = selected.map_err(|error| Error::of_table(&self.table, error))?;
+        let selected = selected.map_err(|error| Error::of_read(&self.table, error))?;
         if let (Selected::Files(chosen), Some(page)) = (&selected, &mut self.page) {
             let n_files = chosen.iter().map(|files| files.rows.len()).sum();
             page.n_left = page.n_left.saturating_sub(n_files);
@@ -172,7 +172,7 @@ impl Selection {
                 let chosen = self.choose(n_files.min(at_once)).await?;
                 self.n_chosen += chosen.iter().map(|(_, rows)| rows.len()).sum::<usize>();
                 let mapped = through_view(self.view.clone(), chosen);
-                if self.view.is_identity() {
+                if !self.view.may_replace_files() {
                     return Ok(Selected::Files(mapped.await?));
                 }
                 Box::pin(mapped)
@@ -183,11 +183,13 @@ impl Selection {
             return Ok(Selected::Waiting);
         };
         let mut rewritten = rewritten?;
+        let keeps_table = self.view.keeps_table();
         for Chosen { batch, rows, .. } in &mut rewritten {
             rows.retain(|row| {
                 let row = batch.row(*row);
                 // A placeholder would show that the bounds of withheld rows match the hints.
                 let is_kept = self.view_pruning.is_empty()
+                    || (keeps_table && row.rewritten_path().is_none())
                     || self.view_pruning.keeps(&row) && row.n_rows() != Some(0);
                 self.n_pruned += u64::from(!is_kept);
                 let is_listed = is_kept && self.rows_left != Some(0);
@@ -227,7 +229,7 @@ impl Selection {
             while at_hand.n_done < end && self.rows_left != Some(0) {
                 let row = at_hand.n_done;
                 // Hints must not decide whether a page follows by the statistics of files that a view withholds.
-                let is_next = room == 0 && !self.view.is_identity();
+                let is_next = room == 0 && !self.view.keeps_table();
                 if !is_next && !batch.may_match(row, &self.source_pruning) {
                     self.n_pruned += 1;
                 } else if let Some(page) = self.page.as_mut().filter(|_| room == 0) {

@@ -82,7 +82,7 @@ impl Lines for Streaming {
         }
         // Spaces keep the connection alive while files are rewritten. Clients fail on a blank line, and Spark compares the
         // first lines of pages as text. So spaces begin the next line if one is certain, and otherwise trail the last.
-        if !self.selection.view.is_identity() {
+        if self.selection.view.may_replace_files() {
             if !self.wants_end {
                 self.start.extend(out.pop());
             }

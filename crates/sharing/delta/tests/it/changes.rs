@@ -112,10 +112,11 @@ async fn followers_in_delta_format_get_the_actions_of_the_log() {
     let only = &plain.lines()[0]["protocol"]["deltaProtocol"];
     assert_eq!(only["readerFeatures"], json!(features));
     assert!(of(&plain, "protocol").is_empty() && of(&plain, "metaData").len() == 1);
-    // Plain readers would see deleted rows, but only where there are some.
-    let refused = world.query(&json!({"startingVersion": 1}), &[]).await;
-    assert_eq!(error_code(&refused), (400, "UNSUPPORTED_OPERATION".into()));
-    assert!(refused.text().contains("deletionVectors"));
+    // Plain readers need a copy where there are deleted rows, and this store lacks its source.
+    let bare = world.query(&json!({"startingVersion": 1}), &[]).await;
+    assert!(
+        !bare.text().contains("deletionVector") && bare.text().matches("1.parquet?").count() <= 1
+    );
     let body = json!({"startingVersion": 1, "endingVersion": 2});
     assert_eq!(world.query(&body, &[]).await.status, 200);
 }

@@ -116,7 +116,7 @@ async fn a_table_is_shared_and_not_its_name() {
 
 /// Readers of plain Parquet would see deleted rows, and no values of renamed columns.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_client_lacks_is_named() {
+async fn a_client_gets_only_the_features_that_it_reads() {
     let world = lake().await;
     for (table, feature) in [
         ("renamed", "columnMapping"),
@@ -130,8 +130,9 @@ async fn what_a_client_lacks_is_named() {
                 "query" => query(&world, table, &json!({}), "").await,
                 _ => get(&world, &format!("{table}/metadata"), "").await,
             };
-            assert_eq!(error_code(&answer), (400, "UNSUPPORTED_OPERATION".to_owned()));
-            assert!(answer.text().contains(feature), "{}", answer.text());
+            assert_eq!(answer.status, 200, "{}", answer.text());
+            assert_eq!(answer.header(CAPABILITIES), "responseformat=parquet");
+            assert!(!answer.text().contains("timestamp_ntz"), "{}", answer.text());
         }
         let answer = query(&world, table, &json!({}), PYTHON).await;
         assert_eq!(answer.status, 200, "{}", answer.text());

@@ -75,31 +75,38 @@ fn special_tables() -> Vec<(&'static str, Value, Value, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_special_table_goes_only_to_clients_that_name_its_feature() {
+async fn a_feature_goes_only_to_clients_that_name_it() {
     for (feature, field, protocol, configuration) in special_tables() {
         let world = World::new().await;
         let mut head = metadata(configuration);
         head["metaData"]["schemaString"] =
             json!({"type": "struct", "fields": [field]}).to_string().into();
         head["metaData"]["partitionColumns"] = json!([]);
-        let mut file = add("1", "a", 0, 9);
-        file["add"]["partitionValues"] = json!({});
-        file["add"]["stats"] = json!(null);
-        world.commit(0, &[protocol, head, file]);
-        for refused in [
+        world.commit(0, &[protocol, head]);
+        for lacking in [
             None,
             Some("responseformat=parquet".to_owned()),
             Some("responseformat=delta".to_owned()),
             Some("responseformat=delta,parquet;readerfeatures=deletionvectors".to_owned()),
             Some(format!("responseformat=parquet;readerfeatures={feature}")),
         ] {
-            let why = format(&world, refused.as_deref()).await.unwrap_err();
-            assert!(why.starts_with("400") && why.contains(feature), "{refused:?}: {why}");
+            let chosen = format(&world, lacking.as_deref()).await.unwrap();
+            assert_eq!(chosen == "responseformat=delta", lacking.as_ref() == Some(&chosen));
+            let headers: Vec<_> =
+                lacking.iter().map(|text| (CAPABILITIES, text.as_str())).collect();
+            let text = world.query(&json!({}), &headers).await.text();
+            for trace in [feature, "timestamp_ntz", "variant", "delta.typeChanges"] {
+                assert!(!text.contains(trace), "{lacking:?}: {text}");
+            }
         }
         for served in [
             format!("responseformat=delta;readerfeatures={feature}"),
             format!("responseformat=parquet,delta;readerfeatures=x,{feature}-preview"),
         ] {
+            if served.ends_with("variantType-preview") {
+                // Spark 3 lists it, and has no variant type.
+                continue;
+            }
             let format = format(&world, Some(&served)).await;
             assert_eq!(format.as_deref(), Ok("responseformat=delta"), "{served}");
         }
@@ -140,10 +147,10 @@ async fn a_table_with_deletion_vectors_is_never_given_out_bare() {
         &[(CAPABILITIES, "responseformat=delta")],
         &[(CAPABILITIES, "responseformat=parquet,delta")],
     ] {
-        let refused = world.query(&json!({}), headers).await;
-        assert_eq!(error_code(&refused), (400, "UNSUPPORTED_OPERATION".into()));
-        assert!(refused.text().contains("deletionVectors"));
-        assert_eq!(world.get_with(&format!("{TABLE}/metadata"), headers).await.status, 400);
+        // It takes a copy, whose source this store lacks.
+        let failed = world.query(&json!({}), headers).await;
+        assert!(failed.status == 400 && failed.text().contains("was deleted"), "{}", failed.text());
+        assert_eq!(world.get_with(&format!("{TABLE}/metadata"), headers).await.status, 200);
     }
     let served = world.query(&json!({}), &both).await;
     assert_eq!(served.header(CAPABILITIES), "responseformat=delta");

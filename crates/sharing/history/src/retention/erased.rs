@@ -70,7 +70,9 @@ impl Retention {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let Some(latest) = self.latest_of(table).await? else { return Ok(false) };
-            if latest.may_have_deletion_vectors() && !table.restrictions().rewrites_files {
+            let restrictions = table.restrictions();
+            let lists_vectors = restrictions.shares_all_history() && !restrictions.rewrites_files;
+            if latest.may_have_deletion_vectors() && lists_vectors {
                 return Ok(true);
             }
             let from =

@@ -2,7 +2,7 @@
 
 use super::bind::resolve;
 use super::literal::{Literal as Typed, comparable};
-use crate::kept_types::KeptTypes;
+use crate::kept_types::{KeptTypes, NeededLayout};
 use arrow::datatypes::DataType;
 use arrow::temporal_conversions::date32_to_datetime;
 use lakeport_gateway::Attributes;
@@ -26,6 +26,8 @@ pub struct Arguments {
     /// The types that the client reads, on which a copy depends likewise.
     #[serde(default, skip_serializing_if = "KeptTypes::is_empty")]
     pub kept_types: KeptTypes,
+    #[serde(default, skip_serializing_if = "NeededLayout::is_any")]
+    pub layout: NeededLayout,
     /// Whether there is no recipient, and the filters are only validated. Their parameters then have no values.
     #[serde(skip)]
     pub lacks_recipient: bool,

@@ -36,6 +36,8 @@ pub(super) struct FileSchema {
     pub(super) fields: Fields,
     /// Whether its timestamps use the legacy INT96 type, which `fields` shows as nanoseconds.
     pub(super) has_int96: bool,
+    /// Whether Spark has marked its calendar.
+    pub(super) has_spark_marks: bool,
     /// Whether any field has a field id.
     pub(super) has_ids: bool,
     /// Whether a struct field has none, so that it can only be found by name.
@@ -130,8 +132,10 @@ impl FileSchema {
             let is_struct = matches!(field.data_type(), DataType::Struct(_));
             left.extend(children(field.data_type()).iter().map(|f| (&**f, is_struct)));
         }
+        let has_spark_marks = memchr::memmem::find(footer, b"org.apache.spark.").is_some();
         Ok(Self {
-            digest: digest(&(&fields, has_int96, &pandas_index)),
+            digest: digest(&(&fields, has_int96, has_spark_marks, &pandas_index)),
+            has_spark_marks,
             fields,
             has_int96,
             has_ids,

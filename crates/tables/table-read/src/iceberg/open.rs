@@ -263,12 +263,6 @@ impl TableSnapshot {
         }
     }
 
-    /// Whether it is an Iceberg table that needs the delta format, in which the Python client fails on its files.
-    pub(crate) fn fails_in_both_formats(&self) -> bool {
-        matches!(&self.source, Source::Iceberg(iceberg, _) if iceberg.layout.fails_in_kernel)
-            && self.protocol.min_reader_version > 1
-    }
-
     /// The number of data files of an Iceberg table, and their bytes.
     pub fn iceberg_totals(&self) -> Option<(u64, u64)> {
         match &self.source {

@@ -31,7 +31,7 @@ impl Remedies {
 
     /// A refusal that a rewrite of all data files resolves.
     pub(super) fn rewrite(&self, problem: &str) -> Error {
-        Error::Unsupported { what: self.with_rewrite(problem) }
+        Error::NoCommonLayout { what: self.with_rewrite(problem) }
     }
 
     /// Adds the remedy to the error about a file that is in none of the table's locations.

@@ -6,7 +6,6 @@ use super::stats::StatsColumn;
 use crate::error::Error;
 use crate::geospatial::GeoType;
 use crate::snapshot::{TableMetadata, TableProtocol};
-use lakeport_diagnostics::Code;
 use lakeport_iceberg_format::{
     Column, ColumnType, Schema, SimpleType, TableMetadata as IcebergMetadata, full_name,
 };
@@ -50,11 +49,7 @@ impl Translation<'_> {
         let unreadable = walk.unreadable;
         let has_local_times = walk.has_local_times;
         if !unreadable.is_empty() {
-            let mut columns = unreadable.join(", ");
-            if self.is_readable_if_converted() {
-                let advice = Code::RewriteNeeded.advice();
-                columns += &format!("; share the table {advice}, which converts them");
-            }
+            let columns = unreadable.join(", ");
             if fields.is_empty() {
                 let what = format!("recipients can read none of its columns: {columns}");
                 return Err(Error::Unsupported { what });
@@ -103,13 +98,6 @@ impl Translation<'_> {
             shared: walk.shared,
             partition_keys: partitions().map(|c| self.physical(c).to_owned()).collect(),
         })
-    }
-
-    fn is_readable_if_converted(&self) -> bool {
-        let converting = Self { converts: true, ..*self };
-        let columns = self.schema.columns();
-        let mut walk = Walk::new(&converting, &columns);
-        walk.fields(None, false).is_ok() && walk.unreadable.is_empty()
     }
 
     fn physical<'a>(&'a self, column: &Column<'a>) -> &'a str {

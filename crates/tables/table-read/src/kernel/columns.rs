@@ -221,6 +221,10 @@ fn text(of: &StringArray, row: usize) -> Option<&str> {
 }
 
 impl<'a> FileRow<'a> {
+    pub(super) fn batch(&self) -> &'a FileBatch {
+        self.batch
+    }
+
     /// The path, as the log has it: encoded like a URL, relative or absolute.
     pub fn path(&self) -> &'a str {
         self.batch.path.value(self.row)

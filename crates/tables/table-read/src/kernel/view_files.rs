@@ -50,8 +50,9 @@ impl ViewFile {
 }
 
 impl<'a> FileRow<'a> {
-    /// Its name in the rewrite cache, if it is a rewritten file.
+    /// Its name in the rewrite cache, if it is a rewritten file. Only a view lists those, whatever a log names.
     pub fn rewritten_path(&self) -> Option<&'a str> {
+        self.batch().sources.as_ref()?;
         self.path().strip_prefix(REWRITTEN)
     }
 

@@ -3,6 +3,8 @@
 //! The footer may be any writer's: what it leaves open stays open. A bound may be too wide but never too narrow, which
 //! would hide rows.
 
+mod trimmed;
+
 use super::metrics::{ColumnSpec, Mode};
 use super::value::{shortest, text, truncate};
 use lakeport_iceberg_format::{ColumnFacts, NewDataFile, SimpleType, SingleValue};
@@ -27,12 +29,12 @@ pub struct FileStats {
 struct Leaf {
     path: Vec<String>,
     kind: SimpleType,
-    /// Without a field id. Bounds are in Iceberg's single-value serialization.
+    /// Its field id is the file's own, or 0. Bounds are in Iceberg's single-value serialization.
     facts: ColumnFacts,
 }
 
 impl FileStats {
-    pub(crate) fn of(footer: &ParquetMetaData) -> Self {
+    pub fn of(footer: &ParquetMetaData) -> Self {
         let file = footer.file_metadata();
         let groups = footer.row_groups();
         let leaves = file.schema_descr().columns().iter().enumerate();
@@ -125,7 +127,9 @@ impl Leaf {
             chunks.try_fold(0_i64, |sum, chunk| sum.checked_add(number(chunk)?))
         };
         let kind = type_of(leaf);
+        let info = leaf.self_type().get_basic_info();
         let mut facts = ColumnFacts {
+            id: if info.has_id() { info.id() } else { 0 },
             size: total(|chunk| Some(chunk.compressed_size())),
             ..ColumnFacts::default()
         };

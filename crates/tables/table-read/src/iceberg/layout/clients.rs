@@ -1,6 +1,6 @@
 //! Warnings about files that are shared correctly, but that a widely used client is known to fail on.
 //!
-//! They are no reason to refuse the table: other clients read it. The Python client meant here is
+//! That client gets rewritten files instead. The Python client meant here is
 //! delta-sharing 1.4, which reads the delta format with delta-kernel 0.22.
 
 use super::Context;
@@ -18,6 +18,7 @@ pub(super) struct Failures {
     pub(super) clients: Vec<&'static str>,
     /// Whether one is of the Python client in the delta format.
     pub(super) in_kernel: bool,
+    pub(super) in_spark_3: bool,
 }
 
 pub(super) fn failures(
@@ -28,7 +29,7 @@ pub(super) fn failures(
 ) -> Failures {
     let readers = files.iter().map(|file| Reader { columns, file, partitions });
     let python = readers.clone().find_map(|reader| reader.python());
-    // Such a table is refused to the Python client anyway.
+    // The Python client gets rewritten files of such a table anyway.
     let python = python.filter(|_| !columns.has_newer_type());
     let spark = readers.clone().find_map(|reader| reader.spark());
     let int96 = readers.clone().find_map(|reader| reader.int96());
@@ -38,7 +39,7 @@ pub(super) fn failures(
             Some((client, context.remedies.with_rewrite(problem.as_ref()?)))
         })
         .unzip();
-    Failures { warnings, clients, in_kernel: python.is_some() }
+    Failures { warnings, clients, in_kernel: python.is_some(), in_spark_3: spark.is_some() }
 }
 
 struct Reader<'a> {

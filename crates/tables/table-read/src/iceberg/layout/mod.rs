@@ -3,7 +3,7 @@
 //! Iceberg resolves columns file by file. Delta has one rule for the whole table: by name, by physical
 //! name or by field id, with partition values for columns that files lack. This module resolves every
 //! distinct file schema as Iceberg does, and then picks the simplest Delta rule under which recipients
-//! read the same values. If there is none, the snapshot is refused.
+//! read the same values. If there is none, its files must be rewritten.
 
 mod clients;
 mod naming;
@@ -52,11 +52,12 @@ pub(super) struct Layout {
     pub(super) failing_clients: Vec<&'static str>,
     /// Whether the Python client is one of them in the delta format.
     pub(super) fails_in_kernel: bool,
+    pub(super) fails_in_spark_3: bool,
     pub(super) has_shredded_variants: bool,
 }
 
 impl Layout {
-    /// A refusal is [`Error::Unsupported`], with a file, a column and the remedy.
+    /// Fails with [`Error::NoCommonLayout`] if rewritten files would help, and otherwise with [`Error::Unsupported`].
     pub(super) fn choose<'a>(
         context: &'a Context<'a>,
         groups: impl Iterator<Item = &'a FileGroup>,
@@ -101,6 +102,7 @@ impl Layout {
             warnings,
             failing_clients: failures.clients,
             fails_in_kernel: failures.in_kernel,
+            fails_in_spark_3: failures.in_spark_3,
             has_shredded_variants,
         })
     }

@@ -17,8 +17,7 @@ async fn columns_that_nobody_reads_are_named() {
         ..lake.story("unreadable").last()
     };
     let message = refusal(&lake, &state).await.to_string();
-    for name in ["'u' (uuid)", "'f' (fixed[3])", "'t' (time)", "'l.element' (time)", "--rewrite on"]
-    {
+    for name in ["'u' (uuid)", "'f' (fixed[3])", "'t' (time)", "'l.element' (time)"] {
         assert!(message.contains(name), "{message}");
     }
 }

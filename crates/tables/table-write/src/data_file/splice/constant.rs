@@ -110,6 +110,19 @@ fn write(sink: &mut TrackedWrite<Vec<u8>>, page: Page) -> Option<()> {
     SerializedPageWriter::new(sink).write_page(CompressedPage::new(page, len)).ok().map(drop)
 }
 
+/// The statistics of `n_rows` rows that all have one value, or null. Their bounds are the value in its physical type.
+pub(crate) fn constant_bounds(
+    value: &ArrayRef,
+    column: &ColumnDescriptor,
+    n_rows: u32,
+) -> Option<Statistics> {
+    match (value.is_null(0), column.max_def_level()) {
+        (true, 1..=255) => Some(all_null(column.physical_type(), n_rows)),
+        (false, 1) => statistics(value, column),
+        _ => None,
+    }
+}
+
 /// An uncompressed chunk at `offset`, for a leaf of an optional top-level column.
 pub(super) fn chunk(
     value: &ArrayRef,
@@ -119,11 +132,7 @@ pub(super) fn chunk(
 ) -> Option<Chunk> {
     let n_rows = u32::try_from(n_rows).ok().filter(|n| *n <= ROWS_MAX)?;
     let kind = column.physical_type();
-    let stats = match (value.is_null(0), column.max_def_level()) {
-        (true, 1..=255) => all_null(kind, n_rows),
-        (false, 1) => statistics(value, column)?,
-        _ => return None,
-    };
+    let stats = constant_bounds(value, column, n_rows)?;
     let mut sink = TrackedWrite::new(Vec::new());
     let mut encodings = vec![Encoding::PLAIN, Encoding::RLE];
     if let Some(value) = stats.min_bytes_opt().filter(|_| kind != Physical::BOOLEAN) {

@@ -12,6 +12,7 @@ mod schema;
 mod tests;
 
 pub use check::SpliceCheck;
+pub(super) use constant::constant_bounds;
 pub(crate) use index::{OffsetIndexes, read_offset_index};
 pub use patch::{PATCH_START, PatchWriter};
 pub use schema::ColumnSource;
@@ -19,7 +20,9 @@ pub use schema::ColumnSource;
 use super::chunks::{has_common_encodings, has_usable_bounds};
 use super::spec::COPY_WRITER;
 use super::stats::FileStats;
-use arrow::array::new_null_array;
+use super::surplus::calendar_marks;
+use super::trim::Trim;
+use arrow::array::{ArrayRef, new_null_array};
 use arrow::datatypes::DataType;
 use bytes::Bytes;
 use index::ChunkIndex;
@@ -28,7 +31,7 @@ use lakeport_table_read::low_level::{
 };
 use parquet::basic::Compression;
 use parquet::file::metadata::{
-    ColumnChunkMetaData, FileMetaData, ParquetMetaData, RowGroupMetaData,
+    ColumnChunkMetaData, FileMetaData, KeyValue, ParquetMetaData, RowGroupMetaData,
 };
 use parquet::file::page_index::offset_index::PageLocation;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescPtr, SchemaDescriptor};
@@ -84,11 +87,49 @@ impl Splice {
         columns: &[ColumnSource],
         additions: Additions<'_>,
     ) -> Option<Self> {
+        let stored = source.file_metadata().schema();
+        let (schema, leaves) = schema::splice(stored, target.root_schema(), columns)?;
+        let is_decoded_by_all = |leaf| {
+            source.row_groups().iter().all(|group| group.columns().get(leaf).is_some_and(is_common))
+        };
+        if !leaves.iter().filter_map(Leaf::position).all(is_decoded_by_all) {
+            return None;
+        }
+        // It is served only if both calendars agree on its values.
+        let marks = Calendar::of(source).mark_of_rebased().map(|mark| vec![mark]);
+        Self::assemble(source, footer_start, schema, &leaves, additions, marks)
+    }
+
+    /// A trimmed file that keeps its values. It needs no check: whoever reads its source reads it alike. `None` if its
+    /// columns must be encoded again.
+    pub(crate) fn trimmed(
+        source: &ParquetMetaData,
+        footer_start: u64,
+        trim: &Trim,
+        constants: &[ArrayRef],
+        offsets: &OffsetIndexes,
+    ) -> Option<Self> {
+        let head = source.file_metadata();
+        let schema =
+            trim.schema(head.schema_descr(), constants).ok().filter(|_| trim.keeps_values())?;
+        let stored = trim.kept(head.schema_descr()).map(Leaf::Stored);
+        let leaves: Vec<_> = stored.chain(constants.iter().map(Leaf::Constant)).collect();
+        let marks = Some(calendar_marks(head)).filter(|marks| !marks.is_empty());
+        Self::assemble(source, footer_start, schema, &leaves, (offsets, None), marks)
+    }
+
+    fn assemble(
+        source: &ParquetMetaData,
+        footer_start: u64,
+        schema: SchemaDescPtr,
+        leaves: &[Leaf<'_>],
+        additions: Additions<'_>,
+        marks: Option<Vec<KeyValue>>,
+    ) -> Option<Self> {
         let head = source.file_metadata();
         if !is_consistent(source, footer_start) {
             return None;
         }
-        let (schema, leaves) = schema::splice(head.schema(), target.root_schema(), columns)?;
         // A patch is written only for a file that was within the limit without it.
         let mut file = Self {
             room: additions.1.map_or(GENERATED_BYTES_MAX, |_| usize::MAX),
@@ -97,7 +138,7 @@ impl Splice {
         file.push(Part::Generated(Bytes::from_static(MAGIC)))?;
         let mut indexes = Vec::new();
         let groups = (0..source.num_row_groups())
-            .map(|at| file.add_group(source, at, additions, &schema, &leaves, &mut indexes));
+            .map(|at| file.add_group(source, at, additions, &schema, leaves, &mut indexes));
         let mut groups = groups.collect::<Option<Vec<_>>>()?;
         // Some readers fail if only some chunks have an offset index.
         if let Some(indexes) =
@@ -106,8 +147,6 @@ impl Splice {
             file.add_indexes(&mut groups, indexes)?;
         }
         file.has_int96 = schema.columns().iter().any(|leaf| is_int96(leaf));
-        // It is served only if both calendars agree on its values.
-        let marks = Calendar::of(source).mark_of_rebased().map(|mark| vec![mark]);
         let head = FileMetaData::new(
             1,
             head.num_rows(),
@@ -119,7 +158,7 @@ impl Splice {
         let footer = ParquetMetaData::new(head, groups);
         let bytes = write_footer(&footer, file.size).ok()?;
         file.push(Part::Generated(bytes.into_boxed_slice().into()))?;
-        file.stats = FileStats::of(&footer);
+        file.stats = FileStats::of_trimmed(&footer);
         file.stored_leaves = leaves.iter().filter_map(Leaf::position).collect();
         Some(file)
     }
@@ -157,8 +196,7 @@ impl Splice {
             let offset = self.size.cast_signed();
             let (chunk, part, index) = match (leaf, patch) {
                 (Leaf::Stored(leaf), _) => {
-                    let pages =
-                        offsets.pages(group.columns().get(*leaf).filter(|chunk| is_common(chunk))?);
+                    let pages = offsets.pages(group.columns().get(*leaf)?);
                     moved(source, 0, at, *leaf, pages, column, offset)?
                 }
                 (Leaf::Patch, Some(patch)) => {

@@ -1,4 +1,4 @@
-//! Finds and removes surplus: values that a Parquet file holds although none of its rows has them.
+//! Finds surplus: values that a Parquet file holds although none of its rows has them.
 //!
 //! A writer that splits one data frame into partitions can put the whole frame's categories into the dictionaries,
 //! statistics, bloom filters and footer of each file. Whatever is not recognised counts as surplus.
@@ -8,18 +8,17 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
-use lakeport_table_read::low_level::ChunkWriter;
-use parquet::basic::{Compression, Type};
+pub(super) use notes::of_calendar as calendar_marks;
+
+use parquet::basic::Type;
 use parquet::column::page::PageReader;
 use parquet::column::reader::ColumnReaderImpl;
 use parquet::data_type::{self as physical, DataType};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, RowGroupMetaData};
-use parquet::file::properties::{ReaderProperties, WriterProperties};
+use parquet::file::properties::ReaderProperties;
 use parquet::file::reader::ChunkReader;
 use parquet::file::serialized_reader::SerializedPageReader;
-use parquet::file::writer::SerializedColumnWriter;
-use std::io::Write;
 use std::sync::Arc;
 
 /// These writers compute dictionaries, statistics and bloom filters from the values of the rows alone.
@@ -111,54 +110,11 @@ fn has_unreferenced_bytes(file: &impl ChunkReader, footer: &ParquetMetaData) -> 
     Ok(covered.is_none())
 }
 
-/// Encodes a file's values again. The copy has the same Parquet schema and row positions, so the table's column mapping
-/// and deletion vectors apply to it. The same input gives the same bytes.
-pub(crate) fn copy_without(
-    file: &Arc<impl ChunkReader + 'static>,
-    footer: &ParquetMetaData,
-    sink: impl Write + Send,
-) -> Result<u64> {
-    let head = footer.file_metadata();
-    let properties = WriterProperties::builder()
-        .set_compression(Compression::SNAPPY)
-        .set_key_value_metadata(Some(notes::of_calendar(head)))
-        .set_created_by(super::spec::COPY_WRITER.to_owned());
-    let schema = head.schema_descr().root_schema_ptr();
-    let mut writer = ChunkWriter::new(sink, schema, properties.build())?;
-    for group in footer.row_groups().iter().filter(|group| group.num_rows() > 0) {
-        let mut columns = writer.next_row_group()?;
-        for chunk in group.columns() {
-            let pages = page_reader(file, group, chunk)?;
-            let mut column = columns.next_column()?.ok_or_else(|| invalid("too many columns"))?;
-            with_physical_type!(chunk, copy_chunk(chunk, pages, &mut column))?;
-            column.close()?;
-        }
-        columns.close()?;
-    }
-    let copy = writer.finish()?;
-    if copy.computed.file_metadata().num_rows() != head.num_rows() {
-        return Err(invalid("its pages do not have the number of rows that its footer states"));
-    }
-    Ok(copy.size)
-}
-
-fn copy_chunk<T: DataType>(
-    chunk: &ColumnChunkMetaData,
-    pages: Box<dyn PageReader>,
-    column: &mut SerializedColumnWriter<'_>,
-) -> Result<()> {
-    decode::<T>(chunk, pages, |values, definitions, repetitions| {
-        let [definitions, repetitions] =
-            [definitions, repetitions].map(|levels| (!levels.is_empty()).then_some(levels));
-        column.typed::<T>().write_batch(values, definitions, repetitions).map(drop)
-    })
-}
-
-fn invalid(what: &str) -> ParquetError {
+pub(super) fn invalid(what: &str) -> ParquetError {
     ParquetError::General(what.to_owned())
 }
 
-fn page_reader(
+pub(super) fn page_reader(
     file: &Arc<impl ChunkReader + 'static>,
     group: &RowGroupMetaData,
     chunk: &ColumnChunkMetaData,
@@ -174,7 +130,7 @@ fn page_reader(
 }
 
 /// Passes on a chunk's values with their definition and repetition levels, in batches of whole rows.
-fn decode<T: DataType>(
+pub(super) fn decode<T: DataType>(
     chunk: &ColumnChunkMetaData,
     pages: Box<dyn PageReader>,
     mut each: impl FnMut(&[T::T], &[i16], &[i16]) -> Result<()>,

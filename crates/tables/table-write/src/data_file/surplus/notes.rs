@@ -29,7 +29,7 @@ const OF_COLUMNS: [&str; 11] = [
     "__COLLATIONS",
 ];
 
-pub(super) fn of_calendar(head: &FileMetaData) -> Vec<KeyValue> {
+pub(crate) fn of_calendar(head: &FileMetaData) -> Vec<KeyValue> {
     let notes = head.key_value_metadata().into_iter().flatten();
     notes.filter(|note| Calendar::MARKS.contains(&note.key.as_str())).cloned().collect()
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::data_file::trim::{self, Trim};
 use arrow::array::{
     ArrayRef, BooleanArray, DictionaryArray, Float64Array, ListArray, RecordBatch, StringArray,
 };
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use parquet::file::metadata::{KeyValue, ParquetMetaDataReader};
+use parquet::file::properties::WriterProperties;
 use parquet::file::properties::{EnabledStatistics, WriterPropertiesBuilder};
 
 #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
@@ -33,7 +35,8 @@ fn has_surplus(file: &Bytes) -> bool {
 
 fn copy(file: &Bytes) -> Bytes {
     let mut copy = Vec::new();
-    copy_without(&Arc::new(file.clone()), &footer(file), &mut copy).unwrap();
+    let source = Arc::new(file.clone());
+    trim::copy(&source, &footer(file), &Trim::default(), &[], &|_| true, &mut copy).unwrap();
     copy.into()
 }
 
