@@ -114,7 +114,7 @@ def test_tables_and_their_remedies(store):
     for n in range(25):
         s3.copy_object(Bucket="lake", Key=f"small/{n}.parquet", CopySource=f"lake/small/{add['path']}")
     delta_fixture.put_commit(s3, "lake", "small", 1, [{"add": add | {"path": f"{n}.parquet"}} for n in range(25)])
-    store.cli("table", "share", "create", "it/t", "s", "vectors:delta:lake:vectors")
+    store.cli("table", "share", "create", "it/t", "s", "vectors:delta:lake:vectors", "--history", "on", "--rewrite", "never")
     store.cli("table", "share", "update", "it/t", "--add", "s:small:delta:lake:small")
 
     remedy = only(doctor(store, "it/t", "--table", "s/small"), "file-sizes", "warning", "26 of 26 files")
@@ -130,7 +130,9 @@ def test_tables_and_their_remedies(store):
     for item in s3.list_objects_v2(Bucket="lake", Prefix="small/part-")["Contents"]:
         s3.delete_object(Bucket="lake", Key=item["Key"])
     # Each run of the doctor is a new recipient, which gets no file that was deleted before it.
-    only(doctor(store, "it/t", "--table", "s/small"), "range", "failed", "NoSuchKey")
+    findings = doctor(store, "it/t", "--table", "s/small")
+    assert "was deleted" in findings.pop("table")["message"], "Tableau's query reads the footers"
+    only(findings, "range", "failed", "NoSuchKey")
     s3.put_object(Bucket="lake", Key=f"small/_delta_log/{3:020}.json", Body=b"{not json")
     only(doctor(store, "it/t", "--table", "s/small"), "table", "failed", "no client can read it")
     only(doctor(store, "it/t", "--table", "s/absent"), "table", "failed", "no such table")

@@ -84,6 +84,11 @@ def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path
     ui.click("Save")
     ui.give_access()
     ui.see("full history")
+    for choice, badge in ("Never", "no copies"), ("Where needed", "full history"):
+        ui.click("Options emea.orders")
+        ui.choose("Rewrite files", choice)
+        ui.click("Save")
+        ui.see(badge)
     ui.click("Run doctor")
     ui.check("doctor", "passed")
     ui.click("Close")

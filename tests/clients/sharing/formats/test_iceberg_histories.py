@@ -7,7 +7,6 @@ Set LAKEPORT_HISTORIES to run more seeds.
 import json
 import os
 import random
-import re
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -15,7 +14,7 @@ import pytest
 import requests
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from harness import iceberg_tables as tables
-from harness.iceberg_tables import NAME_MAPPING, Refused, by_key, hint, read, run_remedy
+from harness.iceberg_tables import NAME_MAPPING, Refused, by_key, hint, read
 from pyiceberg.catalog import load_catalog
 from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.types import DoubleType, FloatType, IntegerType, ListType, LongType, MapType, StringType, StructType
@@ -289,33 +288,13 @@ def catalog(warehouse):
     return catalog
 
 
-def read_or_cure(cli, url, spec):
-    """Reads in the delta format. A refusal, or a client failure that the owner is warned of, is cured as the message says."""
-    try:
-        return read(url, use_delta_format=True)
-    except Refused as refused:
-        message = str(refused)
-        assert re.search(r"'s3://\S+\.parquet'", message) and "column '" in message, message
-    except pa.ArrowException as error:
-        done = cli.run("table", "share", "create", "it/warned", "s", spec)
-        cli("table", "share", "remove", "it/warned")
-        message = done.stdout + done.stderr
-        assert "the Python client can fail" in message, (error, message)
-    run_remedy(cli, message)
-    return read(url, use_delta_format=True)
-
-
 def check_filter(chance, url, schema, expected):
-    """A hint keeps every row that matches; in the parquet format, unless the table needs column mapping."""
+    """A hint keeps every row that matches."""
     field = chance.choice([field for field in schema.fields if field.field_type.is_primitive])
     value = chance.choice(expected)[field.name]
     kind = str(field.field_type)
     predicate = hint("isNull", field.name, kind) if value is None else hint("equal", field.name, kind, value)
-    try:
-        found = read(url, use_delta_format=False, jsonPredicateHints=predicate)
-    except Refused as refused:
-        assert "columnMapping" in str(refused)
-        found = read(url, use_delta_format=True, jsonPredicateHints=predicate)
+    found = read(url, use_delta_format=False, jsonPredicateHints=predicate)
     assert [row for row in expected if row in found or row[field.name] == value] == found, predicate
 
 
@@ -336,8 +315,7 @@ def test_random_history(catalog, warehouse, cli, shared, seed):
             with pytest.raises(Refused, match=NAME_MAPPING):
                 read(url)
             return
-        assert read_or_cure(cli, url, spec) == expected, steps
-        assert history.rows(*history.state()) == expected, f"a rewrite changed rows: {steps}"
+        assert read(url, use_delta_format=True) == read(url, use_delta_format=False) == expected, steps
         if expected:
             check_filter(history.chance, url, history.table.schema(), expected)
         if steps[-1] == "keep_one_schema":

@@ -1,4 +1,4 @@
-"""Iceberg tables with defaults, or types that Delta lacks, are shared with Iceberg clients, and with all by `--rewrite on`."""
+"""Iceberg tables with defaults, or types that Delta lacks, are shared with Iceberg clients as they are, and with others as copies."""
 
 import datetime as dt
 import json
@@ -52,17 +52,16 @@ def owner_of(store: Store, kind: str) -> Owner:
 @pytest.mark.parametrize("kind", [pytest.param("uuid", marks=pytest.mark.ci), *list(VALUES)[1:]])
 def test_the_doctor_agrees_with_the_clients(store: Store, kind: str) -> None:
     owner = owner_of(store, kind)
-    assert "only Iceberg clients" in store.cli("share", "create", owner.path, "s", f"i:iceberg:{owner.name}:n:i").stderr
+    assert "readable by all" in store.cli("share", "create", owner.path, "s", f"i:iceberg:{owner.name}:n:i").stderr
     reader, own = owner.recipient(), rows_of(owner.iceberg().scan().to_arrow())
     assert rows_of(reader.iceberg("i").scan().to_arrow()) == own
-    refusal = reader.ask("i")
-    assert refusal.status_code == 400 and "column 'v'" in refusal.text and "--rewrite on" in refusal.text
+    assert reader.pandas("i") == [{"id": 1, "v": "old" if kind == "string" else None}, {"id": 2, "v": VALUES[kind][1]}]
     findings = map(json.loads, store.cli("share", "doctor", owner.path, "--json").stdout.splitlines())
-    readable, refused = [finding for finding in findings if finding.get("check") == "table"]
-    assert readable["message"] == "readable by Iceberg clients" and refused["remedy"].endswith("--rewrite on")
+    (readable,) = [finding["message"] for finding in findings if finding.get("check") == "table"]
+    assert "Python" in readable and "Iceberg clients" in readable
 
     owner.update("--rewrite", "on")
-    assert reader.rows("i") == [{"id": 1, "v": "old" if kind == "string" else None}, {"id": 2, "v": VALUES[kind][1]}]
+    assert reader.rows("i") == reader.pandas("i")
     store.cli("table", "maintenance", "run", f"{owner.path}/n/i", "--rewrite-all")
     scan = owner.iceberg().scan()
     assert len(list(scan.plan_files())) == 1 and rows_of(scan.to_arrow()) == own

@@ -91,10 +91,9 @@ def assert_both_formats(url, expected):
 
 
 def assert_mapped(url, expected):
-    """Right where the format is the server's choice; a client of the parquet format alone is refused."""
+    """The files have other names than the columns, so a client of the parquet format gets splices."""
     assert read(url) == expected
-    with pytest.raises(Refused, match="columnMapping"):
-        read(url, use_delta_format=False)
+    assert read(url, use_delta_format=False) == expected
 
 
 # ---- names
@@ -166,9 +165,7 @@ def test_names_with_spaces_need_no_column_mapping_if_files_have_them(lake, cli, 
     table.append(pa.Table.from_pylist([{"Order ID": 3, "x": 4}], table.schema().as_arrow()))
     both = [{"Order ID": 1, "x": 2}, {"Order ID": 3, "x": 4}]
     assert_mapped(url, both)
-    is_shared, said = lake.check(table)
-    assert is_shared and "column 'Order ID' is named 'Order_x20ID'" in said, said
-    run_remedy(cli, said)
+    lake.compact(table, "--rewrite-all")
     assert_both_formats(url, both)
 
 
@@ -270,7 +267,6 @@ def test_default_of_a_column_that_no_file_has(lake):
     upgrade(table)
     add_default(table, "since", "date", "2026-03-01")
     assert_both_formats(lake.share(table), [{"k": 1, "since": date(2026, 3, 1)}])
-    assert "after the next write" in lake.check(table)[1]
 
 
 # ---- types
@@ -399,12 +395,14 @@ def string_that_became_binary(lake):
     renamed_between_added_and_written_files, space_in_a_nested_name, two_spellings, empty_partition_value, binary_partition_value,
     partitioning_given_up, default_in_older_files, default_in_a_struct, list_of_structs_with_other_fields, string_that_became_binary,
 ])
-def test_refusal_names_file_column_and_a_command_that_cures_it(lake, cli, make):
-    table, column, expected = make(lake)
+def test_files_without_a_common_layout_are_read_as_plain_parquet(lake, make):
+    table, _, expected = make(lake)
     is_shared, said = lake.check(table)
-    assert is_shared and "only Iceberg clients" in said and f"'{column}'" in said and f"'{table.location()}/" in said, said
-    run_remedy(cli, said)
-    assert_both_formats(lake.share(table), expected)
+    assert is_shared and "readable by all" in said, said
+    url = lake.share(table)
+    assert_both_formats(url, expected)
+    lake.compact(table, "--rewrite-all")
+    assert_both_formats(url, expected)
 
 
 def widened_list(lake):
@@ -436,13 +434,11 @@ def nested_list_beside_a_new_column(lake):
 
 
 @pytest.mark.parametrize("make", [widened_list, null_map_whose_values_got_a_field, unsigned_integers, nested_list_beside_a_new_column])
-def test_owner_is_warned_of_files_that_the_python_client_fails_on(lake, cli, make):
-    table, column, expected = make(lake)
-    is_shared, said = lake.check(table)
-    assert is_shared and "the Python client can fail" in said and f"column '{column}'" in said, said
-    run_remedy(cli, said)
-    assert_both_formats(lake.share(table), expected)
-    assert "--rewrite-all" not in lake.check(table)[1]
+def test_files_that_the_python_client_fails_on_are_converted(lake, make):
+    table, _, expected = make(lake)
+    url = lake.share(table)
+    assert read(url) == expected
+    assert_both_formats(url, expected)
 
 
 def test_parquet_format_is_chosen_while_only_it_works(lake):
@@ -450,13 +446,13 @@ def test_parquet_format_is_chosen_while_only_it_works(lake):
     assert read(lake.share(table)) == expected
 
 
-def test_int96_timestamps(lake, cli):
+def test_int96_timestamps(lake):
     at = datetime(2026, 1, 2, 3, 4, 5, 6, UTC)
     table = lake.create(k=pa.int64(), at=pa.timestamp("us", "UTC"))
     adopt(table, [put(table, pa.table({"k": [1], "at": [at]}), int96=True)])
     url = lake.share(table)
     assert read(url, use_delta_format=True) == [{"k": 1, "at": at}]
-    run_remedy(cli, lake.check(table)[1])
+    lake.compact(table, "--rewrite-all")
     assert_both_formats(url, [{"k": 1, "at": at}])
 
 

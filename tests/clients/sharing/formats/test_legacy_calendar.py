@@ -18,7 +18,6 @@ from harness.iceberg_tables import adopt
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader, Rows, rows_of
 from harness.store import Store
-from pyiceberg.exceptions import BadRequestError
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
 
@@ -116,15 +115,13 @@ def test_large_files_are_neither_copied_as_stored_nor_skipped_by_their_statistic
 
 
 @pytest.mark.parametrize("column", ["day", "at", "visits"])
-def test_the_iceberg_endpoint_and_the_doctor_name_the_calendar_until_it_is_converted(store: Store, column: str) -> None:
+def test_both_endpoints_convert_the_calendar_without_options(store: Store, column: str) -> None:
     owner = owner_of(store, rows(EARLY, "date timestamp").select(["id", column]), n_files=2)
-    assert "legacy calendar" in store.cli("share", "create", owner.path, "s", f"d:delta:{owner.name}:d").stderr
+    assert "calendar" not in store.cli("share", "create", owner.path, "s", f"d:delta:{owner.name}:d").stderr
     reader = owner.recipient()
-    with pytest.raises(BadRequestError, match=f"column '{column}.*legacy calendar.*--rewrite on"):
-        reader.iceberg("d")
-    assert "readable by Spark" in verdicts(owner)
-    store.cli("table", "optimize", f"{owner.path}/d")
     expected = rows_of(pa.concat_tables([rows(EARLY).select(["id", column])] * 2))
+    assert rows_of(reader.iceberg("d").scan().to_arrow()) == reader.pandas("d") == expected
+    store.cli("table", "optimize", f"{owner.path}/d")
     assert rows_of(reader.iceberg("d").scan().to_arrow()) == rows_of(owner.delta().to_pyarrow_table()) == expected
     assert "calendar" not in str(verdicts(owner))
 

@@ -48,11 +48,10 @@ def changes(shared, column, **options):
 
 
 @pytest.mark.ci
-def test_refusal_names_the_option_and_the_option_works(s3, bucket, share):
+def test_the_option_gives_exact_totals_and_whole_files(s3, bucket, share):
     left = delta_fixture.upload(s3, bucket, "t")
     shared = share(f"delta:{bucket}:t")
-    with pytest.raises(Refused, match="--rewrite on"):
-        read(shared.url, use_delta_format=False)
+    assert read(shared.url, use_delta_format=False) == [{"value": n} for n in left]
     shared.update(*REWRITE)
     assert shared.rows() == [{"value": n} for n in left]
     [file] = shared.files()

@@ -119,13 +119,14 @@ def test_clients_that_know_the_types_get_the_files_of_the_table(db: Any, table: 
     assert table.read(db, attach(db, shared)) == table.read(db)
 
 
-def test_refusals_name_the_feature(iceberg: Table, share: Any) -> None:
+def test_without_options_a_client_gets_the_types_that_it_lists(iceberg: Table, share: Any, tmp_path: Path) -> None:
     shared = share(iceberg.source)
-    for capabilities, feature in [*((one, "variantType") for one in FORMATS), (SPARK_3, "variantShredding"), (SPARK_4_0, "geospatial")]:
-        response = shared.request("/query", {}, capabilities)
-        assert response.status_code == 400 and feature in response.text and "--rewrite on" in response.text
+    for capabilities, types in [*((one, ["string", "binary"]) for one in (FORMATS[1], SPARK_3)), (SPARK_4_0, ["variant", "binary"])]:
+        listing = Listing(shared.request("/query", {}, capabilities.replace("parquet,", "")), tmp_path)
+        assert [listing.types["v"], listing.types["g"]] == types
+    assert [json.loads(row["v"]) for row in shared.rows()] == TEXTS
     report = doctor(shared)
-    assert "readable by Spark, Iceberg clients" in report and "not readable by Python" in report and "PyIceberg" in report
+    assert "readable by Spark, Python" in report and "PyIceberg" in report
     for column in "v", "g":
         refused = shared.cli.run("table", "share", "update", f"it/{shared.name}", "--table", "s/t", "--mask", f"{column}=hash")
         assert "use null" in refused.stderr
@@ -217,4 +218,3 @@ def test_nested_variants_and_a_column_that_is_added_later(db: Any, s3: Any, buck
     assert changes.features == {"variantType"}
     for relation in changes.relation, attach(db, shared):
         assert db.execute(f"SELECT s.v, l, m FROM {relation} ORDER BY id").fetchall() == [(7, [7, None], {"k": 7}), (None, None, None)]
-    assert "annotation for the type variant" in doctor(share(log.source))

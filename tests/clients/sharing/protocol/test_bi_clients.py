@@ -1,4 +1,4 @@
-"""Power BI and Tableau, by their models, get the right rows or a refusal whose remedy works. The owner is told which."""
+"""Power BI and Tableau, by their models, get the right rows. With `--rewrite never` they may be refused, and the owner is told."""
 
 import io
 import json
@@ -47,28 +47,31 @@ def put_table(s3, bucket, paths=("a", "b"), vectors=(), mapping=None, partitione
 
 
 def check(share, spec, rows, readers, *options):  # noqa: F811
-    """Exactly `readers` get the rows, and the report and the doctor say so. Returns Power BI's format before the remedy."""
-    report = share.create(spec, *options)
-    assert ("readable by all" in report) == (set(readers) == set(MODELS)), report
-    refused = " ".join(line.split(":")[0] for line in report.splitlines() if "not readable by" in line)
+    """Both get the rows, and the report and the doctor say so. `readers` need no copy if all history is shared.
+
+    Returns Power BI's format for the stored files.
+    """
+    assert "readable by all" in share.create(spec, *options)
     findings = [json.loads(line) for line in share.cli.run("share", "doctor", share.path, "--json").stdout.splitlines()]
     (doctor,) = [finding["message"] for finding in findings if finding["message"].startswith("readable by")]
+    assert all(name in doctor for name in MODELS) and "--rewrite" not in json.dumps(findings), findings
     clients = {name: model(share.profile) for name, model in MODELS.items()}
 
     def read(client):
         return sorted(client.read(share.name, "s", "t"), key=lambda row: row["id"])
 
-    for name, client in clients.items():
-        assert (name in readers) == (name not in refused) == (name in doctor), (report, doctor)
-        if name in readers:
-            assert read(client) == rows
-        else:
-            with pytest.raises(RefusedError, match=r"^400.*--rewrite on"):
-                read(client)
-    chosen = clients["Power BI"].format
-    share.update("--rewrite", "on")
     assert [read(client) for client in clients.values()] == [rows, rows]
-    return chosen
+    for rewrite in "on", "auto":
+        share.update("--history", "on", "--rewrite", rewrite)
+        assert [read(client) for client in clients.values()] == [rows, rows]
+    report = share.cli.run("share", "update", share.path, "--rewrite", "never").stderr
+    doubted = " ".join(line.split(":")[0] for line in report.splitlines() if line.startswith("  "))
+    for name, client in clients.items():
+        try:
+            assert read(client) == rows
+        except RefusedError as refusal:
+            assert name not in readers and name in doubted and "--rewrite auto" in str(refusal), report
+    return clients["Power BI"].format
 
 
 def ids(*numbers, **more):
@@ -80,8 +83,8 @@ def ids(*numbers, **more):
     ({"partitioned": True}, ids(0, 1, 2, 3, more=7), ["Power BI"], "parquet"),
     ({"added": True}, ids(0, 1, 2, 3, more=None), ["Power BI"], "parquet"),
     ({"mapping": "name"}, ids(0, 1, 2, 3), ["Power BI"], "delta"),
-    ({"mapping": "name", "paths": ["x/same", "y/same"]}, ids(0, 1, 2, 3), [], "delta"),
-    ({"mapping": "id"}, ids(0, 1, 2, 3), [], "delta"),
+    ({"mapping": "name", "paths": ["x/same", "y/same"]}, ids(0, 1, 2, 3), [], "parquet"),
+    ({"mapping": "id"}, ids(0, 1, 2, 3), [], "parquet"),
 ])
 def test_delta_layouts(s3, bucket, share, shape, rows, readers, response_format):  # noqa: F811
     assert check(share, put_table(s3, bucket, **shape), rows, readers) == response_format

@@ -209,8 +209,8 @@ def test_the_default_is_a_setting(own_store):
     store = own_store()
     store.s3().create_bucket(Bucket="lake")
     spec = Delta("lake", store.storage_options()).spec
-    store.cli("admin", "config", "set", "it", "delta_sharing.default_history", "off")
-    for name, options, history in [("a", [], False), ("b", ["--history", "on"], True)]:
+    store.cli("admin", "config", "set", "it", "delta_sharing.default_history", "on")
+    for name, options, history in [("a", [], True), ("b", ["--history", "off"], False)]:
         created = json.loads(store.cli("table", "share", "create", f"it/{name}", "s", spec, *options, "--json").stdout)
         assert created["schemas"][0]["tables"][0]["options"] == {"history": history}
 
