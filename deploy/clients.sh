@@ -36,7 +36,7 @@ unpack_prometheus() (
 
 # The MinIO client, a KMS for the tests of encryption, and a store to migrate from. Debian 12 has none of them: its `mc` is
 # Midnight Commander.
-for program in mc:minio-client=2025.08.13.08.35.41 vault:vault=1.21.4 minio:minio-server=2025.01.20.14.49.07; do
+for program in mc:minio-client=2025.08.13.08.35.41 vault:vault=2.0.1 minio:minio-server=2025.01.20.14.49.07; do
   name=${program%%:*}
   [ -x "$to/bin/$name" ] || from_conda "$name" "${program#*:}" || true
   if [ "$name" = mc ] && [ ! -x "$to/bin/mc" ] && own=$(command -v minio-client || command -v mcli); then
@@ -45,8 +45,8 @@ for program in mc:minio-client=2025.08.13.08.35.41 vault:vault=1.21.4 minio:mini
   [ -x "$to/bin/$name" ] || unavailable "$name" "install micromamba or conda, or put the program at $to/bin/$name"
 done
 
-# An OpenID Connect provider, for the tests of recipients that bring their own. Version 9 does not run on Debian 12's Node.js 18.
-oidc_version=8.8.1
+# An OpenID Connect provider, for the tests of recipients that bring their own.
+oidc_version=9.17.0
 if ! grep -qs "\"version\": \"$oidc_version\"" "$to/oidc/node_modules/oidc-provider/package.json"; then
   command -v npm >/dev/null || "$(dirname "$0")/setup.sh" nodejs npm
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$to/oidc" "oidc-provider@$oidc_version" ||
