@@ -3,7 +3,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 tools=${CONSOLE_LINT_TOOLS:-$HOME/.cache/lakeport-console-lint}
-packages=(@biomejs/biome@2.6.12 typescript@5.9.3)
+packages=(@biomejs/biome@2.6.13 typescript@7.1.2)
 if [ "$(cat "$tools/.packages" 2>/dev/null)" != "${packages[*]}" ]; then
   command -v npm >/dev/null || "$here/../setup.sh" nodejs npm
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$tools" "${packages[@]}"

@@ -20,7 +20,7 @@ function edit(bucket, shown) {
     h("p", null, "Deleted and overwritten objects, and dropped tables, can be restored for this long. A longer window does not bring back what has expired."),
     fields(
       input("Length", "length", { type: "number", min: 0, required: true, value: shown.ownSeconds / length, hint: "Up to 365 days. 0 turns it off." }),
-      select("Unit", "unit", Object.entries(UNITS).map(([name, seconds]) => [String(seconds), name]), { value: String(UNITS[/** @type {keyof UNITS} */ (unit)]) })),
+      select("Unit", "unit", Object.entries(UNITS).map(([name, seconds]) => [String(seconds), name]), { value: String(UNITS[/** @type {keyof typeof UNITS} */ (unit)]) })),
   ], "Save", async (/** @type {FormData} */ data) => {
     const seconds = Number(data.get("length")) * Number(data.get("unit"));
     // The window may have been raised, or have taken in more, since the page was loaded.
