@@ -173,7 +173,7 @@ def make_certificates(folder: Path) -> Path:
     """Fills a folder as both servers read it, and returns the CA's certificate."""
     (folder / "CAs").mkdir(parents=True)
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]
-    authority = ["-keyout", "ca.key", "-out", "CAs/ca.crt", "-subj", "/CN=benchmark CA"]
+    authority = ["-keyout", "ca.key", "-out", "CAs/ca.crt", "-subj", "/CN=benchmark CA", "-addext", "keyUsage=keyCertSign"]
     server = ["-keyout", "private.key", "-out", "public.crt", "-subj", "/CN=benchmark", "-CA", "CAs/ca.crt", "-CAkey", "ca.key",
               "-addext", f"subjectAltName=IP:{HOST}", "-addext", "basicConstraints=CA:FALSE"]
     for options in authority, server:

@@ -70,7 +70,7 @@ class Authority:
         home.mkdir()
         self.openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key",
                      "-out", "ca.crt", "-days", "2", "-subj", "/CN=test authority",
-                     "-addext", "basicConstraints=critical,CA:TRUE")
+                     "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
 
     def openssl(self, *args):
         subprocess.run(["openssl", *args], cwd=self.home, check=True, capture_output=True)

@@ -32,7 +32,7 @@ class Deployment(Network):
         """A CA that all hosts trust, with a certificate that expires in ten days; an S3 service; the files to import."""
         new = "openssl req -x509 -newkey rsa:2048 -nodes -days 10"
         self.offsite.run(f"""
-            {new} -subj /CN=public -keyout ca.key -out ca.crt
+            {new} -subj /CN=public -addext keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt
             {new} -subj /CN=share -CA ca.crt -CAkey ca.key -keyout private.key -out public.crt \\
               -addext subjectAltName=DNS:share.example.com,DNS:s3.example.net -addext basicConstraints=critical,CA:FALSE
             cat public.crt private.key > {self.dmz.home}/share.pem
