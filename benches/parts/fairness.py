@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import time
-from multiprocessing import Process
+from multiprocessing import get_context
 from pathlib import Path
 from selectors import EVENT_READ, DefaultSelector
 from socket import create_connection
@@ -44,7 +44,7 @@ def run(context: Any) -> dict[str, Any] | None:
     results = [summary("alone", latencies(server.address, quiet, seconds))]
     for mode, pause_s in (("on", PAUSE_S), ("on", OCCASIONAL_PAUSE_S), ("off", PAUSE_S)):
         lakeport("admin", "config", "set", "bench", "delta_sharing.fair_scheduling", mode)
-        flooding = Process(target=flood, args=(server.address, loud))
+        flooding = get_context("fork").Process(target=flood, args=(server.address, loud))
         flooding.start()
         try:
             latencies(server.address, quiet, 1, pause_s)

@@ -59,7 +59,7 @@ def main() -> None:
     server = Process(options.pid)
     server.reset_peak()
     idle, cpu, began = server.memory("VmRSS"), server.cpu(), time.perf_counter()
-    with multiprocessing.Pool(options.clients) as pool:
+    with multiprocessing.get_context("fork").Pool(options.clients) as pool:
         work = json.loads(options.profile.read_text()), options.files, options.page_size
         clients = pool.starmap(read_pages, [work] * options.clients, chunksize=1)
     print(json.dumps({
