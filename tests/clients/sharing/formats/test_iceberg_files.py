@@ -8,13 +8,15 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import sharing_owner
 from conftest import ACCESS_KEY, ENDPOINT, SECRET_KEY
 from harness import duck, iceberg_tables
 from harness.delta_writer import DeltaWriter
 from harness.rule_readers import data_files, iceberg_texts, status_of, vended
 from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import RESTError
-from sharing_owner import namespace, share  # noqa: F401
+
+namespace, share = sharing_owner.namespace, sharing_owner.share
 
 ROWS = pa.table({"id": [1, 2, 3, 4, 5], "part": ["a", "a", "b", "b", "c"], "name": ["Ada", "Zoe-gone", "Bo", "Cy", "Di"],
                  "ssn": [f"ssn-{n}" for n in range(5)]})
@@ -63,7 +65,8 @@ def source(request):
 
 
 def load_as(share, headers):
-    catalog = load_catalog("shared", type="rest", uri=share.profile["icebergEndpoint"], warehouse=share.name, token=share.profile["bearerToken"])
+    catalog = load_catalog("shared", type="rest", uri=share.profile["icebergEndpoint"], warehouse=share.name,
+                           token=share.profile["bearerToken"])
     catalog._session.headers.update(headers)
     return catalog.load_table("s.t")
 
@@ -148,7 +151,8 @@ def test_all_history_is_served_as_stored(iceberg, share):
 
 def test_equality_deletes_and_types_that_delta_lacks(warehouse, namespace, share):
     catalog, name = namespace
-    rows = pa.table({"id": [1, 2], "at": pa.array([dt.time(1), dt.time(2)], pa.time64("us")), "code": pa.array([b"ab", b"cd"], pa.binary(2))})
+    rows = pa.table({"id": [1, 2], "at": pa.array([dt.time(1), dt.time(2)], pa.time64("us")),
+                     "code": pa.array([b"ab", b"cd"], pa.binary(2))})
     own = catalog.create_table(f"{name}.t", rows.schema)
     own.append(rows)
     iceberg_tables.delete_by_value(own, pa.table({"id": [2]}), 1)
