@@ -2,8 +2,18 @@
 
 ##@ Spark
 
+# Spark 3.5, Spark 4.1 and Flink 2.1 do not run on Java 25, so they get Debian's Java 17, or the JDK that JAVA17=… names.
+DEBIAN_JAVA17 = /usr/lib/jvm/java-17-openjdk-$(shell dpkg --print-architecture)
+JAVA17 ?= $(DEBIAN_JAVA17)
+spark-% sharing-matrix writers-matrix flink test-reference bench-restricted: export JAVA_HOME = $(JAVA17)
+java17:
+	@$(if $(filter $(DEBIAN_JAVA17),$(JAVA17)),deploy/setup.sh openjdk-17-jdk-headless)
+
 SPARK_VENV ?= $(HOME)/.cache/lakeport-venv-spark
-interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams ## Apache Spark against the release binary: the next five (Java 17; fetches 700 MB)
+# Spark's workers need the driver's Python, and would otherwise run python3.
+spark-% sharing-matrix flink: export PYSPARK_PYTHON = $(SPARK_VENV)/bin/python
+writers-matrix: export PYSPARK_PYTHON = $(VENV)/bin/python
+interop-spark: spark-iceberg spark-pyiceberg spark-sharing spark-end-to-end spark-streams ## Apache Spark against the release binary: the next five (fetches 700 MB)
 
 spark-iceberg: build spark-venv ## Spark writes Iceberg tables, and others read them (2 minutes)
 	@"$(SPARK_VENV)/bin/python" tests/clients/spark_iceberg.py --binary "$(BIN)" $(SPARK_ICEBERG)
@@ -28,10 +38,10 @@ spark-defaults: build spark-venv ## Spark reads deletes, column mapping and INT9
 	  LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK_VIEWS_JARS)" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $$suite || exit; done
 
 # The same environment, with Spark 4 first on Python's path.
-SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.2
+SPARK4 ?= $(HOME)/.cache/lakeport-pyspark-4.1.4
 SPARK4_PYTEST = LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$(SPARK4_JARS)" SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider
 spark4: spark-venv
-	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.2
+	@test -d "$(SPARK4)/pyspark" || "$(SPARK_VENV)/bin/python" -m pip install -q --target "$(SPARK4)" pyspark==4.1.4
 
 # The sharing suites on Spark 4.1. Make does not pass `--old-file` on, and a binary that BIN=… names needs no build.
 ON_SPARK4 = SPARK_HOME="$(SPARK4)/pyspark" $(MAKE) $(if $(findstring command,$(origin BIN)),--old-file=build) $(@:spark4-%=spark-%) PYTHONPATH="$(SPARK4):$$PYTHONPATH" SPARK_JARS="$(SPARK4_JARS)" SPARK_VIEWS_JARS="$(SPARK4_JARS)"
@@ -63,25 +73,25 @@ sharing-matrix: build venv spark-venv balancers ## Table features by sharing cli
 
 # The network namespace keeps DuckDB and ClickHouse from fetching extensions or credentials.
 WRITERS_JARS ?= $(HOME)/.cache/lakeport-writers-jars
-writers-matrix: build venv spark4 ## Five engines commit while responses are lost and nodes die: SEED=1, CELLS="duckdb and kill" (as root; Java 17; fetches 1.3 GB)
+writers-matrix: build venv spark4 ## Five engines commit while responses are lost and nodes die: SEED=1, CELLS="duckdb and kill" (as root; fetches 1.3 GB)
 	@deploy/setup.sh iproute2
 	@export SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH" LAKEPORT_SEED="$(SEED)"; \
 	  jars=$$($(PYTHON) -m writers.jars "$(WRITERS_JARS)"); \
 	  LAKEPORT_SPARK_JARS="$$jars" unshare --net sh -c 'ip link set lo up && $(PYTEST) tests/writers -k "$(CELLS)"'
 
-spark-venv:
+spark-venv: java17
 	@deploy/venv.sh "$(SPARK_VENV)" tests/requirements-spark.txt
 
 ##@ Other engines and conformance suites
 
-flink: build spark-venv ## Flink upserts during maintenance, and Spark streams the share: CHECKPOINTS=1000 FORMAT_VERSION=2 (Java 17 and Maven)
+flink: build spark-venv ## Flink upserts during maintenance, and Spark streams the share: CHECKPOINTS=1000 FORMAT_VERSION=2 (Maven)
 	@LAKEPORT_BIN="$(BIN)" PYTHONDONTWRITEBYTECODE=1 "$(SPARK_VENV)/bin/python" tests/flink/checkpoints.py --jars "$(SPARK_JARS)" \
 	  $(if $(CHECKPOINTS),--checkpoints $(CHECKPOINTS)) $(if $(FORMAT_VERSION),--format-version $(FORMAT_VERSION)) $(FLINK)
 
-kafka: build venv clients ## Events reach a real Kafka, through restarts and a failover, and match MinIO's (Java 17 and Maven)
+kafka: build venv clients ## Events reach a real Kafka, through restarts and a failover, and match MinIO's (Java 25 and Maven)
 	@$(PYTEST) tests/kafka
 
-go-sharing: build venv ## The Go sharing connector reads a share (Go 1.23)
+go-sharing: build venv ## The Go sharing connector reads a share (Go 1.27)
 	@mkdir -p "$(CLIENTS)/go" "$(CLIENTS)/bin" && cp tests/clients/go/* "$(CLIENTS)/go"
 	@cd "$(CLIENTS)/go" && go build -mod=mod -o ../bin/go-sharing .
 	@$(PYTEST) $(SUITES)/sharing/protocol/test_go_sharing.py
@@ -94,7 +104,7 @@ opentofu: build venv ## OpenTofu with the AWS provider manages buckets and objec
 trino-iceberg: build venv ## Trino writes Iceberg tables and reads a share (Java 25 and Maven; fetches 500 MB; 3 minutes)
 	@"$(VENV)/bin/python" tests/clients/trino_iceberg.py --binary "$(BIN)" $(TRINO)
 
-rest-kit: build venv ## Apache Iceberg's REST Compatibility Kit against the release binary (Java 17 and Maven)
+rest-kit: build venv ## Apache Iceberg's REST Compatibility Kit against the release binary (Java 25 and Maven)
 	@$(PYTHON) tests/conformance/rest-kit/run_kit.py --binary "$(BIN)"
 
 pyiceberg-tests: build venv ## PyIceberg's own integration tests against the release binary, those without Spark

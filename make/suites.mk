@@ -3,7 +3,7 @@
 ##@ Release suites
 
 # Every suite tests the packages' binary, which has RocksDB compiled in.
-release-gate: dist last-release venv balancers clients spark4 ## What a release must pass in one run of at most 150 minutes after the builds (as root; Java 17)
+release-gate: dist last-release venv balancers clients spark4 ## What a release must pass in one run of at most 150 minutes after the builds (as root)
 	@env -u MAKEFLAGS ROCKSDB=source python3 tests/release_check.py gate
 
 release-check: ## All other suites, against the release binary; resumes, and writes docs/test-results.md. PARTS="faults spark" runs some

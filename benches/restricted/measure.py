@@ -17,7 +17,7 @@ FOLDER = Path(__file__).resolve().parent
 
 def spark_bytes(site: Deployment) -> dict[str, float]:
     """What the partner receives for a query of one day of the large file, as the median of three days."""
-    env = {name: os.environ[name] for name in ("LAKEPORT_SPARK_JARS", "SPARK_HOME", "PYTHONPATH")}
+    env = {name: os.environ[name] for name in ("LAKEPORT_SPARK_JARS", "SPARK_HOME", "JAVA_HOME", "PYTHONPATH")}
     site.ops.run("scp large.share partner:")
 
     def received() -> int:

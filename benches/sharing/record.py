@@ -1,6 +1,6 @@
 """Records how Spark, pandas and DuckDB read one shared Parquet file, into patterns.json beside this file.
 
-As root, with the Python of `make spark-venv` and the jars of Spark's Delta Sharing connector:
+As root, with the Python of `make spark-venv`, Java 17 in JAVA_HOME, and the jars of Spark's Delta Sharing connector:
 
     PYTHONPATH=benches:tests python -m sharing.record JAR,JAR,...
 

@@ -2,12 +2,13 @@
 
 Starts the binary over four folders, and Trino with what `lakeport table config --trino` prints. Each story changes a table and
 says what is in it then; Trino, PyIceberg, DuckDB and a recipient of Delta Sharing must each find just that. Needs Java 25
-(JAVA_HOME, or --java) and Maven, which fetches Trino; or the folder of a release, named with --server.
+(on the PATH, in JAVA_HOME, or --java) and Maven, which fetches Trino; or the folder of a release, named with --server.
 """
 
 import argparse
 import json
 import os
+import shutil
 import sys
 import tempfile
 from datetime import date, datetime, timezone
@@ -278,10 +279,15 @@ STORIES = {"written": written, "changed": lambda lake: [changed(lake, 2), change
            "dropped": dropped}
 
 
+def default_jdk():
+    java = shutil.which("java")
+    return os.environ.get("JAVA_HOME") or (java and os.path.dirname(os.path.dirname(os.path.realpath(java))))
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True)
-    parser.add_argument("--java", default=os.environ.get("JAVA_HOME"), help="the folder of a JDK of version 25")
+    parser.add_argument("--java", default=default_jdk(), help="the folder of a JDK of version 25")
     parser.add_argument("--server", help="the folder of a release of Trino, 477 or newer")
     parser.add_argument("--stories", nargs="+", choices=STORIES, default=list(STORIES))
     options = parser.parse_args()

@@ -17,7 +17,7 @@ from harness.reference.reader import digest
 from harness.store import wait_for
 
 pytestmark = [pytest.mark.release_only, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
-SPARK = {name: os.environ.get(name, "") for name in ("LAKEPORT_SPARK_JARS", "SPARK_HOME", "PYTHONPATH")}
+SPARK = {name: os.environ.get(name, "") for name in ("LAKEPORT_SPARK_JARS", "SPARK_HOME", "JAVA_HOME", "PYTHONPATH")}
 needs_spark = pytest.mark.skipif(not SPARK["LAKEPORT_SPARK_JARS"], reason="needs SPARK4_JARS")
 CLIENTS = ["pandas", "pyiceberg", pytest.param("spark", marks=needs_spark)]
 ORDERS, CUSTOMER = "sales.shop.orders o_orderkey o_comment", "sales.shop.customer c_custkey c_phone"

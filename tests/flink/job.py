@@ -1,6 +1,7 @@
 """Flink in a child process, configured as in docs/guides/engines.md."""
 
 import hashlib
+import os
 import subprocess
 from pathlib import Path
 
@@ -27,6 +28,11 @@ WITH ('format-version' = '{format_version}', 'write.upsert.enabled' = 'true', 'w
 FILE_BYTES = 128 * 1024
 
 
+def jdk_tool(name: str) -> str:
+    """`make flink` names Java 17 in JAVA_HOME."""
+    return f"{home}/bin/{name}" if (home := os.environ.get("JAVA_HOME")) else name
+
+
 def fetch_jars() -> Path:
     pom = HERE / "pom.xml"
     folder = Path.home() / ".cache/lakeport-flink" / hashlib.sha256(pom.read_bytes()).hexdigest()[:12]
@@ -45,7 +51,7 @@ class Flink:
         setup = SETUP.format(endpoint=store.endpoint, key=store.user, secret=store.password, format_version=format_version,
                              file_bytes=FILE_BYTES)
         (home / "setup.sql").write_text(setup)
-        subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-XDsuppressNotes", "-cp", class_path,
+        subprocess.run([jdk_tool("javac"), *(f"-J{flag}" for flag in JVM), "-proc:none", "-XDsuppressNotes", "-cp", class_path,
                         "-d", home / "classes", HERE / "Upserts.java"], check=True)
         settings = {
             "parallelism.default": 1,
@@ -58,7 +64,7 @@ class Flink:
             "rest.bind-port": free_port(),
             "table.exec.iceberg.use-v2-sink": sink == "IcebergSink",
         }
-        command = ["java", *JVM, "-Xmx1g", *OPENS, f"-Djava.io.tmpdir={home}",
+        command = [jdk_tool("java"), *JVM, "-Xmx1g", *OPENS, f"-Djava.io.tmpdir={home}",
                    "-Daws.disableEc2Metadata=true", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", class_path,
                    "Upserts", str(home), *(f"{name}={value}" for name, value in settings.items())]
         self.log = home / "flink.log"

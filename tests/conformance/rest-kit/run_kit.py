@@ -1,4 +1,4 @@
-"""Runs Apache Iceberg's REST Compatibility Kit against the binary, with vended credentials. Needs Maven and Java 17.
+"""Runs Apache Iceberg's REST Compatibility Kit against the binary, with vended credentials. Needs Maven and Java 25.
 
 Fails if a test fails that `expected.txt` does not list, or if a listed one does not.
 """
