@@ -172,6 +172,7 @@ def test_headers_that_ask_for_missing_features_are_refused(scene):
         ("PUT", {"Content-Range": "bytes 0-0/10"}), ("PUT", long_ago), ("PUT", copy | {"x-amz-copy-source-range": "bytes=0-1"}),
         ("PUT", {"x-amz-rename-source": "source"}), ("PUT", {"x-amz-meta-snowball-auto-extract": "true"}),
         ("PUT", {"x-minio-source-mtime": "2020-01-01T00:00:00Z"}), ("GET", {"x-minio-extract": "true"}),
+        ("PUT", {"x-amz-object-lock-event-hold": "ON"}), ("PUT", {"x-amz-object-lock-event-hold-duration-days": "1"}),
         ("DELETE", long_ago), ("DELETE", {"If-None-Match": "*"}), ("DELETE", {"x-minio-force-delete": "true"}),
     ):
         assert signed(method, f"/{scene.bucket}/k", headers=headers).status_code == 501, (method, headers)

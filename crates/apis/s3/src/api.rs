@@ -260,6 +260,11 @@ fn config() -> S3Config {
     config.xml_max_body_size = wire::XML_BODY_MAX;
     // Uploads by HTML form arrive as PutObject; should one get by, it has no room.
     config.post_object_max_file_size = 0;
+    // The operations check lengths themselves, and tell a missing one from an empty body.
+    config.put_object_max_size = None;
+    config.normalize_content_length = false;
+    // A request is routed by its method and subresources, whatever its `x-id` claims.
+    config.operation_id_routing = false;
     config
 }
 

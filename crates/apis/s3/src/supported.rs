@@ -231,6 +231,9 @@ impl Operation {
             "x-amz-bucket-namespace" if value != b"global" => {
                 Some("the only namespace is 'global'")
             }
+            _ if name.starts_with("x-amz-object-lock-event-hold") => {
+                Some("event holds are not supported; use a legal hold or a retention period")
+            }
             "x-amz-copy-source-range" if self.name != "UploadPartCopy" => {
                 Some("copy a range with UploadPartCopy")
             }

@@ -80,10 +80,6 @@ pub(crate) async fn prepare(
         None => xml::simplify(body)?,
     };
     parts.extensions.insert(Document(body.clone()));
-    let body = match parameter(&query, "encryption") {
-        Some(_) if target.is_bucket => Bytes::from(crate::ops::ENCRYPTION_PLACEHOLDER),
-        _ => body,
-    };
     parts.headers.insert(CONTENT_LENGTH, body.len().into());
     Ok(Request::from_parts(parts, s3s::Body::from(body)))
 }

@@ -58,11 +58,10 @@ impl AlignedBuf {
             behind.fill(0);
             return buf;
         }
-        let whole = bytes.chunks_exact(ALIGN);
-        let rest = whole.remainder();
+        let (whole, rest) = bytes.as_chunks::<ALIGN>();
         // Page by page, so that nothing is cleared first.
         let mut pages = Vec::with_capacity(bytes.len().div_ceil(ALIGN));
-        pages.extend(whole.map(bytemuck::pod_read_unaligned::<Page>));
+        pages.extend(whole.iter().map(|page| Page(*page)));
         if !rest.is_empty() {
             let mut last = Page::zeroed();
             last.0[..rest.len()].copy_from_slice(rest);

@@ -56,7 +56,7 @@ impl Proxies {
         Ok(Self {
             http,
             https,
-            unlisted: Matcher::builder().all("http://unused").no(listed).build(),
+            unlisted: Matcher::builder().all("http://unused").no(listed).build_lossy(),
             includes_loopback: matches!(destination, Destination::IdentityProvider { .. }),
         })
     }

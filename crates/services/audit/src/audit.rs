@@ -257,7 +257,7 @@ impl Audit {
 
     async fn maintain(self, job: Job) {
         let journal = &self.0.journal;
-        for tick in 1.. {
+        for tick in 1..=u64::MAX {
             job.round_after(TICK, async {
                 journal.discover().await;
                 // The defaults might delete what the settings keep.

@@ -40,7 +40,7 @@ impl Depth {
         let step = |by| {
             let next =
                 |n: usize| n.checked_add_signed(by).filter(|n| (DEPTH_MIN..=self.max).contains(n));
-            self.now.fetch_update(Relaxed, Relaxed, next).is_ok()
+            self.now.try_update(Relaxed, Relaxed, next).is_ok()
         };
         if took > LATENCY_MAX && step(-1) {
             held.forget();

@@ -134,6 +134,7 @@ pub(crate) async fn list(
         .buckets
         .into_iter()
         .map(|bucket| Bucket {
+            bucket_arn: None,
             bucket_region: shows_region.then(|| api.region.clone()),
             creation_date: Some(timestamp(bucket.created)),
             name: Some(bucket.name),

@@ -66,7 +66,8 @@ pub(crate) async fn run(
     if let Some(value) = ownership {
         ownership::store(api, &input.bucket, value).await?;
     }
-    Ok(S3Response::new(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }))
+    let location = Some(format!("/{}", input.bucket));
+    Ok(S3Response::new(CreateBucketOutput { location, bucket_arn: None }))
 }
 
 fn check_input(api: &Operations, input: &CreateBucketInput) -> S3Result<()> {
@@ -91,7 +92,7 @@ fn check_input(api: &Operations, input: &CreateBucketInput) -> S3Result<()> {
     Ok(())
 }
 
-/// The tags of a `CreateBucketConfiguration`, which `s3s` skips. Refuses any other setting.
+/// The tags of a `CreateBucketConfiguration`. Refuses any other setting, which `s3s` would skip.
 fn tags_of(document: &Document) -> S3Result<Vec<(String, String)>> {
     let mut tags = Vec::new();
     for (name, content) in document.children()? {

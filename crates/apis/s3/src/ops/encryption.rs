@@ -1,4 +1,4 @@
-//! The encryption configuration of a bucket. It is read and written here, because `s3s` lacks `BlockedEncryptionTypes`.
+//! The encryption configuration of a bucket.
 
 use super::buckets::{configure_if, handle, settings, with_revision};
 use crate::api::Operations;
@@ -7,55 +7,10 @@ use crate::error::{custom, from_engine};
 use crate::xml::Document;
 use lakeport_object::{Configuration, Encryption, EncryptionMode, SettingsChange, Sse};
 use s3s::dto::*;
-use s3s::xml::{DeError, DeResult, Deserialize, DeserializeContent, Deserializer};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-const ROOT: &str = "ServerSideEncryptionConfiguration";
 const ELEMENTS: &str = "ServerSideEncryptionConfiguration Rule ApplyServerSideEncryptionByDefault SSEAlgorithm KMSMasterKeyID \
     BucketKeyEnabled BlockedEncryptionTypes EncryptionType";
-
-/// What `s3s` gets to parse in place of the request's document.
-pub(crate) const PLACEHOLDER: &str =
-    "<ServerSideEncryptionConfiguration><Rule></Rule></ServerSideEncryptionConfiguration>";
-
-#[derive(Default)]
-struct Rule {
-    default: Option<ServerSideEncryptionByDefault>,
-    bucket_key_enabled: Option<bool>,
-    blocked: Vec<String>,
-}
-
-impl<'xml> DeserializeContent<'xml> for Rule {
-    fn deserialize_content(reader: &mut Deserializer<'xml>) -> DeResult<Self> {
-        let mut rule = Self::default();
-        reader.for_each_element(|reader, name| {
-            match name {
-                b"ApplyServerSideEncryptionByDefault" if rule.default.is_none() => {
-                    rule.default = Some(reader.content()?);
-                }
-                b"BucketKeyEnabled" if rule.bucket_key_enabled.is_none() => {
-                    rule.bucket_key_enabled = Some(reader.content()?);
-                }
-                b"BlockedEncryptionTypes" => {
-                    rule.blocked.extend(reader.list_content::<String>("EncryptionType")?);
-                }
-                _ => return Err(DeError::UnexpectedTagName),
-            }
-            Ok(())
-        })?;
-        Ok(rule)
-    }
-}
-
-struct Rules(Vec<Rule>);
-
-impl<'xml> Deserialize<'xml> for Rules {
-    fn deserialize(reader: &mut Deserializer<'xml>) -> DeResult<Self> {
-        let rules = reader.named_element(ROOT, |reader| reader.list_content("Rule"))?;
-        reader.expect_eof()?;
-        Ok(Self(rules))
-    }
-}
 
 pub(crate) async fn get(
     api: &Operations,
@@ -71,38 +26,39 @@ pub(crate) async fn get(
         kms_master_key_id: key_id.map(str::to_owned),
         sse_algorithm: ServerSideEncryption::from_static(algorithm),
     });
-    let document = Document::write(ROOT, |writer| {
-        writer.element("Rule", |writer| {
-            if let Some(default) = &default {
-                writer.content("ApplyServerSideEncryptionByDefault", default)?;
-            }
-            if let Some(is_enabled) = &stored.bucket_key_enabled {
-                writer.content("BucketKeyEnabled", is_enabled)?;
-            }
-            if let Some(blocks) = stored.blocks_sse_c {
-                let blocked = if blocks { "SSE-C" } else { "NONE" };
-                writer.element("BlockedEncryptionTypes", |writer| {
-                    writer.content("EncryptionType", blocked)
-                })?;
-            }
-            Ok(())
-        })
-    })?;
-    let mut response = with_revision(revision, GetBucketEncryptionOutput::default());
-    response.extensions.insert(document);
-    Ok(response)
+    let blocked = stored.blocks_sse_c.map(|blocks| {
+        let kind = EncryptionType::from_static(if blocks { "SSE-C" } else { "NONE" });
+        BlockedEncryptionTypes { encryption_type: Some(vec![kind]) }
+    });
+    let rule = ServerSideEncryptionRule {
+        apply_server_side_encryption_by_default: default,
+        blocked_encryption_types: blocked,
+        bucket_key_enabled: stored.bucket_key_enabled,
+    };
+    let configuration = ServerSideEncryptionConfiguration { rules: vec![rule] };
+    let output =
+        GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) };
+    Ok(with_revision(revision, output))
+}
+
+fn blocked_types(rule: &ServerSideEncryptionRule) -> Vec<&str> {
+    let lists = rule.blocked_encryption_types.iter().flat_map(|blocked| &blocked.encryption_type);
+    lists.flatten().map(EncryptionType::as_str).collect()
 }
 
 pub(crate) async fn put(
     api: &Operations,
     req: S3Request<PutBucketEncryptionInput>,
 ) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
-    let document = req.extensions.get::<Document>();
-    Document::check_elements(document, ELEMENTS)?;
+    Document::check_elements(req.extensions.get(), ELEMENTS)?;
     handle(api, &req.input.bucket).await?;
-    let Rules(rules) = document.ok_or_else(|| s3_error!(MalformedXML))?.parse()?;
-    let rule = match &rules[..] {
-        [rule] if rule.default.is_some() || !rule.blocked.is_empty() => rule,
+    let rule = match &req.input.server_side_encryption_configuration.rules[..] {
+        [rule]
+            if rule.apply_server_side_encryption_by_default.is_some()
+                || !blocked_types(rule).is_empty() =>
+        {
+            rule
+        }
         _ => {
             return Err(s3_error!(
                 MalformedXML,
@@ -112,7 +68,7 @@ pub(crate) async fn put(
     };
     let mut wanted =
         Encryption { bucket_key_enabled: rule.bucket_key_enabled, ..Encryption::default() };
-    match &rule.blocked[..] {
+    match blocked_types(rule)[..] {
         [] => {}
         [kind] if kind == "SSE-C" || kind == "NONE" => {
             wanted.blocks_sse_c = Some(kind == "SSE-C");
@@ -124,7 +80,7 @@ pub(crate) async fn put(
             ));
         }
     }
-    if let Some(default) = &rule.default {
+    if let Some(default) = &rule.apply_server_side_encryption_by_default {
         let sse = sse::managed(default.sse_algorithm.as_str(), default.kms_master_key_id.clone())?;
         // A default that doesn't work would make every upload fail.
         api.engine.probe_encryption(&sse).await.map_err(from_engine)?;

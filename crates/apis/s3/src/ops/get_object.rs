@@ -6,7 +6,7 @@ use crate::convert::body::Exclusive;
 use crate::convert::checksums::{fill_checksums, kind};
 use crate::convert::{conditions, etag, from_timestamp, meta, names, signed, sse, timestamp};
 use crate::error::from_engine;
-use crate::headers::{joined, parse_date, set};
+use crate::headers::{format_date, joined, parse_date, set};
 use crate::ops::buckets::handle;
 use crate::ops::{generated, object_lock};
 use lakeport_gateway::Principal;
@@ -70,7 +70,11 @@ macro_rules! output {
             content_range: content_range(head),
             content_type: content_type.or_else(|| Some("binary/octet-stream".to_owned())),
             e_tag: Some(etag(&info.etag)),
-            expires: $input.response_expires.or_else(|| meta::expires(&info.headers)),
+            expires: $input
+                .response_expires
+                .or_else(|| meta::expires(&info.headers))
+                .as_ref()
+                .and_then(format_date),
             last_modified: Some(timestamp(info.modified)),
             metadata: Some(info.user_metadata.iter().cloned().collect()),
             parts_count: part.and_then(|part| i32::try_from(part.n_parts).ok()),

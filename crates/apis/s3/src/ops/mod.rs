@@ -31,7 +31,6 @@ mod put_object;
 mod tagging;
 mod upload_part_copy;
 
-pub(crate) use encryption::PLACEHOLDER as ENCRYPTION_PLACEHOLDER;
 pub(crate) use lifecycle::RuleCache;
 pub use lifecycle::rules as lifecycle_rules;
 pub(crate) use listing::wants_metadata;

@@ -4,8 +4,8 @@ use crate::AlignedBuf;
 /// each word, so that a misdirected, stale or missing write shows.
 pub(super) fn pattern(seed: u64, len: usize) -> AlignedBuf {
     let mut buf = AlignedBuf::zeroed(len);
-    for (i, word) in buf.chunks_exact_mut(8).enumerate() {
-        word.copy_from_slice(&(mix(seed.wrapping_mul(0x1_0000_01b3) ^ i as u64) | 1).to_le_bytes());
+    for (i, word) in buf.as_chunks_mut::<8>().0.iter_mut().enumerate() {
+        *word = (mix(seed.wrapping_mul(0x1_0000_01b3) ^ i as u64) | 1).to_le_bytes();
     }
     buf
 }

@@ -104,7 +104,7 @@ impl Steward {
                 Some(other) if other != *self.raft.node_id() => {
                     let leader = NodeId(other);
                     self.publish(Leadership::Following { leader });
-                    followed = Some(leader).filter(|_| role.is_voter);
+                    followed = role.is_voter.then_some(leader);
                     true
                 }
                 _ => {
@@ -155,7 +155,7 @@ impl Steward {
         let Some(leader) = leader else {
             return std::future::pending().await;
         };
-        for attempt in 0u32.. {
+        for attempt in 0..=u32::MAX {
             self.transport.until_gone(leader).await;
             if attempt == 0 {
                 tracing::info!(plane = %self.state.plane(), %leader, "the leader's process has exited; starting an election");

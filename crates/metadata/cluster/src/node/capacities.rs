@@ -218,7 +218,7 @@ impl Groups {
 
 /// Runs on every node.
 pub(super) async fn run(groups: Arc<Groups>, job: Job) {
-    for round in 0_usize.. {
+    for round in 0..=usize::MAX {
         job.round(exchange(&groups, round)).await;
         job.pause(EVERY).await;
     }

@@ -83,11 +83,10 @@ async fn a_follower_behind_the_log_gets_a_snapshot() {
     for i in 0..200 {
         cluster.write(format!("missed-{i}")).await;
     }
-    for at in 0..3 {
+    for (at, member) in cluster.members.iter().enumerate() {
         if at == behind {
             continue;
         }
-        let member = &cluster.members[at];
         let raft = member.group.raft();
         let (_, last) = member.log.ends();
         let upto = last.unwrap().index - 5;

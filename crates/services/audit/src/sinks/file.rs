@@ -49,11 +49,11 @@ fn write(path: &Path, lines: &[u8]) -> io::Result<()> {
     check_room(dir)?;
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.read(true).append(true).create(true).mode(0o640).open(path)?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Some(at) = file.metadata()?.len().checked_sub(1) {
         file.read_exact_at(&mut last, at)?;
     }
-    if last != [b'\n'] {
+    if last != *b"\n" {
         // A crash or a full drive cut the last line short. Its record is sent again.
         file.write_all(b"\n")?;
     }

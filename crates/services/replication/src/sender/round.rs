@@ -255,7 +255,7 @@ impl Session<'_> {
         let mut gone = if view.buckets_revision() == self.checkpoint.buckets_revision {
             Vec::new()
         } else {
-            Box::pin(self.send_buckets(view, Some(&cut).filter(|_| !is_full))).await?
+            Box::pin(self.send_buckets(view, (!is_full).then_some(&cut))).await?
         };
         self.checkpoint.last_order = cut.data.last_order();
         if is_full {

@@ -92,7 +92,7 @@ impl Read<'_> {
             offset: found.table.offset,
         };
         // Hints are for snapshots only, and would tell whether a file had an erased value.
-        let hints = Some(request).filter(|_| self.changes.is_none() && !omits_bounds);
+        let hints = (self.changes.is_none() && !omits_bounds).then_some(request);
         let rows_left = token.map_or(hints.and_then(QueryRequest::row_limit), |t| t.rows_left);
         let selection =
             Selection::new(files, head.view, &found.share, &found.table, hints, rows_left, page);

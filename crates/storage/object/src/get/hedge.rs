@@ -85,7 +85,7 @@ impl HedgeClock {
 
     fn reduce_backoff(&self, parts: u64) {
         let reduced = |us: u64| (us > 0).then(|| us - us.div_ceil(parts));
-        let _ = self.backoff_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reduced);
+        let _ = self.backoff_us.try_update(Ordering::Relaxed, Ordering::Relaxed, reduced);
     }
 
     pub(crate) fn record(&self, took: Duration) {

@@ -42,10 +42,10 @@ pub(super) fn under_type_order(metadata: &ParquetMetaData) -> Result<ParquetMeta
             let order = head.column_order(leaf);
             let is_valid = has_valid_bounds(chunk, order);
             if let Some(index) = pages.column_index(leaf).filter(|_| is_valid) {
-                indexes.put_column_index(index_with_signed_zeros(index)?, at, leaf);
+                indexes.try_put_column_index(index_with_signed_zeros(index)?, at, leaf)?;
             }
             if let Some(index) = pages.offset_index(leaf) {
-                indexes.put_offset_index(index.clone(), at, leaf);
+                indexes.try_put_offset_index(index.clone(), at, leaf)?;
             }
             let mut builder = chunk.clone().into_builder();
             if !has_portable_column_index(chunk, order) {

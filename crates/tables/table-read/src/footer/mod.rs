@@ -90,7 +90,7 @@ fn declare_type_order(end: &mut [u8], n_columns: usize) -> Result<()> {
     // The byte that ends the footer's struct follows them.
     let stop = end.len().checked_sub(FOOTER_SIZE + 1).ok_or_else(unexpected)?;
     let start = stop.checked_sub(n_columns * ORDER_BYTES).ok_or_else(unexpected)?;
-    for order in end[start..stop].chunks_exact_mut(ORDER_BYTES) {
+    for order in end[start..stop].as_chunks_mut::<ORDER_BYTES>().0 {
         if !matches!(order, [TYPE_ORDER | IEEE_754_TOTAL_ORDER | INT96_TIMESTAMP_ORDER, 0, 0]) {
             return Err(unexpected());
         }

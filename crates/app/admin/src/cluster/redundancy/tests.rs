@@ -164,7 +164,7 @@ fn change(map: &mut ClusterMap, random: &SeededRandom) {
             for position in groups.flat_map(|group| &mut group.positions) {
                 if position.drive == drive && position.previous.is_none() {
                     position.drive = new;
-                    position.previous = Some(drive).filter(|_| below(2) == 0);
+                    position.previous = (below(2) == 0).then_some(drive);
                 }
             }
         }

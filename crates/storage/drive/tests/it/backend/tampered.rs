@@ -85,7 +85,7 @@ impl Hand {
         self.check()?;
         let left = |n: u64| n.checked_sub(1);
         let order = Ordering::SeqCst;
-        match self.0.let_through.fetch_update(order, order, left) {
+        match self.0.let_through.try_update(order, order, left) {
             Ok(_) => {
                 self.0.changes.fetch_add(1, order);
                 Ok(())

@@ -124,8 +124,8 @@ impl Scan {
             return None;
         }
         let mut index = PageIndexBuilder::new(1, leaf + 1);
-        index.put_column_index(values, 0, *leaf);
-        index.put_offset_index(offsets, 0, *leaf);
+        index.try_put_column_index(values, 0, *leaf).ok()?;
+        index.try_put_offset_index(offsets, 0, *leaf).ok()?;
         let index = index.build();
         let bounds = [
             converter.data_page_mins(&index, &[0]).ok()?,

@@ -7,7 +7,7 @@ use super::{Fault, TextOptions, is_digits, is_nan, is_null_marker};
 use crate::import::problem::printable;
 use std::io::BufRead;
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The size of the sample.
 const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
