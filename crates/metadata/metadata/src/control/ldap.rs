@@ -3,7 +3,7 @@
 //! A row belongs to the entry whose ID it records, and keeps its name when that entry moves.
 
 use super::limits::DN_BYTES_MAX;
-use super::names::{NameProblem, check_identity_name};
+use super::names::{NameProblem, check_identity_name, is_cased_after_unicode_17};
 
 /// The sealed secret that holds the directory's configuration.
 pub const LDAP_CONFIG: &str = "ldap-directory";
@@ -113,6 +113,9 @@ fn unescape(value: &str) -> Option<String> {
 
 /// Only where the mapping is reversible. Otherwise a name with a Kelvin sign would get the policies of one with a K.
 fn lower_case(c: char) -> char {
+    if is_cased_after_unicode_17(c) {
+        return c;
+    }
     c.to_lowercase().next().filter(|lower| lower.to_uppercase().eq([c])).unwrap_or(c)
 }
 

@@ -27,7 +27,16 @@ pub enum NameProblem {
 /// Two names with the same folding are the same name. Character by character, without regard to
 /// neighbours or language.
 pub fn fold_name(name: &str) -> String {
-    name.chars().flat_map(char::to_lowercase).collect()
+    let mut folded = String::with_capacity(name.len());
+    for c in name.chars() {
+        if is_cased_after_unicode_17(c) { folded.push(c) } else { folded.extend(c.to_lowercase()) }
+    }
+    folded
+}
+
+/// Whether a letter got its case mapping after Unicode 17, by which stored names are folded.
+pub(super) fn is_cased_after_unicode_17(c: char) -> bool {
+    matches!(c, '\u{A7DD}' | '\u{A7E2}' | '\u{AB6C}' | '\u{AB6D}' | '\u{1DF40}'..='\u{1DF7F}')
 }
 
 pub fn check_share_name(name: &str) -> Result<(), NameProblem> {
@@ -163,14 +172,15 @@ mod tests {
     }
 
     // A toolchain with a newer Unicode would fold names differently from nodes built with the old
-    // one, and replicas would part. When this fails, put the new mapping behind a feature level.
+    // one, and replicas would part. When this fails, add the new letters to `is_cased_after_unicode_17`.
     #[test]
     fn case_mapping_is_the_one_released() {
         let mut hasher = blake3::Hasher::new();
         for c in '\0'..=char::MAX {
-            if !c.to_lowercase().eq([c]) {
+            let folded = fold_name(c.encode_utf8(&mut [0; 4]));
+            if !folded.chars().eq([c]) {
                 hasher.update(&u32::from(c).to_be_bytes());
-                for lower in c.to_lowercase() {
+                for lower in folded.chars() {
                     hasher.update(&u32::from(lower).to_be_bytes());
                 }
             }

@@ -81,8 +81,11 @@ fn break_if_other(
         }
         _ => log_id(&row).map(str::to_owned),
     };
-    let is_other =
-        [LOST_LOG, READ_REFERENCE].contains(&followed_id) || id.is_some_and(|id| id != followed_id);
+    let is_other = match followed_id {
+        LOST_LOG => true,
+        READ_REFERENCE => !serves_reference(&row),
+        _ => id.is_some_and(|id| id != followed_id),
+    };
     if is_other && row.timeline.as_ref().is_none_or(|timeline| timeline.version_offset == 0) {
         let before = offset_of(change, &row);
         jump(change, before.get(), &mut row);
