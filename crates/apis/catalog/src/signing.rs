@@ -128,7 +128,9 @@ fn signed_headers(all: BTreeMap<String, Vec<String>>) -> Result<BTreeMap<String,
         let name = name.to_ascii_lowercase();
         if name.starts_with("x-amz-") || matches!(name.as_str(), "host" | "content-md5") {
             let value = values.join(",");
-            if name.parse::<HeaderName>().is_err() || HeaderValue::from_str(&value).is_err() {
+            if name.parse::<HeaderName>().is_err()
+                || HeaderValue::from_bytes(value.as_bytes()).is_err()
+            {
                 return Err(Error::malformed("headers: a name or value is not valid in HTTP"));
             }
             signed.insert(name, value);

@@ -80,7 +80,7 @@ pub(crate) fn finish(
 fn message_of(document: &[u8]) -> Option<HeaderValue> {
     let (_, rest) = std::str::from_utf8(document).ok()?.split_once("<Message>")?;
     let message = quick_xml::escape::unescape(rest.split_once("</Message>")?.0).ok()?;
-    HeaderValue::from_str(&message).ok()
+    HeaderValue::from_bytes(message.as_bytes()).ok()
 }
 
 /// AWS's CRT client begins every download with a range, and recognises an empty object by these fields.

@@ -37,7 +37,7 @@ pub(crate) fn joined(headers: &HeaderMap, name: impl AsHeaderName) -> Option<Str
 
 /// Sets a header, if there is a value that a header can have.
 pub(crate) fn set(headers: &mut HeaderMap, name: &'static str, value: Option<&str>) {
-    if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+    if let Some(value) = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()) {
         headers.insert(name, value);
     }
 }
@@ -89,7 +89,7 @@ fn rewrite(headers: &mut HeaderMap, name: HeaderName, change: impl Fn(&str) -> O
     let Some(value) = joined(headers, &name).filter(|value| !value.is_empty()) else {
         return;
     };
-    match change(&value).and_then(|value| HeaderValue::try_from(value).ok()) {
+    match change(&value).and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()) {
         Some(value) => headers.insert(name, value),
         None => headers.remove(name),
     };

@@ -61,7 +61,8 @@ pub(crate) fn hoist(query: &[(String, String)], headers: &mut HeaderMap) -> S3Re
         let invalid =
             || s3_error!(InvalidArgument, "The query parameter {name:?} is not a valid header.");
         let header = HeaderName::try_from(name.as_str()).map_err(|_| invalid())?;
-        let value = HeaderValue::try_from(value.trim_matches(' ')).map_err(|_| invalid())?;
+        let value =
+            HeaderValue::from_bytes(value.trim_matches(' ').as_bytes()).map_err(|_| invalid())?;
         found.try_append(header, value).map_err(|_| invalid())?;
     }
     // The default of a presigned URL, which leaves its holder free to send a hash.

@@ -174,7 +174,7 @@ impl Store {
         let request = self.http.request(ask.method.clone(), url);
         let mut request = request.headers(headers).headers(signature);
         for (name, value) in ask.headers {
-            request = request.header(*name, value);
+            request = request.header(*name, value.as_bytes());
         }
         let sent = request.body(ask.body).send().await;
         sent.map_err(|e| self.unanswered(&e, ask.is_repeatable))
@@ -209,7 +209,10 @@ impl Store {
         // The signer panics on a key that cannot be sent.
         if HeaderValue::from_str(&self.alias.access_key).is_err() {
             let remedy = "set the alias again: `lakeport alias set NAME URL KEY SECRET`";
-            return Err(ClientError::usage("the access key contains control characters", remedy));
+            return Err(ClientError::usage(
+                "the access key contains control characters or characters outside ASCII",
+                remedy,
+            ));
         }
         let credential = AwsCredential {
             key_id: self.alias.access_key.clone(),

@@ -79,7 +79,7 @@ impl Watch {
     async fn keep_looking(self: Arc<Self>, job: Job) {
         let mut returning = Returning::default();
         let mut down = BTreeSet::new();
-        for round in 0u64.. {
+        for round in 0..=u64::MAX {
             job.round(async {
                 let drives = Arc::clone(&self.drives);
                 let look = tokio::task::spawn_blocking(move || drives.look());

@@ -57,7 +57,7 @@ pub fn table(table: &TableResponse<'_>) -> Response {
     if let Some(Ok(tag)) = tag {
         response.headers_mut().insert(header::ETAG, tag);
     }
-    let refusal = table.access.refusal.as_deref().map(HeaderValue::from_str);
+    let refusal = table.access.refusal.as_deref().map(str::as_bytes).map(HeaderValue::from_bytes);
     if let Some(Ok(refusal)) = refusal {
         response.headers_mut().insert(NO_CREDENTIALS, refusal);
     }

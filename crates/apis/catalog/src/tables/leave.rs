@@ -65,7 +65,7 @@ pub(crate) async fn drop_table(req: CatalogRequest) -> Result<Response, Error> {
     match files {
         Files::Go(record) => {
             let why = begin(&req, &warehouse, &record).await;
-            if let Some(why) = why.and_then(|why| HeaderValue::try_from(why).ok()) {
+            if let Some(why) = why.and_then(|why| HeaderValue::from_bytes(why.as_bytes()).ok()) {
                 response.headers_mut().insert(PURGE_DELAYED, why);
             }
         }

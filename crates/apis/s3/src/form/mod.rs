@@ -271,7 +271,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> S3Result<HeaderMap> {
         let invalid = || s3_error!(InvalidArgument, "The field {field:?} is not a valid header.");
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
         headers
-            .try_insert(name, HeaderValue::try_from(value).map_err(|_| invalid())?)
+            .try_insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?)
             .map_err(|_| invalid())?;
     }
     Ok(headers)

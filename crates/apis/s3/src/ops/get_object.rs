@@ -50,25 +50,14 @@ macro_rules! output {
     ($output:ident, $bucket:expr, $head:expr, $input:expr) => {{
         let info = &$head.info;
         let head = &$head;
-        let header =
-            |given: Option<String>, name| given.or_else(|| meta::header(&info.headers, name));
-        let content_type = header($input.response_content_type, meta::CONTENT_TYPE);
         let checksums = checksums(head, $input.checksum_mode.as_ref());
         let part = head.part.as_ref().filter(|_| info.n_parts.is_some());
         let has_version = $bucket.versioning != Versioning::Unversioned || !info.is_null_version;
         let mut output = $output {
             accept_ranges: Some("bytes".to_owned()),
-            cache_control: header($input.response_cache_control, meta::CACHE_CONTROL),
             checksum_type: kind(&info.checksums).filter(|_| !checksums.is_empty()),
-            content_disposition: header(
-                $input.response_content_disposition,
-                meta::CONTENT_DISPOSITION,
-            ),
-            content_encoding: header($input.response_content_encoding, meta::CONTENT_ENCODING),
-            content_language: header($input.response_content_language, meta::CONTENT_LANGUAGE),
             content_length: Some(signed(head.range.len())),
             content_range: content_range(head),
-            content_type: content_type.or_else(|| Some("binary/octet-stream".to_owned())),
             e_tag: Some(etag(&info.etag)),
             expires: $input
                 .response_expires
@@ -80,11 +69,28 @@ macro_rules! output {
             parts_count: part.and_then(|part| i32::try_from(part.n_parts).ok()),
             storage_class: storage_class(&info.storage_class),
             version_id: has_version.then(|| info.version_id.clone()),
-            website_redirect_location: header(None, meta::REDIRECT),
             ..$output::default()
         };
         fill_checksums!(output, checksums);
         output
+    }};
+}
+
+/// Adds the stored headers of an object, with the overrides of the input. They may have any text, and `s3s` writes only ASCII.
+macro_rules! add_text_headers {
+    ($headers:expr, $info:expr, $input:expr) => {{
+        $headers.insert(meta::CONTENT_TYPE, http::HeaderValue::from_static("binary/octet-stream"));
+        for (name, given) in [
+            (meta::CACHE_CONTROL, $input.response_cache_control),
+            (meta::CONTENT_DISPOSITION, $input.response_content_disposition),
+            (meta::CONTENT_ENCODING, $input.response_content_encoding),
+            (meta::CONTENT_LANGUAGE, $input.response_content_language),
+            (meta::CONTENT_TYPE, $input.response_content_type),
+            (meta::REDIRECT, None),
+        ] {
+            let value = given.or_else(|| meta::header(&$info.headers, name));
+            set(&mut $headers, name, value.as_deref());
+        }
     }};
 }
 
@@ -118,7 +124,8 @@ pub(crate) async fn get(
     output.body =
         Some(body_for(api, &s3_caller, input.bucket.as_str(), input.key.as_str(), answer.body));
     output.tag_count = i32::try_from(info.tags.len()).ok().filter(|n| *n > 0);
-    let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
+    let mut headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
+    add_text_headers!(headers, info, input);
     Ok(S3Response::with_headers(output, headers))
 }
 
@@ -248,7 +255,8 @@ pub(crate) async fn head(
         .map_err(from_engine)?;
     let info = &head.info;
     let output = output!(HeadObjectOutput, bucket, head, input);
-    let headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
+    let mut headers = governance(api, &s3_caller, &bucket, info, &req.headers).await?;
+    add_text_headers!(headers, info, input);
     let mut response = S3Response::with_headers(output, headers);
     if !info.tags.is_empty() {
         // `s3s` knows this header with GetObject only.

@@ -22,7 +22,8 @@ impl Request {
     }
 
     pub(crate) fn header(mut self, name: &str, value: &str) -> Result<Self, ClientError> {
-        let (Ok(key), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+        let (Ok(key), Ok(value)) =
+            (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
         else {
             let message = format!("the header '{name}' has characters that can't be sent");
             return Err(ClientError::refused(400, "InvalidHeader", &message));

@@ -312,7 +312,7 @@ fn parse_properties(pairs: &[String]) -> Result<(Properties, HeaderMap), ClientE
     for pair in pairs {
         let (key, value) = pair.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE"))?;
         let invalid = || wrong(&format!("'{key}' has an invalid character"));
-        let checked = HeaderValue::from_str(value).map_err(|_| invalid())?;
+        let checked = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         if let Some(name) = key.strip_prefix("header.") {
             headers.insert(HeaderName::try_from(name).map_err(|_| invalid())?, checked);
         } else if PROPERTIES.contains(&key) {
