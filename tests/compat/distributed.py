@@ -213,10 +213,17 @@ def read_shares(store: Store, known: dict[str, Any]) -> Iterator[str]:
         reader = Reader(store.endpoint, share, known["tokens"]["north"], store.home)
         yield f"share {share} publishes {store.cli_json('share', 'info', f'it/{share}')[0]['publish']}"
         for table in tables:
-            version = int(reader.ask(table, "version").headers["delta-table-version"])
+            offset = version_offset(store, share, table)
+            version = int(reader.ask(table, "version").headers["delta-table-version"]) - offset
             ids = [row["id"] for row in reader.pandas(table)]
-            statuses = {asked: reader.ask(table, version=asked).status_code for asked in (version, version + 1)}
+            statuses = {asked: reader.ask(table, version=offset + asked).status_code for asked in (version, version + 1)}
             yield f"published {share}.{table} version {version} ids {ids} queries by version {statuses}"
+
+
+def version_offset(store: Store, share: str, table: str) -> int:
+    """Recipients' version numbers jump by this when a store is restored."""
+    tables = [one for schema in store.cli_json("share", "info", f"it/{share}")[0]["schemas"] for one in schema["tables"]]
+    return int(next(one for one in tables if one["name"] == table).get("versionOffset", 0))
 
 
 def read_ranges(store: Store) -> Iterator[str]:

@@ -25,7 +25,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from compat import backed_up, distributed, governed, resumed, retained
 from deltalake import DeltaTable, write_deltalake
-from harness.store import BINARY, Store
+from harness.store import BINARY, Store, wait_for
 from pyiceberg.catalog import load_catalog
 
 RELEASES = Path(__file__).parent / "releases"
@@ -150,7 +150,8 @@ def read_tables(store: Store, token: str) -> Iterator[str]:
     endpoint = f"{store.endpoint}/_delta-sharing/v1"
     profile.write_text(json.dumps({"shareCredentialsVersion": 1, "endpoint": endpoint, "bearerToken": token}))
     for table, version in ("orders", None), ("orders", 0), ("people", None), ("people", 1):
-        frame = delta_sharing.load_as_pandas(f"{profile}#sales.s.{table}", version=version)
+        number = None if version is None else version + distributed.version_offset(store, "sales", table)
+        frame = delta_sharing.load_as_pandas(f"{profile}#sales.s.{table}", version=number)
         yield f"shared {table} at {version} {frame.sort_values('id').to_json(orient='records')}"
     catalog = catalog_of(store)
     yield f"table {catalog.load_table('n.people').scan().to_arrow().sort_by('id').to_pylist()}"
@@ -229,8 +230,20 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
         yield f"{path} {'number' if type(value) in (int, float) else type(value).__name__}"
 
 
+# A store that starts over a day after it was recorded refuses this report until its clock is confirmed.
+TIMED_REPORT = "table erase-deleted it/erased/d --dry-run"
+
+
+def timed_interface(store: Store) -> Iterator[str]:
+    """The facts that need a confirmed clock. Confirming it ends the store's recovery windows."""
+    if store.health().get("clock_paused"):
+        store.cli("admin", "clock", "confirm", "it", "--yes")
+        wait_for(lambda: not store.health().get("clock_paused"), "the clock is confirmed")
+    yield from (f"json {TIMED_REPORT} {field}" for field in fields(store.cli_json(*TIMED_REPORT.split())))
+
+
 def interface(store: Store) -> Iterator[str]:
-    """What programs may rely on, one fact a line."""
+    """What programs may rely on, one fact a line, apart from `timed_interface`."""
     yield from commands()
     reports = REPORTS + governed.REPORTS + distributed.REPORTS + retained.REPORTS + resumed.REPORTS
     for report in re.split(r" · |\n+", reports.strip()):
@@ -332,7 +345,7 @@ def record(commit: str) -> None:
         lines = [*contents(store), *(f"standby {line}" for line in standby_contents(store, standby))]
         with distributed.receiving(store) as receiver:
             lines += distributed.events(store, receiver)
-        facts = {fact for fact in interface(store) if not any(field in fact for field in UNSTABLE_FIELDS)}
+        facts = {fact for fact in (*interface(store), *timed_interface(store)) if not any(field in fact for field in UNSTABLE_FIELDS)}
     facts |= {f"metric {name}" for name in metric_names(commit)}
     (folder / "contents.txt").write_text("".join(f"{line}\n" for line in lines))
     INTERFACE.write_text("".join(f"{line}\n" for line in sorted(facts)))

@@ -40,7 +40,7 @@ DOUBLES = [-1.5, 0.0, 2.25, 0.125]
 # The tables of `doubles` that the release wrote files into, and their paths.
 DOUBLE_TABLES = {"d": "d", "i": "n/i", "imported_d": "imported_d", "imported_i": "n/imported_i"}
 REPORTS = """
-admin erase it --list · share info it/withheld · table erase-deleted it/erased/d --dry-run
+admin erase it --list · share info it/withheld
 """
 
 

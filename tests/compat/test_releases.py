@@ -109,6 +109,8 @@ def check_conversion(store):
 def check_contents(store, standby, recorded):
     check_bucket_metrics(store)
     assert list(release.contents(store)) == release.expected(recorded, "primary")
+    for share in "sales", *(distributed.PUBLISHED if release.part(store, "distributed") else ()):
+        assert "versionOffset" not in store.cli("share", "info", f"it/{share}", "--json").stdout, "an upgrade is no break"
     if standby:
         assert list(release.standby_contents(store, standby)) == release.expected(recorded, "standby")
 
@@ -190,7 +192,7 @@ def test_the_documented_interface_of_the_last_release_is_still_there(store, reco
     if recorded.name != last_release.COMMIT:
         pytest.skip("only the last release's interface is kept")
     present, binary = set(release.interface(store)), Path(BINARY).read_bytes()
-    missing = [fact for fact in release.INTERFACE.read_text().splitlines() if fact not in present]
+    missing = [fact for fact in release.INTERFACE.read_text().splitlines() if fact not in present and release.TIMED_REPORT not in fact]
     # Many metrics appear only after a fault.
     assert [fact for fact in missing if not (fact.startswith("metric ") and fact.split()[1].encode() in binary)] == []
 
@@ -273,3 +275,11 @@ def test_a_pinned_version_outlives_the_delete_of_its_log(store):
     s3.delete_object(**distributed.PINNED_FILE)
     assert governed.outcome(s3.get_object, **distributed.PINNED_FILE) == "NoSuchKey"
     assert rows and [row["id"] for row in reader.pandas("d")] == [row["id"] for row in rows]
+
+
+def test_the_interface_that_needs_a_confirmed_clock_is_still_there(store, recorded):
+    """It comes last, because the tests above need what expires by the confirmed time."""
+    if recorded.name != last_release.COMMIT:
+        pytest.skip("only the last release's interface is kept")
+    expected = {fact for fact in release.INTERFACE.read_text().splitlines() if release.TIMED_REPORT in fact}
+    assert expected and expected <= set(release.timed_interface(store))

@@ -85,6 +85,7 @@ class ShareLoad:
     def share(self, name: str, options: list[str]) -> str:
         """Returns a token."""
         store, bucket = self.owner.store, self.owner.name
+        options = [*options, "--history", "on"]
         store.cli("share", "create", f"it/{name}", "s", f"i:iceberg:{bucket}:n:i", *options)
         store.cli("share", "update", f"it/{name}", "--add", f"s:d:delta:{bucket}:d", *options)
         return str(store.cli_json("share", "token", "create", f"it/{name}")[0]["profile"]["bearerToken"])

@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -118,8 +119,10 @@ class Store:
 
     def get(self, path):
         """Status and body of a plain GET; status 0 when nothing answers."""
+        # The default opener keeps the certificates that it found at its first use.
+        context = ssl.create_default_context() if self.endpoint.startswith("https") else None
         try:
-            with urllib.request.urlopen(f"{self.endpoint}{path}", timeout=5) as answer:
+            with urllib.request.urlopen(f"{self.endpoint}{path}", timeout=5, context=context) as answer:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as e:
             return e.code, e.read().decode()

@@ -59,7 +59,8 @@ def test_deltalake_stops_after_missing_a_compaction_and_succeeds_when_run_again(
         write_deltalake(f"s3://{bucket}/t", pa.table({"id": [number]}), mode="append", storage_options=store.storage_options())
     stale = load()
     store.cli("table", "optimize", f"it/{bucket}/t")
-    with pytest.raises(Exception, match="has not had since version 3"):
+    # deltalake notices some of these conflicts itself, and the store the others.
+    with pytest.raises(Exception, match="has not had since version 3|Commit failed: a concurrent"):
         operation(stale)
     assert ids() == [0, 1, 2]
     operation(load())

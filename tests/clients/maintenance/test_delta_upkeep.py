@@ -60,7 +60,7 @@ def test_optimize(cli, orders, shared):
     (done,) = cli.json("table", "optimize", orders.word)
     assert (done["version"], done["removedFiles"], done["addedFiles"], done["leftFiles"]) == (8, 8, 2, 0)
     same_rows(orders.open().to_pyarrow_table(), before.sort_by("id"))
-    assert len(orders.open().file_uris()) == 2 and orders.open().history(1)[0]["operation"] == "OPTIMIZE"
+    assert len(orders.open().file_uris()) == 2 and next(iter(orders.open().history(1)))["operation"] == "OPTIMIZE"
     # Bounds and partitions still leave files out, and earlier versions are there.
     few = orders.open().to_pyarrow_table(filters=[("at", "=", "10:01 %x"), ("id", ">", 65)])
     assert sorted(few["id"].to_pylist()) == list(range(70, 80))

@@ -128,7 +128,7 @@ def test_a_live_table_is_rolled_back_by_a_commit(owner):
     for _ in range(2):
         owner.restore_tables(at)
         owner.assert_has(0, 1, 2)
-        assert (owner.delta().version(), owner.delta().history(1)[0]["operation"]) == (version + 1, "RESTORE")
+        assert (owner.delta().version(), next(iter(owner.delta().history(1)))["operation"]) == (version + 1, "RESTORE")
     assert owner.iceberg().metadata.last_column_id == 3
     owner.append(rows(3))
     assert_reads(reader, 0, 1, 2, 3)

@@ -169,10 +169,10 @@ def test_keys_in_xml(s3, bucket):
         s3.put_object(Bucket=bucket, Key=key)
     for query in ("list-type=2", "versions", ""):
         listing = signed("GET", f"/{bucket}?{query}").text
-        assert "<Key>Icon&#xD;</Key>" in listing and "<Key>&#x1;</Key>" in listing
+        assert "<Key>Icon&#13;</Key>" in listing and "<Key>&#x1;</Key>" in listing
     keys = ("Icon&#13;", "<![CDATA[a<]]>b", "&#x1;", "&#x1F600;")
     body = f"<Delete>{''.join(f'<Object><Key>{key}</Key></Object>' for key in keys)}</Delete>".encode()
-    assert "Icon&#xD;" in signed("POST", f"/{bucket}?delete", body, {"Content-MD5": b64(hashlib.md5(body).digest())}).text
+    assert "Icon&#13;" in signed("POST", f"/{bucket}?delete", body, {"Content-MD5": b64(hashlib.md5(body).digest())}).text
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 

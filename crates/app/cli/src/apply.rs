@@ -330,10 +330,10 @@ mod tests {
     #[test]
     fn a_key_without_a_value_is_refused_with_its_line() {
         for (old, new, expected) in [
-            ("limits: {requestsPerSecond: 50}", "allowedAddresses:", "f:21:"),
+            ("limits: {requestsPerSecond: 50}", "allowedAddresses:", "f:22:"),
             ("options: {history: true, startVersion: current}", "options:", "f:8:"),
-            ("exclude: [customer, \"tmp_*\"]", "exclude:", "f:17:"),
-            ("exclude: [customer, \"tmp_*\"]", "exclude: [~]", "f:17:"),
+            ("exclude: [customer, \"tmp_*\"]", "exclude:", "f:18:"),
+            ("exclude: [customer, \"tmp_*\"]", "exclude: [~]", "f:18:"),
         ] {
             let error = file(sample().replace(old, new).as_bytes()).parse();
             let error = error.unwrap_err().to_string();
@@ -364,7 +364,7 @@ mod tests {
     fn paths_lead_to_lines() {
         let file = file(sample().as_bytes());
         assert_eq!(file.line_of("shares[0].schemas[0].tables[1]"), Some(9));
-        assert_eq!(file.line_of("recipients[0]"), Some(19));
+        assert_eq!(file.line_of("recipients[0]"), Some(20));
         assert_eq!(file.line_of("you are not allowed"), None);
     }
 }

@@ -137,7 +137,9 @@ mod tests {
             r#"],"type":"struct"}}],"type":"struct"}"#,
         );
         let mut fields = fields();
-        for_copies(&mut fields[0], &Rules { has_variant_structs: true, ..Rules::default() });
+        let mut rules = Rules { has_variant_structs: true, ..Rules::default() };
+        rules.options.rewrite = true;
+        for_copies(&mut fields[0], &rules);
         assert_eq!(to_json(fields.iter(), LocalTimes::AsUtc).to_string(), expected);
     }
 }

@@ -3,6 +3,7 @@
 import datetime as dt
 import io
 import json
+import random
 import uuid
 from contextlib import closing
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from harness.featured_tables import INT96, Lake, delete_positions
 from harness.rule_owner import counted
 from harness.rule_readers import Reader
 from harness.share_views import FORMATS
-from harness.store import Store
+from harness.store import Store, wait_for
 
 PARQUET, DELTA = FORMATS
 SPARK, SPARK_3 = "Delta-Sharing-Spark/1.4.1 Spark/4.1.2", "Delta-Sharing-Spark/1.2.2 Spark/3.5.7"
@@ -284,7 +285,9 @@ def test_a_partition_filter_withholds_deleted_rows_and_dropped_columns(lake, nam
 
 
 def test_an_evicted_copy_and_a_splice_are_generated_again(lake, name):
-    table = lake.delta(name, people(1, 2, ssn=["SECRET"] * 2))
+    # The copy is larger than the smallest cache.
+    large = people(1, 2, ssn=["SECRET"] * 2).set_column(1, "name", [[random.Random(1).randbytes(100_000).hex(), "name2"]])
+    table = lake.delta(name, large)
     table.append(people(3, ssn=["SECRET"]))
     table.delete({2})
     table.drop_column("ssn")
@@ -292,8 +295,9 @@ def test_an_evicted_copy_and_a_splice_are_generated_again(lake, name):
     files = listed(reader) + listed(reader, PARQUET)
     bodies = [file.body for file in files]
     table.append(people(4))
-    lake.store.cli("admin", "config", "set", "it", "delta_sharing.rewrite_cache_size", "1")
+    lake.store.cli("admin", "config", "set", "it", "delta_sharing.rewrite_cache_size", "64KiB")
     try:
+        wait_for(lambda: counted(lake.store, "lakeport_sharing_rewrite_evictions_total") > 0, "the copy is evicted")
         lake.store.restart()
         before = n_copies(lake)
         for _ in range(3):

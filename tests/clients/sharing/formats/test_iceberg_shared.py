@@ -294,7 +294,7 @@ def test_what_is_committed_is_seen(lake, shared):
 
 @pytest.mark.ci
 def test_clients_that_know_parquet_only(lake, shared):
-    """They read what is plain, and are told what they would have to know for the rest."""
+    """They read a renamed column under its new name."""
     warehouse, catalog = lake
     table = catalog.create_table("n.named", Schema(ID, NestedField(2, "name", StringType())))
     table.append(rows_for(table, {"id": 1, "name": "a"}))
@@ -303,23 +303,18 @@ def test_clients_that_know_parquet_only(lake, shared):
     assert content(read()) == (["id", "name"], {1: {"id": 1, "name": "a"}})
     with table.update_schema() as schema:
         schema.rename_column("name", "title")
-    with pytest.raises(requests.HTTPError) as refused:
-        read()
-    answer = refused.value.response
-    assert answer.status_code == 400 and "columnMapping" in answer.json()["message"]
+    assert content(read()) == (["id", "title"], {1: {"id": 1, "title": "a"}})
 
 
-def test_columns_that_recipients_cannot_read(lake, shared, cli):
-    """They are named; whoever shares the table may leave them out."""
+def test_columns_whose_types_delta_lacks(lake, shared):
+    """Recipients get them as text; whoever shares the table may leave them out."""
     warehouse, catalog = lake
     schema = Schema(ID, NestedField(2, "at", TimeType()), NestedField(3, "key", UUIDType()))
     table = catalog.create_table("n.strange", schema)
-    table.append(rows_for(table, {"id": 1, "at": None, "key": uuid.uuid4().bytes}))
+    key = uuid.uuid4()
+    table.append(rows_for(table, {"id": 1, "at": None, "key": key.bytes}))
     spec = f"strange:uniform:{warehouse}:n:strange"
-    created = cli.run("table", "share", "create", "it/strange", "s", spec)
-    cli("table", "share", "remove", "it/strange")
-    said = created.stdout + created.stderr
-    assert "'at' (time)" in said and "'key' (uuid)" in said and "only Iceberg clients" in said, said
+    assert list(delta_sharing.load_as_pandas(shared(spec).table("strange"))["key"]) == [str(key)]
     profile = shared(f"{spec}:readable", history=True)
     assert content(delta_sharing.load_as_pandas(profile.table("strange"))) == (["id"], {1: {"id": 1}})
 

@@ -125,7 +125,8 @@ def test_changes_around_a_replace_have_their_own_schema(warehouse, catalog, shar
     table.refresh().append(rows("x"))
     assert feed(profile, 0, 2) == [(1, "insert", 7), (2, "delete", 7)]
     assert feed(profile, 3) == [(3, "insert", "x")]
-    assert "read version 3 as a snapshot" in refusal(profile, 0)
+    why = refusal(profile, 0)
+    assert "version 3 are not available" in why and "read that version as a snapshot" in why
 
 
 def test_an_expired_version_says_where_to_resume(warehouse, catalog, shared):

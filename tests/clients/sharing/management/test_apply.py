@@ -124,8 +124,8 @@ def test_a_wrong_file_changes_nothing(owner):
         ("name: customer", "name: ORDERS", 10, "listed twice"),
         ("name: docs", "name: my docs", 16, "must not contain ' '"),
         ("namespace: n}", "namespace: m}", 19, "no namespace"),
-        ("shares: [sales]", "shares: [sale]", 23, "no share 'sale'"),
-        ("127.0.0.0/8", "localhost", 22, "not an IP address"),
+        ("shares: [sales]", "shares: [sale]", 24, "no share 'sale'"),
+        ("127.0.0.0/8", "localhost", 23, "not an IP address"),
     ]:
         done = owner.run(FILE.replace(old, new))
         assert done.returncode != 0 and f"shares.yaml:{line}:" in done.stderr and cause in done.stderr, (new, done.stderr)

@@ -5,6 +5,7 @@ import random
 
 import boto3
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import requests
 from botocore.exceptions import ClientError
@@ -27,7 +28,7 @@ def store(tmp_path_factory):
 
 
 @pytest.mark.parametrize("cause", ["deleted rows", "mapped by ID"])
-def test_the_duckdb_extension_is_refused_what_it_misreads(store, cause):
+def test_the_duckdb_extension_gets_no_file_that_it_misreads(store, cause):
     owner = Owner(store, ROWS if cause == "deleted rows" else ROWS.append_column("a b", ROWS["id"])).share_history()
     reader, table = owner.recipient(), owner.iceberg()
     if cause == "deleted rows":
@@ -36,10 +37,12 @@ def test_the_duckdb_extension_is_refused_what_it_misreads(store, cause):
     def ask(name, tail="query"):
         return reader.ask(name, tail, DELTA, "delta-sharing-spark/3.1.0")
 
-    assert ask("d").ok and cause in ask("i").text and cause in ask("i", "changes?startingVersion=0").text
-    assert [row["id"] for row in reader.duckdb("i")] == [1, 2][cause == "deleted rows":]
-    owner.update("--rewrite", "on")
-    assert ask("i").ok
+    assert ask("d").ok
+    for response in ask("i"), ask("i", "changes?startingVersion=0"):
+        assert response.ok and '"deletionVector"' not in response.text and "columnMapping.mode" not in response.text
+    (file,) = [json.loads(line)["file"] for line in ask("i").text.splitlines()[2:]]
+    rows = pq.read_table(pa.BufferReader(requests.get(file["deltaSingleAction"]["add"]["path"]).content))
+    assert rows.to_pydict() == ({"id": [2]} if cause == "deleted rows" else {"id": [1, 2], "a b": [1, 2]})
 
 
 def test_a_listing_that_fails_late_is_aborted_for_the_r_client(store):

@@ -203,10 +203,10 @@ def test_a_page_of_an_allowed_origin_reads_shares_and_the_catalog(store):
 
 def test_the_doctor_downloads_each_kind_of_file_and_finds_what_a_proxy_blocks(store, tmp_path, request):
     delta_fixture.upload(store.s3(), "open", "vectors")
-    store.cli("share", "create", "it/deletes", "s", "vectors:delta:open:vectors")
+    store.cli("share", "create", "it/deletes", "s", "vectors:delta:open:vectors", "--history", "on")
     lake = duck.open_lake(store.endpoint, "lake", ROOT, ROOT)
     lake.execute("CREATE TABLE lake.s.deletes AS SELECT range AS id FROM range(5); DELETE FROM lake.s.deletes WHERE id = 1")
-    store.cli("share", "update", "it/deletes", "--add", "s:it/lake/s/deletes")
+    store.cli("share", "update", "it/deletes", "--add", "s:it/lake/s/deletes", "--history", "on")
     report = store.cli("share", "doctor", "it/deletes").stdout + store.cli("share", "doctor", "it/sales", "--from-server").stdout
     assert all(text in report for text in ("only recipients", "deletion vector works", "rewritten data file work", "a delete file")), report
 

@@ -148,8 +148,7 @@ def test_deletion_vectors_and_column_mapping(shared, bucket):
     profile = shared(f"dv:delta:{bucket}:dv", history=True)
     frame = delta_sharing.load_as_pandas(profile.table("dv"))
     assert sorted(frame["value"]) == expected
-    answer, _ = query(profile, "dv", {})
-    assert answer.status_code == 400 and "DeletionVectors".lower() in answer.text.lower().replace("deletion vectors", "deletionvectors")
+    assert sorted(delta_sharing.load_as_pandas(profile.table("dv"), use_delta_format=False)["value"]) == expected
 
 
 @pytest.mark.ci
@@ -298,9 +297,8 @@ def test_change_data_feed_of_deletion_vectors(shared, bucket):
         frame = delta_sharing.load_table_changes_as_pandas(profile.table("fed"), starting_version=first, use_delta_format=True)
         found = [(int(r["_commit_version"]), r["_change_type"], int(r["value"])) for r in frame.to_dict("records")]
         assert sorted(found) == [row for row in expected if row[0] >= first]
-    with pytest.raises(requests.HTTPError) as e:
-        delta_sharing.load_table_changes_as_pandas(profile.table("fed"), starting_version=0)
-    assert e.value.response.status_code == 400 and "deletionVectors" in str(e.value)
+    frame = delta_sharing.load_table_changes_as_pandas(profile.table("fed"), starting_version=0)
+    assert sorted((int(r["_commit_version"]), r["_change_type"], int(r["value"])) for r in frame.to_dict("records")) == expected
 
 
 def test_changes_in_odd_partitions(shared, bucket, storage_options):

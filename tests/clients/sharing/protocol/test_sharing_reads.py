@@ -124,8 +124,9 @@ def test_feed_of_timestamps_without_a_zone(delta, shared):
     rows = pa.table({"at": [datetime(2024, 1, 1, 12, 30)]})
     write_deltalake(delta.uri, rows, configuration=FEED, storage_options=delta.options)
     table = shared(delta.spec, history=True).table("t")
-    with pytest.raises(requests.HTTPError, match="use_delta_format=True"):
-        delta_sharing.load_table_changes_as_pandas(table, starting_version=0)
+    # The parquet format has no such type, and gives the same time in UTC.
+    (at,) = delta_sharing.load_table_changes_as_pandas(table, starting_version=0)["at"]
+    assert at.replace(tzinfo=None) == rows["at"][0].as_py()
     feed = delta_sharing.load_table_changes_as_pandas(table, starting_version=0, use_delta_format=True)
     assert list(feed["at"]) == rows["at"].to_pylist()
 

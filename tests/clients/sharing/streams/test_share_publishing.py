@@ -62,7 +62,7 @@ def test_nothing_after_the_published_version_exists(store, options):
     unpublished = [*data_files(owner.iceberg()), owner.iceberg().current_snapshot().manifest_list]
     assert not {status_of(s3, uri) for uri in unpublished for s3 in (earlier, vended(reader.iceberg("i")))} - {400, 403}
 
-    assert "hidden from recipients" in owner.update("--add", f"s:again:delta:{owner.name}:d")
+    assert "hidden from recipients" in owner.update("--add", f"s:again:delta:{owner.name}:d", "--exempt", "on")
     assert listed(reader) == ["d", "i"] and reader.ask("again").status_code == 404
     in_progress = [reader.iceberg(table) for table in TABLES]
     assert publish(owner) == {"s.again": 2, "s.d": 2, "s.i": 4}

@@ -213,6 +213,8 @@ def test_a_pinned_table_outlives_its_rebuild(store, rule, is_versioned):
     assert reader.ids("d") == reader.ids("i") == [1, 2]
     if not rule:
         owner.update("--remove", "s/i")
+        assert "--reattach s/d" in store.cli("share", "publish", owner.path, check=False).stderr
+        owner.update("--reattach", "s/d")
         store.cli("share", "publish", owner.path)
         assert reader.ids("d") == [8, 9]
 
@@ -228,6 +230,8 @@ def test_a_rebuild_that_is_dated_before_the_pin_stays_unpublished(tmp_path):
         delete(owner, keys(owner, "d/"))
         write_deltalake(owner.location, rows(7), storage_options=store.storage_options())
         await_release(owner)
+        assert reader.ids("d") == [1]
+        owner.update("--table", "s/d", "--by-name", "on")
         assert reader.ids("d") == [1]
         store.cli("share", "publish", owner.path)
         assert reader.ids("d") == [7]
@@ -265,6 +269,7 @@ def test_a_delay_publishes_each_rebuild_in_its_turn(tmp_path):
         rebuild(owner, 1)
         owner.append(rows(2))
         reader = owner.share_history("--publish", "delay:1h").recipient()
+        owner.update("--table", "s/d", "--by-name", "on")
         # The store follows a step of up to five minutes only gradually.
         at(6)
         rebuild(owner, 3)

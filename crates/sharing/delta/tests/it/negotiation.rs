@@ -17,7 +17,16 @@ async fn format(world: &World, capabilities: Option<&str>) -> Result<String, Str
         return Err(format!("{} {}", query.status.as_u16(), query.json()["message"]));
     }
     assert_eq!(metadata.header(CAPABILITIES), query.header(CAPABILITIES));
-    assert_eq!(metadata.lines(), query.lines()[..2]);
+    // A query states a table's size only if that is known without counting.
+    let without_size = |lines: &[Value]| {
+        let mut lines = lines[..2].to_vec();
+        lines[1]["metaData"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| key != "size" && key != "numFiles");
+        lines
+    };
+    assert_eq!(without_size(&metadata.lines()), without_size(&query.lines()));
     let is_delta = query.lines()[0]["protocol"].get("deltaProtocol").is_some();
     let echo = query.header(CAPABILITIES).to_owned();
     assert_eq!(is_delta, echo.contains("responseformat=delta"));

@@ -108,16 +108,17 @@ async fn mapped(mode: &str, physical: &str, max_id: &str) -> World {
 async fn a_mapping_that_changes_nothing_is_served_in_the_parquet_format() {
     let world = mapped("name", "n", "3").await;
     assert_eq!(world.query(&json!({}), &[]).await.files().len(), 1);
-    // After a rename only the delta format will do.
+    // The delta format needs no splices after a rename.
     let both = "responseformat=delta,parquet;readerfeatures=columnmapping";
     let answer = world.query(&json!({}), &[(CAPABILITIES, both)]).await;
     assert_eq!(answer.header(CAPABILITIES), "responseformat=delta");
     // A renamed field, a dropped column, and files whose names need not be the physical ones.
     for (mode, physical, max_id) in [("name", "old", "3"), ("name", "n", "4"), ("id", "n", "3")] {
         let world = mapped(mode, physical, max_id).await;
+        // The stored file will not do, and this one has no object to splice.
         let refused = world.query(&json!({}), &[]).await;
         assert_eq!(error_code(&refused).0, 400);
-        assert!(refused.text().contains("columnMapping"));
+        assert!(refused.text().contains("deleted"), "{}", refused.text());
     }
 }
 

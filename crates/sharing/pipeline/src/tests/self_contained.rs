@@ -24,18 +24,16 @@ async fn every_file_has_exactly_the_shared_columns() {
             let received = Received::at(&world, &table, &plain, At::Latest).await;
             received.check(&table, &restriction, seed);
 
-            let options = TableOptions {
-                rewrite: !is_by_option,
-                self_contained: true,
-                ..restriction.options(&table)
-            };
+            let options =
+                TableOptions { self_contained: is_by_option, ..restriction.options(&table) };
             let shared = world.share(&table, options).await;
-            let listing = world.query(&shared, At::Latest).await;
+            let mut resolved = world.resolve(&shared).await;
+            resolved.rules.needs.ignores_schema = !is_by_option;
+            let listing = world.query_resolved(&resolved, At::Latest).await;
             assert!(listing.metadata.partition_columns.is_empty(), "seed {seed}");
             // A download knows only the stored options, also when it must write an evicted file again.
-            let stored = if is_by_option { &shared } else { &plain };
             world.pipeline.resources.cache.sweep(0).await.unwrap();
-            let received = Received::of(&world, &table, stored, listing).await;
+            let received = Received::of(&world, &table, &shared, listing).await;
             received.check(&table, &restriction, seed);
 
             let columns = restriction.shared_columns(&table);

@@ -246,7 +246,11 @@ impl World {
 
     /// Queries a version as the sharing API does.
     pub(super) async fn query(&self, shared: &SharedTable, at: At) -> Listing {
-        let source = self.pipeline.tables.open(&self.resolve(shared).await, at).await.unwrap();
+        self.query_resolved(&self.resolve(shared).await, at).await
+    }
+
+    pub(super) async fn query_resolved(&self, table: &ResolvedTable, at: At) -> Listing {
+        let source = self.pipeline.tables.open(table, at).await.unwrap();
         let view = source.view(None).await.unwrap();
         let mut files = source.files(Uuid::nil(), false).await.unwrap();
         let mut listed = Vec::new();
