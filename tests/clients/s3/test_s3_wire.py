@@ -176,6 +176,19 @@ def test_keys_in_xml(s3, bucket):
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
+@pytest.mark.ci
+def test_an_upload_in_parts_whose_key_has_a_control_character(s3, bucket):
+    path, key = f"/{bucket}/%01", "<Key>&#x1;</Key>"
+    created = signed("POST", f"{path}?uploads").text
+    upload = created.partition("<UploadId>")[2].partition("<")[0]
+    etag = signed("PUT", f"{path}?partNumber=1&uploadId={upload}", b"x").headers["ETag"]
+    listings = [signed("GET", f"{path}?uploadId={upload}").text, signed("GET", f"/{bucket}?uploads").text]
+    parts = f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+    completed = signed("POST", f"{path}?uploadId={upload}", parts.encode()).text
+    assert all(key in text for text in (created, *listings, completed))
+    assert s3.get_object(Bucket=bucket, Key="\x01")["Body"].read() == b"x"
+
+
 def test_a_document_that_is_not_the_signed_one(at):
     tags = b"<Tagging><TagSet><Tag><Key>a</Key><Value>1</Value></Tag></TagSet></Tagging>"
     for path, body in ((f"/{at['Bucket']}/k?tagging", tags), ("/never-made", b"<CreateBucketConfiguration>1</CreateBucketConfiguration>")):

@@ -8,7 +8,8 @@ use crate::xml::{Document, escape_controls};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use s3s::S3Error;
+use s3s::xml::{Serialize, Serializer};
+use s3s::{S3Error, S3Response, S3Result};
 
 /// Marks an answer whose ETag element has no quotes.
 #[derive(Clone, Copy)]
@@ -18,9 +19,32 @@ pub(crate) struct PlainEtag;
 #[derive(Clone, Copy)]
 pub(crate) struct Json;
 
+/// Writes a response's XML, and lets `clear` take users' text out of its output. `s3s` fails on control characters, which keys may have.
+pub(crate) fn with_own_document<T: Serialize>(
+    mut response: S3Response<T>,
+    clear: impl FnOnce(&mut T),
+) -> S3Result<S3Response<T>> {
+    let mut xml = Vec::new();
+    let mut writer = Serializer::new(&mut xml);
+    let written = writer.decl().and_then(|()| response.output.serialize(&mut writer));
+    written.map_err(S3Error::internal_error)?;
+    clear(&mut response.output);
+    response.extensions.insert(Document(xml.into()));
+    Ok(response)
+}
+
+/// Replaces the control characters in an error's message, with which `s3s` would send a 500 instead.
+pub(crate) fn without_controls(mut error: S3Error) -> S3Error {
+    if let Some(message) = error.message().filter(|message| message.contains(char::is_control)) {
+        let message = message.replace(char::is_control, "\u{fffd}");
+        error.set_message(message);
+    }
+    error
+}
+
 pub(crate) fn error_response(error: S3Error) -> Response<s3s::Body> {
     lakeport_gateway::audit::reason(&error.code().as_str());
-    error.to_http_response().unwrap_or_else(|_| {
+    without_controls(error).to_http_response().unwrap_or_else(|_| {
         let mut response = Response::new(s3s::Body::empty());
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         response

@@ -37,21 +37,26 @@ pub(crate) use listing::wants_metadata;
 pub(crate) use multipart::find_upload;
 pub(crate) use object_lock::{requested_hold, requested_retention};
 
+use crate::answers::{with_own_document, without_controls};
 use crate::api::Operations;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 use std::sync::{LazyLock, OnceLock};
 
-/// One line for each operation: the trait's method, and the function that does it.
+/// One line for each operation: the trait's method, the function that does it, and the fields of its XML that hold users' text.
 macro_rules! operations {
-    ($($method:ident: $input:ty => $output:ty = $run:path;)*) => {
+    ($($method:ident: $input:ty => $output:ty = $run:path $(, text: $($field:ident)+)?;)*) => {
         #[async_trait::async_trait]
         impl S3 for Operations {
             $(
                 async fn $method(&self, req: S3Request<$input>) -> S3Result<S3Response<$output>> {
                     static METRICS: OperationMetrics = OperationMetrics::new(stringify!($method));
                     // Boxed here, because a future of kilobytes is copied each time that it is passed on.
-                    METRICS.measure(Box::pin($run(self, req))).await
+                    let response = METRICS.measure(Box::pin($run(self, req))).await;
+                    $(let response = response.and_then(|response| {
+                        with_own_document(response, |output| { $(output.$field = Default::default();)+ })
+                    });)?
+                    response.map_err(without_controls)
                 }
             )*
         }
@@ -73,7 +78,7 @@ operations! {
     delete_public_access_block: DeletePublicAccessBlockInput => DeletePublicAccessBlockOutput = bucket_policy::delete_block;
     get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = notification::get;
     put_bucket_notification_configuration: PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput = notification::put;
-    get_bucket_cors: GetBucketCorsInput => GetBucketCorsOutput = cors::get;
+    get_bucket_cors: GetBucketCorsInput => GetBucketCorsOutput = cors::get, text: cors_rules;
     put_bucket_cors: PutBucketCorsInput => PutBucketCorsOutput = cors::put;
     delete_bucket_cors: DeleteBucketCorsInput => DeleteBucketCorsOutput = cors::delete;
     get_bucket_encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput = encryption::get;
@@ -87,10 +92,10 @@ operations! {
     put_object_legal_hold: PutObjectLegalHoldInput => PutObjectLegalHoldOutput = object_lock::put_hold;
     get_bucket_versioning: GetBucketVersioningInput => GetBucketVersioningOutput = buckets::get_versioning;
     put_bucket_versioning: PutBucketVersioningInput => PutBucketVersioningOutput = buckets::put_versioning;
-    get_bucket_tagging: GetBucketTaggingInput => GetBucketTaggingOutput = tagging::get_bucket;
+    get_bucket_tagging: GetBucketTaggingInput => GetBucketTaggingOutput = tagging::get_bucket, text: tag_set;
     put_bucket_tagging: PutBucketTaggingInput => PutBucketTaggingOutput = tagging::put_bucket;
     delete_bucket_tagging: DeleteBucketTaggingInput => DeleteBucketTaggingOutput = tagging::delete_bucket;
-    get_bucket_lifecycle_configuration: GetBucketLifecycleConfigurationInput => GetBucketLifecycleConfigurationOutput = lifecycle::get;
+    get_bucket_lifecycle_configuration: GetBucketLifecycleConfigurationInput => GetBucketLifecycleConfigurationOutput = lifecycle::get, text: rules;
     put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput => PutBucketLifecycleConfigurationOutput = lifecycle::put;
     delete_bucket_lifecycle: DeleteBucketLifecycleInput => DeleteBucketLifecycleOutput = lifecycle::delete;
     get_bucket_ownership_controls: GetBucketOwnershipControlsInput => GetBucketOwnershipControlsOutput = ownership::get;
@@ -114,20 +119,20 @@ operations! {
     get_object_attributes: GetObjectAttributesInput => GetObjectAttributesOutput = attributes::run;
     copy_object: CopyObjectInput => CopyObjectOutput = copy_object::run;
     delete_object: DeleteObjectInput => DeleteObjectOutput = delete_object::run;
-    delete_objects: DeleteObjectsInput => DeleteObjectsOutput = delete_objects::run;
-    get_object_tagging: GetObjectTaggingInput => GetObjectTaggingOutput = tagging::get_object;
+    delete_objects: DeleteObjectsInput => DeleteObjectsOutput = delete_objects::run, text: deleted errors;
+    get_object_tagging: GetObjectTaggingInput => GetObjectTaggingOutput = tagging::get_object, text: tag_set;
     put_object_tagging: PutObjectTaggingInput => PutObjectTaggingOutput = tagging::put_object;
     delete_object_tagging: DeleteObjectTaggingInput => DeleteObjectTaggingOutput = tagging::delete_object;
     list_objects: ListObjectsInput => ListObjectsOutput = list_objects::v1;
     list_objects_v2: ListObjectsV2Input => ListObjectsV2Output = list_objects::v2;
     list_object_versions: ListObjectVersionsInput => ListObjectVersionsOutput = list_object_versions::run;
-    create_multipart_upload: CreateMultipartUploadInput => CreateMultipartUploadOutput = multipart::create;
+    create_multipart_upload: CreateMultipartUploadInput => CreateMultipartUploadOutput = multipart::create, text: key;
     upload_part: UploadPartInput => UploadPartOutput = multipart::upload_part;
     upload_part_copy: UploadPartCopyInput => UploadPartCopyOutput = upload_part_copy::run;
-    complete_multipart_upload: CompleteMultipartUploadInput => CompleteMultipartUploadOutput = complete_upload::run;
+    complete_multipart_upload: CompleteMultipartUploadInput => CompleteMultipartUploadOutput = complete_upload::run, text: key location;
     abort_multipart_upload: AbortMultipartUploadInput => AbortMultipartUploadOutput = multipart::abort;
-    list_parts: ListPartsInput => ListPartsOutput = multipart::list_parts;
-    list_multipart_uploads: ListMultipartUploadsInput => ListMultipartUploadsOutput = multipart::list_uploads;
+    list_parts: ListPartsInput => ListPartsOutput = multipart::list_parts, text: key;
+    list_multipart_uploads: ListMultipartUploadsInput => ListMultipartUploadsOutput = multipart::list_uploads, text: common_prefixes delimiter key_marker next_key_marker prefix upload_id_marker uploads;
 }
 
 static IN_FLIGHT: LazyLock<metrics::Gauge> =
