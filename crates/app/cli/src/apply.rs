@@ -331,9 +331,9 @@ mod tests {
     fn a_key_without_a_value_is_refused_with_its_line() {
         for (old, new, expected) in [
             ("limits: {requestsPerSecond: 50}", "allowedAddresses:", "f:22:"),
-            ("options: {history: true, startVersion: current}", "options:", "f:8:"),
-            ("exclude: [customer, \"tmp_*\"]", "exclude:", "f:18:"),
-            ("exclude: [customer, \"tmp_*\"]", "exclude: [~]", "f:18:"),
+            ("options: {exempt: true, history: true, startVersion: current}", "options:", "f:8:"),
+            ("exclude: [customer, \"tmp_*\"]", "exclude:", "f:17:"),
+            ("exclude: [customer, \"tmp_*\"]", "exclude: [~]", "f:17:"),
         ] {
             let error = file(sample().replace(old, new).as_bytes()).parse();
             let error = error.unwrap_err().to_string();

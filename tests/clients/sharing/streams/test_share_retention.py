@@ -273,12 +273,16 @@ def test_a_delay_publishes_each_rebuild_in_its_turn(tmp_path):
         # The store follows a step of up to five minutes only gradually.
         at(6)
         rebuild(owner, 3)
+        with clock.signing():
+            store.cli("share", "sync", owner.path)
         owner.catalog.drop_table("n.i")
         at(12)
         rebuild(owner, 4, 5)
-        for minutes, expected in (62, [1, 2]), (68, [3]), (74, [4, 5]):
+        # The second successor's delay begins when the first one is published.
+        for minutes, expected in (62, [1, 2]), (68, [3]), (74, [3]), (140, [4, 5]):
             at(minutes)
             with clock.signing():
+                store.cli("share", "sync", owner.path)
                 await_release(owner)
             assert [ids_in(reader.lines(table)) for table in TABLES] == [expected, [1, 2]]
     finally:

@@ -100,7 +100,8 @@ async fn a_feature_goes_only_to_clients_that_name_it() {
             Some(format!("responseformat=parquet;readerfeatures={feature}")),
         ] {
             let chosen = format(&world, lacking.as_deref()).await.unwrap();
-            assert_eq!(chosen == "responseformat=delta", lacking.as_ref() == Some(&chosen));
+            let only_delta = lacking.as_deref() == Some("responseformat=delta");
+            assert_eq!(chosen == "responseformat=delta", only_delta, "{lacking:?}");
             let headers: Vec<_> =
                 lacking.iter().map(|text| (CAPABILITIES, text.as_str())).collect();
             let text = world.query(&json!({}), &headers).await.text();
