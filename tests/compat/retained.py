@@ -15,6 +15,7 @@ from typing import Any
 
 import pyarrow.parquet as pq
 import requests
+from compat.distributed import version_offset
 from compat.governed import outcome
 from harness.rule_owner import TABLES, Owner
 from harness.rule_readers import Reader, data_files
@@ -145,8 +146,10 @@ def read_streams(store: Store, known: dict[str, Any]) -> Iterator[str]:
     reader, s3 = Reader(store.endpoint, "streamed", known["token"], store.home), store.s3()
     yield f"retained files in S3 {sorted({outcome(s3.get_object, Bucket='streamed', Key=key) for key in known['deleted']})}"
     for table in TABLES:
+        offset = version_offset(store, "streamed", table)
         for kind, query in stream_queries(table).items():
-            stopped, resumed = known["stopped"][f"{table} {kind}"], stream(reader, table, query)
+            shifted = {name: version + offset for name, version in query.items()}
+            stopped, resumed = known["stopped"][f"{table} {kind}"], stream(reader, table, shifted)
             files = stopped["files"][:FILES_READ] + resumed["files"][FILES_READ:]
             yield f"stream of {table} {kind}: same table {stopped['table'] == resumed['table']}, files {files}"
         yield f"streamed.{table} now has {[row['id'] for row in reader.pandas(table)]}"

@@ -109,7 +109,8 @@ def check_conversion(store):
 def check_contents(store, standby, recorded):
     check_bucket_metrics(store)
     assert list(release.contents(store)) == release.expected(recorded, "primary")
-    for share in "sales", *(distributed.PUBLISHED if release.part(store, "distributed") else ()):
+    published = [*distributed.PUBLISHED] if release.part(store, "distributed") else []
+    for share in ["sales", *published] + ["streamed"] * bool(release.part(store, "retained")):
         assert "versionOffset" not in store.cli("share", "info", f"it/{share}", "--json").stdout, "an upgrade is no break"
     if standby:
         assert list(release.standby_contents(store, standby)) == release.expected(recorded, "standby")

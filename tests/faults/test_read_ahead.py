@@ -2,6 +2,7 @@
 
 import http.client
 import io
+import socket
 import time
 from contextlib import closing
 from urllib.parse import urlsplit
@@ -46,6 +47,9 @@ def url_of(store, folder, bucket, view):
 def peek(url, headers):
     parts = urlsplit(url)
     with closing(http.client.HTTPConnection(parts.netloc, timeout=60)) as connection:
+        # A receive buffer that the kernel tunes can grow past a mebibyte, and the server can't tell it from a client that reads.
+        connection.connect()
+        connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 << 10)
         connection.request("GET", f"{parts.path}?{parts.query}", headers=headers)
         with connection.getresponse() as response:
             data = response.read(65_536)

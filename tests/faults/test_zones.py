@@ -49,9 +49,14 @@ def test_two_racks_survive_the_loss_of_one_once_they_have_a_witness(make_cluster
     cluster.nodes.append(witness)
     witness.start()
     wait_for(lambda: zones(third).get("can_lose_for_writes") and may_stop(third, "a"), "the witness votes in every group", WITHIN_S)
-    third.cli("admin", "node", "zone", "it", "5", "office")
-    [row] = third.cli_json("admin", "node", "info", "it", "5")
-    assert (row["zone"], row["witness"], row["positions"], row["votesInControl"]) == ("office", True, 0, True)
+
+    def is_relabelled():
+        """A node stores its own label once, soon after its start."""
+        third.cli("admin", "node", "zone", "it", "5", "office")
+        [row] = third.cli_json("admin", "node", "info", "it", "5")
+        return (row["zone"], row["witness"], row["positions"], row["votesInControl"]) == ("office", True, 0, True)
+
+    wait_for(is_relabelled, "the witness has its new label", WITHIN_S)
 
     for node in rack_a:
         node.kill()
