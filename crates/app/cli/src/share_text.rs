@@ -63,13 +63,13 @@ fn entries(share: &ShareView, schema: &SchemaView) -> Vec<(String, Fields)> {
             fields.push(("Exclude", source.exclude.join(", ")));
         }
         fields.extend(option_fields(&source.options));
-        fields.extend(
-            schema
-                .skipped
-                .iter()
-                .map(|table| ("Skipped", format!("{:?}: {}", table.name, table.reason))),
-        );
         entries.push(("* [all tables]".to_owned(), fields));
+    }
+    if !schema.skipped.is_empty() {
+        let skipped = schema.skipped.iter();
+        let fields =
+            skipped.map(|table| ("Skipped", format!("{:?}: {}", table.name, table.reason)));
+        entries.push(("[not shared]".to_owned(), fields.collect()));
     }
     for table in &schema.tables {
         let (kind, fields) = described(table);

@@ -78,6 +78,7 @@ def test_an_added_table_waits_for_a_restriction_or_an_exemption(store):
     assert "--table s/invoices --exempt on" in said and "widens" not in said
     assert is_hidden(reader, "invoices") and is_hidden(reader, "copy") and set(withheld(owner)) == {"invoices", "copy"}
     assert reader.ids("d") == ALL and not owner.info().get("warnings")
+    assert "--table s/invoices --exempt on" in store.cli("share", "info", owner.path).stdout
 
     assert "no such column" in owner.refusal("--table", "s/invoices", "--mask", "missing=null")
     owner.update("--table", "s/invoices", "--row-filter", OWN_REGION)
