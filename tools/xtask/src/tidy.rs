@@ -50,8 +50,9 @@ const SPAWNS: &[(&str, usize)] = &[
     ("replication", 3),
     ("rpc", 11),
     ("shard", 1),
+    ("table-import", 1),
     ("table-read", 4),
-    ("table-write", 2),
+    ("table-write", 1),
     ("uring", 2),
 ];
 /// The runner itself, and crates that are no part of a server.

@@ -4,8 +4,8 @@ use crate::target::{ShareName, parse_share};
 use crate::{ClientError, Context, Output, Trust};
 use clap::Args;
 use lakeport_admin_api::{self as api, CheckResult, DoctorRequest, Finding};
+use lakeport_diagnostics::counted;
 use lakeport_doctor::{Options, Profile, TIME_MAX, TOKEN_DESCRIPTION, TOKEN_TTL, examine};
-use lakeport_table_write::import::counted;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 

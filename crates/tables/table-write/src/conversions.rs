@@ -76,7 +76,7 @@ impl Conversions {
     }
 
     /// A column that an engine has changed since its last conversion starts a new list.
-    pub(crate) fn add(&mut self, before: ColumnForm, after: ColumnForm) {
+    pub fn add(&mut self, before: ColumnForm, after: ColumnForm) {
         let is_latest = |forms: &&mut Vec<ColumnForm>| {
             forms.last().is_some_and(|last| last.is_of_column(&before))
         };
@@ -86,7 +86,7 @@ impl Conversions {
         }
     }
 
-    pub(crate) fn store(&self, properties: &mut BTreeMap<String, String>) {
+    pub fn store(&self, properties: &mut BTreeMap<String, String>) {
         if !self.0.is_empty() {
             properties.insert(Self::PROPERTY.to_owned(), serde_json::json!(self.0).to_string());
         }

@@ -17,7 +17,7 @@ pub(crate) async fn of_last_commit(
 }
 
 /// That of all commits and checkpoints from which a version is read.
-pub(crate) async fn of_log(
+pub async fn of_log(
     store: &dyn TableStore,
     snapshot: &TableSnapshot,
 ) -> Result<SourceEncryption, Error> {
@@ -31,7 +31,7 @@ pub(crate) async fn of_log(
 }
 
 /// That of data files and their deletion vectors.
-pub(crate) async fn of_files(
+pub async fn of_files(
     store: &dyn TableStore,
     table: &TableRef,
     files: &[OldFile],
@@ -49,7 +49,7 @@ pub(crate) async fn of_files(
 }
 
 /// That of the last commit and of one of the newest data files, for rows that are appended.
-pub(crate) async fn of_newest_files(
+pub async fn of_newest_files(
     store: &dyn TableStore,
     reader: &Arc<TableReader>,
     snapshot: &Arc<TableSnapshot>,

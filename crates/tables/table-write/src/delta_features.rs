@@ -3,13 +3,13 @@
 use lakeport_table_read::TableSnapshot;
 
 /// Highest writer version whose meaning is known.
-pub(crate) const WRITER_VERSION_MAX: i32 = 7;
+pub const WRITER_VERSION_MAX: i32 = 7;
 
 /// Writer features that never block an operation by being listed. Compaction and vacuum make no new rows, so constraints,
 /// generated values and identities do not concern them, and the change data feed skips their commits. An append checks in
 /// the properties and the schema whether the table really uses one. Checkpoint protection restricts only log cleanup and
 /// checkpoints of earlier versions, and this crate does neither.
-pub(crate) const COMMON_FEATURES: [&str; 16] = [
+pub const COMMON_FEATURES: [&str; 16] = [
     "allowColumnDefaults",
     "appendOnly",
     "changeDataFeed",
@@ -42,7 +42,7 @@ const PRESERVED_FEATURES: [&str; 9] = [
 ];
 
 /// Whether a writer feature is supported by the operations that make no new rows.
-pub(crate) fn is_preserved(feature: &str) -> bool {
+pub fn is_preserved(feature: &str) -> bool {
     COMMON_FEATURES.contains(&feature) || PRESERVED_FEATURES.contains(&feature)
 }
 

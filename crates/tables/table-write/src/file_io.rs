@@ -33,7 +33,7 @@ impl FileIo {
         source.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn add_source(&self, more: SourceEncryption) {
+    pub fn add_source(&self, more: SourceEncryption) {
         let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
         source.merge(more);
     }

@@ -1,7 +1,5 @@
 //! Everything that writes tables.
 //!
-//! - [`import`] creates a Delta or Iceberg table from Parquet, CSV and JSON files, or appends them to one or overwrites it.
-//!   It also corrects a table: its column types, its descriptions, or its last import.
 //! - [`DeltaMaintenance`] compacts, checkpoints and vacuums a Delta table.
 //! - [`survey_files`] and [`rewrite_files`] compact the data files of an Iceberg table; the caller plans and commits.
 //!   [`survey_deletes`] and [`convert_deletes`] do the same for its delete files.
@@ -10,6 +8,7 @@
 //! - [`FooterCheck`] finds the data files of earlier releases that older readers reject, for both compactions.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
 //! - [`iceberg_schema`] translates the schema of a Delta table to Iceberg, for files and manifests that Iceberg engines read.
+//! - [`low_level`] has the further parts that `lakeport-table-import` is built from.
 //!
 //! The crate has no HTTP client and prints nothing: callers provide the store, the catalog, the
 //! clock and the output through traits.
@@ -28,7 +27,7 @@ mod footer_repair;
 mod iceberg_commit;
 mod iceberg_rewrite;
 pub mod iceberg_schema;
-pub mod import;
+pub mod low_level;
 mod redact;
 pub mod restore;
 mod retry;
@@ -65,4 +64,4 @@ pub use redact::{MetadataFile, RedactError};
 pub use retry::{COMMIT_TRIES, back_off};
 
 /// Most files that an overwrite removes. Its commit is built in memory, and names each of them.
-const OVERWRITE_FILES_MAX: usize = 1_000_000;
+pub const OVERWRITE_FILES_MAX: usize = 1_000_000;

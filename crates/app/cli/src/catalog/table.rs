@@ -13,7 +13,7 @@ use crate::target::check_word;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::TableRef;
-use lakeport_table_write::import::{check_version, iceberg_version};
+use lakeport_table_import::{check_version, iceberg_version};
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::value::RawValue;

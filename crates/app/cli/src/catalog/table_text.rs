@@ -4,7 +4,7 @@ use super::property_lines;
 use crate::admin::{human_bytes, items, text};
 use crate::local_time::local_ms;
 use crate::output;
-use lakeport_table_write::import::counted;
+use lakeport_diagnostics::counted;
 use serde_json::Value;
 
 /// `table` is the catalog's answer.

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use lakeport_table_write::import::{self, DecimalMark, TextOptions, parse_date_format};
+use lakeport_table_import::{self as import, DecimalMark, TextOptions, parse_date_format};
 
 const CSV: &str = "CSV and Excel options";
 const VALUES: &str = "Value options";

@@ -4,8 +4,8 @@ use crate::ClientError;
 use crate::catalog::{Catalog, EntryRoute};
 use crate::s3::RemoteTables;
 use async_trait::async_trait;
+use lakeport_table_import::{CatalogClient, ImportError, RequestError};
 use lakeport_table_read::StoreError;
-use lakeport_table_write::import::{CatalogClient, ImportError, RequestError};
 use reqwest::Method;
 use serde_json::Value;
 

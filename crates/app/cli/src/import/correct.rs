@@ -14,10 +14,8 @@ use clap::{ArgGroup, Args};
 use lakeport_admin_api as api;
 use lakeport_diagnostics::shell_word;
 use lakeport_env::SystemClock;
+use lakeport_table_import::{DeltaRemoval, Descriptions, Effects, Import, ImportOptions, Mode};
 use lakeport_table_read::TableRef;
-use lakeport_table_write::import::{
-    DeltaRemoval, Descriptions, Effects, Import, ImportOptions, Mode,
-};
 use serde_json::json;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `lakeport table import`: the arguments, clients and output of [`lakeport_table_write::import`].
+//! `lakeport table import`: the arguments, clients and output of [`lakeport_table_import`].
 
 mod args;
 mod clients;
@@ -21,8 +21,8 @@ use super::{ClientError, Context, alias_of, table_path};
 use args::Format;
 use clients::{CatalogTable, explain};
 use lakeport_env::SystemClock;
+use lakeport_table_import::{self as import, Descriptions, Import, ImportOptions, Mode, Summary};
 use lakeport_table_read::TableRef;
-use lakeport_table_write::import::{self, Descriptions, Import, ImportOptions, Mode, Summary};
 use objects::Objects;
 use report::Terminal;
 use std::sync::Arc;

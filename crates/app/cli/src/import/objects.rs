@@ -4,7 +4,7 @@ use crate::s3::RemoteTables;
 use crate::store::Store;
 use crate::target::check_word;
 use crate::{ClientError, Context, alias_of};
-use lakeport_table_write::import::{ObjectInput, is_pattern};
+use lakeport_table_import::{ObjectInput, is_pattern};
 use std::path::Path;
 use std::sync::Arc;
 

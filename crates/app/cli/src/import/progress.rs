@@ -80,7 +80,7 @@ impl Progress {
     }
 }
 
-impl lakeport_table_write::import::Progress for Progress {
+impl lakeport_table_import::Progress for Progress {
     fn add(&self, bytes: u64) {
         Self::add(self, bytes);
     }

@@ -4,9 +4,8 @@ use super::{Progress, diagnostics};
 use crate::admin::human_bytes;
 use crate::output::table;
 use crate::{ClientError, Output};
-use lakeport_table_write::import::{
-    self, Phase, Reporter, SchemaColumn, Summary, counted, printable,
-};
+use lakeport_diagnostics::counted;
+use lakeport_table_import::{self as import, Phase, Reporter, SchemaColumn, Summary, printable};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 //! The table is the last argument. It may also come first, as one word or several, as other commands take it. That reading
 //! applies only if the first word is not an existing file, and the words are not objects followed by a table.
 
-use lakeport_table_write::import::is_pattern;
+use lakeport_table_import::is_pattern;
 use std::path::Path;
 
 /// The files, and the words that name the table. Its name has at least `n_parts` parts: ALIAS/WAREHOUSE/NAMESPACE/TABLE

@@ -11,7 +11,7 @@ use crate::s3::{Page, S3};
 use crate::store::Store;
 use crate::{ClientError, Context, alias_of};
 use clap::Subcommand;
-use lakeport_table_write::import::counted;
+use lakeport_diagnostics::counted;
 use serde_json::json;
 use std::io::ErrorKind;
 

@@ -312,7 +312,7 @@ impl WriteSpec {
     }
 
     /// Checks that each of these rows has a valid partition.
-    pub(crate) fn check_partitions(&self, rows: &RecordBatch) -> Result<(), WriteError> {
+    pub fn check_partitions(&self, rows: &RecordBatch) -> Result<(), WriteError> {
         if self.is_partitioned()? { self.partitioning()?.split(rows).map(drop) } else { Ok(()) }
     }
 
@@ -322,7 +322,7 @@ impl WriteSpec {
     }
 
     /// Why another writer's file can't go into the table as it is. Of the encoding, a footer only confirms the codec.
-    pub(crate) fn objection(&self, codecs: &[Compression], size: u64) -> Option<String> {
+    pub fn objection(&self, codecs: &[Compression], size: u64) -> Option<String> {
         if !matches!(self.is_partitioned(), Ok(false)) {
             return Some("the table is partitioned".to_owned());
         }

@@ -19,20 +19,20 @@ pub(crate) type Partition = BTreeMap<String, Option<String>>;
 
 /// A stored data file that no version of the table has yet.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct AddFile {
+pub struct AddFile {
     /// Relative to the table, and encoded like a URL.
-    pub(crate) path: String,
-    pub(crate) size: u64,
-    pub(crate) partition_values: Partition,
+    pub path: String,
+    pub size: u64,
+    pub partition_values: Partition,
     /// JSON.
-    pub(crate) stats: String,
+    pub stats: String,
 }
 
 /// A live file, as the log has it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct OldFile {
-    pub(crate) path: String,
-    pub(crate) size: u64,
+pub struct OldFile {
+    pub path: String,
+    pub size: u64,
     pub(crate) modified_ms: i64,
     pub(crate) tags: BTreeMap<String, Option<String>>,
     pub(crate) vector: Option<OldVector>,
@@ -57,14 +57,14 @@ pub(crate) struct OldVector {
 
 /// Files that are removed and added together, or not at all.
 #[derive(Debug, Default)]
-pub(crate) struct Change {
+pub struct Change {
     /// The partition of the removed files.
-    pub(crate) partition: Partition,
-    pub(crate) removed: Vec<OldFile>,
-    pub(crate) added: Vec<AddFile>,
+    pub partition: Partition,
+    pub removed: Vec<OldFile>,
+    pub added: Vec<AddFile>,
 }
 
-pub(crate) enum Operation {
+pub enum Operation {
     /// Creates the table with this `protocol` and `metaData`.
     Create { protocol: Value, metadata: Value },
     /// Adds rows, and with a `metaData` action columns or properties.
@@ -82,7 +82,7 @@ pub(crate) enum Operation {
 }
 
 impl Change {
-    pub(crate) fn adding(added: Vec<AddFile>) -> Self {
+    pub fn adding(added: Vec<AddFile>) -> Self {
         Self { added, ..Self::default() }
     }
 }
@@ -204,12 +204,12 @@ fn commit_info(base: Option<&TableSnapshot>, operation: &Operation, changes: &[C
 }
 
 /// A partition value or a tag.
-pub(crate) fn owned(name: &str, value: Option<&str>) -> (String, Option<String>) {
+pub fn owned(name: &str, value: Option<&str>) -> (String, Option<String>) {
     (name.to_owned(), value.map(str::to_owned))
 }
 
 impl OldFile {
-    pub(crate) fn of(row: &FileRow<'_>) -> Self {
+    pub fn of(row: &FileRow<'_>) -> Self {
         Self {
             path: row.path().to_owned(),
             size: row.size(),
@@ -299,7 +299,7 @@ pub(crate) fn identity(path: &str, vector: Option<DeletionVector<'_>>) -> String
 }
 
 /// The `metaData` action.
-pub(crate) fn metadata_action(table: &TableMetadata) -> Value {
+pub fn metadata_action(table: &TableMetadata) -> Value {
     let mut action = json!({
         "id": table.id,
         "name": table.name,

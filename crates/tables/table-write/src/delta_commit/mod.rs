@@ -11,9 +11,8 @@ mod tests;
 
 #[cfg(test)]
 pub(crate) use actions::OldVector;
-pub(crate) use actions::{
-    AddFile, Change, OldFile, Operation, Partition, identity, metadata_action, owned,
-};
+pub use actions::{AddFile, Change, OldFile, Operation, metadata_action, owned};
+pub(crate) use actions::{Partition, identity};
 
 use crate::OVERWRITE_FILES_MAX;
 use crate::delta_encryption::of_last_commit;
@@ -35,7 +34,7 @@ const IN_COMMIT_TIMESTAMPS: &str = "delta.enableInCommitTimestamps";
 
 /// Except after [`CommitError::Unknown`], the table is unchanged.
 #[derive(Debug)]
-pub(crate) enum CommitError {
+pub enum CommitError {
     /// The log can't be read, or the store rejected the entry.
     Table(Error),
     /// What another writer did.
@@ -53,16 +52,16 @@ impl From<Error> for CommitError {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Committed {
+pub struct Committed {
     /// `None` if no change was left.
-    pub(crate) version: Option<u64>,
-    pub(crate) applied: Vec<Change>,
+    pub version: Option<u64>,
+    pub applied: Vec<Change>,
     /// Changes that were left out, because another writer removed one of their files or deleted rows from it.
-    pub(crate) conflicting: Vec<Change>,
+    pub conflicting: Vec<Change>,
 }
 
 /// Commits changes that were all prepared from one snapshot.
-pub(crate) struct Committer<'a> {
+pub struct Committer<'a> {
     store: &'a dyn TableStore,
     clock: &'a dyn Clock,
     reader: &'a Arc<TableReader>,
@@ -70,13 +69,13 @@ pub(crate) struct Committer<'a> {
     /// From `base` up to this version, only this committer wrote to the table.
     own_until: u64,
     /// How the files are encrypted whose statistics the entries hold.
-    pub(crate) source: SourceEncryption,
+    pub source: SourceEncryption,
     /// Whether any commit of another writer is a conflict.
-    pub(crate) is_exclusive: bool,
+    pub is_exclusive: bool,
 }
 
 impl<'a> Committer<'a> {
-    pub(crate) fn new(
+    pub fn new(
         store: &'a dyn TableStore,
         clock: &'a dyn Clock,
         reader: &'a Arc<TableReader>,
@@ -94,7 +93,7 @@ impl<'a> Committer<'a> {
     }
 
     /// Writes version 0 of a table.
-    pub(crate) async fn create(
+    pub async fn create(
         store: &dyn TableStore,
         clock: &dyn Clock,
         table: &TableRef,
@@ -111,7 +110,7 @@ impl<'a> Committer<'a> {
     }
 
     /// Writes the next version. Changes of several calls must not remove the same file.
-    pub(crate) async fn commit(
+    pub async fn commit(
         &mut self,
         operation: &Operation,
         changes: Vec<Change>,

@@ -26,7 +26,7 @@ pub use checkpoint::Checkpointed;
 pub use compact::{Compacted, SkippedFile};
 pub use error::MaintenanceError;
 pub use plan::CompactionPlan;
-pub(crate) use rewrite::FileReader;
+pub use rewrite::FileReader;
 pub use scheduled::ScheduledRun;
 pub use vacuum::{COMMIT_TIME, Garbage, GarbageFile};
 

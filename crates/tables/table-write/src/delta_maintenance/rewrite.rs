@@ -114,16 +114,16 @@ impl Rewrite {
 }
 
 /// Reads the data files of a table through temporary files in `folder`. All reads block.
-pub(crate) struct FileReader<'a> {
-    pub(crate) store: &'a dyn TableStore,
-    pub(crate) handle: &'a Handle,
-    pub(crate) table: &'a TableRef,
-    pub(crate) folder: &'a Path,
+pub struct FileReader<'a> {
+    pub store: &'a dyn TableStore,
+    pub handle: &'a Handle,
+    pub table: &'a TableRef,
+    pub folder: &'a Path,
 }
 
 impl FileReader<'_> {
     /// Passes on the rows of a file that are not deleted. Fails if they lack one of its values.
-    pub(crate) fn read_rows(
+    pub fn read_rows(
         &self,
         old: &OldFile,
         shape: &FileShape,

@@ -95,7 +95,7 @@ pub fn rewrite_files<'a>(
 
 /// Passes on all rows of `main` that are not deleted, or fails. `io` inherits the encryption of
 /// their files. Blocks.
-pub(crate) fn read_rows(
+pub fn read_rows(
     reader: &TableReader,
     locations: TableRef,
     table: &Arc<TableMetadata>,

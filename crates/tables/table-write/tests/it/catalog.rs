@@ -1,11 +1,9 @@
 //! A catalog of one table in memory, which validates commits as the server does.
 
-use async_trait::async_trait;
 use lakeport_env::{Clock, SystemClock};
 use lakeport_iceberg_format::{
     CommitContext, Committed, CreateTable, NewTable, TableCommit, TableMetadata, commit,
 };
-use lakeport_table_write::import::{CatalogClient, RequestError};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::Value;
 use std::cell::RefCell;
@@ -13,25 +11,9 @@ use uuid::Uuid;
 
 pub(crate) const LOCATION: &str = "s3://lake/some/table";
 
-/// What happens to the next commit.
-#[derive(Clone, Debug)]
-pub(crate) enum CommitFault {
-    LostResponse,
-    LostRequest,
-    /// A proxy sends it twice, and returns the second response.
-    SentTwice,
-    /// This commit of another writer comes first.
-    After(Value),
-}
-
 #[derive(Default)]
 pub(crate) struct MemoryCatalog {
-    table: RefCell<Option<TableMetadata>>,
-    pub(crate) fault: RefCell<Option<CommitFault>>,
-}
-
-fn failure(status: Option<u16>, code: &str, cause: String) -> RequestError {
-    RequestError { status, code: code.to_owned(), is_retryable: false, cause: cause.into() }
+    pub(crate) table: RefCell<Option<TableMetadata>>,
 }
 
 impl MemoryCatalog {
@@ -51,7 +33,8 @@ impl MemoryCatalog {
         self.table.borrow().clone().unwrap()
     }
 
-    pub(crate) fn apply(&self, request: &Value) -> Result<(), RequestError> {
+    /// Fails with the message of a conflict.
+    pub(crate) fn apply(&self, request: &Value) -> Result<(), String> {
         let request = TableCommit::parse(request.to_string().as_bytes()).unwrap();
         let context = CommitContext {
             now: SystemClock::new().wall(),
@@ -65,39 +48,9 @@ impl MemoryCatalog {
             Ok(Committed::Unchanged) => {}
             Err(error) => {
                 assert_ne!(error.class(), ErrorClass::InvalidInput, "{error}");
-                return Err(failure(Some(409), "CommitFailedException", error.to_string()));
+                return Err(error.to_string());
             }
         }
         Ok(())
-    }
-}
-
-#[async_trait(?Send)]
-impl CatalogClient for MemoryCatalog {
-    async fn exists(&self) -> Result<bool, RequestError> {
-        Ok(self.table.borrow().is_some())
-    }
-
-    async fn load(&self) -> Result<Value, RequestError> {
-        Ok(serde_json::from_str(&self.table().to_json()).unwrap())
-    }
-
-    async fn create(&self, request: Value) -> Result<Value, RequestError> {
-        self.create_table(request);
-        self.load().await
-    }
-
-    async fn commit(&self, request: &Value) -> Result<(), RequestError> {
-        let lost = || Err(failure(None, "OutcomeUnknown", "no response".to_owned()));
-        match self.fault.take() {
-            None => self.apply(request),
-            Some(CommitFault::LostRequest) => lost(),
-            Some(CommitFault::LostResponse) => self.apply(request).and_then(|()| lost()),
-            Some(CommitFault::SentTwice) => self.apply(request).and_then(|()| self.apply(request)),
-            Some(CommitFault::After(other)) => {
-                self.apply(&other).unwrap();
-                self.apply(request)
-            }
-        }
     }
 }

@@ -4,9 +4,10 @@
 mod catalog;
 mod commits;
 mod delta_maintenance;
+#[allow(dead_code, reason = "shared with the tests of `table-import`")]
 mod faulty;
 mod iceberg_rewrite;
-mod parsing_choices;
+mod iceberg_table;
 #[path = "../../../table-read/tests/it/iceberg/recipient.rs"]
 #[allow(dead_code, reason = "shared with the tests of `tables`")]
 mod recipient;

@@ -7,7 +7,7 @@ use crate::local_time::local;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api as api;
-use lakeport_table_write::import::counted;
+use lakeport_diagnostics::counted;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,0 +1,79 @@
+//! Reads the rows of Parquet files that need converting.
+
+use super::Progress;
+use super::batch::{BATCH_ROWS, Batch, Sink};
+use super::footer::ParquetFile;
+use super::forms;
+use super::inputs::Input;
+use super::problem::Problem;
+use crate::ImportError;
+use arrow::array::{ArrayRef, Int64Array};
+use lakeport_table_read::LocalFile;
+use lakeport_table_read::low_level::Calendar;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
+    ParquetRecordBatchReaderBuilder,
+};
+use parquet::errors::ParquetError;
+use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader};
+use std::sync::Arc;
+
+/// Passes on the rows of a Parquet file, or only the first `limit`.
+pub(super) fn read(
+    input: &Input,
+    described: &ParquetFile,
+    limit: Option<usize>,
+    progress: &dyn Progress,
+    sink: Sink<'_>,
+) -> Result<(), ImportError> {
+    let damaged = |cause: &dyn std::fmt::Display| Problem::damaged(cause).in_file(&input.name);
+    let file = input.file.clone();
+    let all_rows = described.footer.n_rows;
+    let mut row_numbers = 0..all_rows;
+    let stored = ParquetMetaDataReader::new().parse_and_finish(&file);
+    let stored = stored.map_err(|error| damaged(&error))?;
+    let calendar = Calendar::of(&stored);
+    let inexact = |why: String| Problem::new(why, "import the rewritten file").in_file(&input.name);
+    for rows in open(file, &stored, all_rows, limit).map_err(|error| damaged(&error))? {
+        let rows = rows.map_err(|error| damaged(&error))?;
+        let rows = calendar.rebase(rows, &ProjectionMask::all()).map_err(inexact)?;
+        let n_rows = rows.num_rows();
+        let names = rows.schema_ref().fields().iter().map(|field| field.name().clone());
+        let mut columns: Vec<(String, ArrayRef)> = names.zip(rows.columns().to_vec()).collect();
+        if let Some(index) = &described.index {
+            let values =
+                row_numbers.by_ref().take(n_rows).map(|row| index.start + row * index.step);
+            columns
+                .push((index.column.name.clone(), Arc::new(Int64Array::from_iter_values(values))));
+        }
+        sink(Batch { n_rows, columns })?;
+        progress.add(input.size.saturating_mul(n_rows as u64) / all_rows.unsigned_abs().max(1));
+    }
+    Ok(())
+}
+
+fn open(
+    file: LocalFile,
+    stored: &ParquetMetaData,
+    n_rows: i64,
+    limit: Option<usize>,
+) -> Result<ParquetRecordBatchReader, ParquetError> {
+    // The reader sizes its batches by the file's total, and reads nothing if that is wrongly 0.
+    let head = stored.file_metadata();
+    let created_by = head.created_by().map(str::to_owned);
+    let head =
+        FileMetaData::new(head.version(), n_rows, created_by, None, head.schema_descr_ptr(), None);
+    let metadata = Arc::new(ParquetMetaData::new(head, stored.row_groups().to_vec()));
+    let mut found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), ArrowReaderOptions::new())?;
+    if let Some(schema) = forms::to_read(found.schema(), found.parquet_schema().columns()) {
+        let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
+        found = ArrowReaderMetadata::try_new(metadata, options)?;
+    }
+    let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, found);
+    let reader = reader.with_batch_size(BATCH_ROWS);
+    match limit {
+        Some(limit) => reader.with_limit(limit).build(),
+        None => reader.build(),
+    }
+}

@@ -1,0 +1,337 @@
+//! The two passes over a CSV file, or over the CSV copy of a sheet.
+
+mod rows;
+mod totals;
+
+use super::decode::{Charset, Decoded, with_charset};
+use super::layout::{self, Layout, Sample, is_typed};
+use super::profile::Position;
+use super::shape::Fields;
+use super::tokens::{Dialect, Escape, Record};
+use super::values::Values;
+use super::{BATCH_BYTES, Fault, Origin, TextOptions, xlsx};
+use crate::ImportError;
+use crate::Progress;
+use crate::batch::{BATCH_ROWS, Batch, Destination, Sink};
+use crate::inputs::{Input, InputFormat};
+use crate::notes::Notes;
+use crate::problem::{Problem, printable};
+use lakeport_diagnostics::counted;
+use lakeport_table_read::LocalFile;
+use rows::Rows;
+use std::collections::VecDeque;
+
+/// A CSV file after the first pass.
+pub(crate) struct CsvFile {
+    /// The copy that is read in place of a workbook.
+    sheet: Option<LocalFile>,
+    charset: Charset,
+    layout: Layout,
+    /// The fields that become columns, by position and name.
+    columns: Vec<(usize, String)>,
+    pub(crate) n_rows: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Pass<'a> {
+    input: &'a Input,
+    file: &'a LocalFile,
+    options: &'a TextOptions,
+    charset: Charset,
+    progress: Option<&'a dyn Progress>,
+}
+
+/// One attempt at the first pass. Its findings count only if it reaches the end of the file.
+struct Scan<'a> {
+    pass: Pass<'a>,
+    layout: Layout,
+    fields: Fields,
+    names: Vec<String>,
+    /// For each field of a row, its index in `fields` and whether it is known to be a column.
+    slots: Vec<(usize, bool)>,
+    n_rows: u64,
+    header_has_quotes: bool,
+    swallowed: Option<Swallowed>,
+    odd_rows: totals::OddRows,
+}
+
+/// How likely a quoted value that spans lines consists of rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Swallowed {
+    /// The lines have as many fields as rows.
+    Perhaps,
+    /// They also start with a number or date, like the row that holds them.
+    Surely,
+}
+
+impl CsvFile {
+    /// Reads the whole file and adds its values to the profiles in `fields`.
+    pub(crate) fn scan(
+        input: &Input,
+        options: &TextOptions,
+        fields: &mut Fields,
+        notes: &Notes,
+        progress: &dyn Progress,
+    ) -> Result<Self, Problem> {
+        options.stored.report(true, notes);
+        let usual = match input.extension().as_str() {
+            "tsv" | "tab" => b'\t',
+            _ => options.stored.delimiter().unwrap_or(b','),
+        };
+        let mut options = options.clone();
+        let mut sheet = None::<LocalFile>;
+        if input.format == InputFormat::Xlsx {
+            sheet = Some(xlsx::to_csv(input, &options, notes)?);
+            progress.add(input.size);
+            (options.delimiter, options.encoding) = (Some(b','), Some(encoding_rs::UTF_8));
+            (options.quote, options.escape) = (None, Some(Escape::Double));
+        }
+        let options = &options;
+        let is_sheet = sheet.is_some();
+        let file = sheet.as_ref().unwrap_or(&input.file);
+        let scan = with_charset(file, &input.name, options, notes, |charset| {
+            let sample = Sample::read(Decoded::open(file, charset, None)?, is_sheet)?;
+            let pass =
+                Pass { input, file, options, charset, progress: (!is_sheet).then_some(progress) };
+            pass.scan(&layout::detect(&sample, usual, options)?, fields)
+        })?;
+        for warning in &scan.layout.warnings {
+            notes.warn_about(&input.name, warning.clone());
+        }
+        let columns = scan.names.into_iter().enumerate();
+        let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
+        *fields = scan.fields;
+        let charset = scan.pass.charset;
+        let layout = scan.layout;
+        let n_rows = scan.n_rows;
+        Ok(Self { sheet, charset, layout, columns, n_rows })
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|(_, name)| name.as_str())
+    }
+
+    pub(crate) fn description(&self) -> String {
+        if self.sheet.is_some() {
+            return "Converting an Excel sheet to Parquet".to_owned();
+        }
+        let dialect = self.layout.dialect;
+        let quoting = match (dialect.quote, dialect.escape) {
+            (None, _) => ", no quoting",
+            (_, Escape::Backslash) => ", backslash escapes",
+            (_, Escape::Double) => "",
+        };
+        let padding = if dialect.trims { ", spaces trimmed" } else { "" };
+        let delimiter = rendered(dialect.delimiter);
+        format!("Converting CSV (delimiter {delimiter}{quoting}{padding}) to Parquet")
+    }
+
+    /// Converts the rows and passes them on in batches.
+    pub(crate) fn read(
+        &self,
+        input: &Input,
+        to: &Destination<'_>,
+        sink: Sink<'_>,
+    ) -> Result<(), ImportError> {
+        let in_file = |problem: Problem| problem.in_file(&input.name);
+        let of_fault = |fault: Fault| in_file(fault.into_problem());
+        let pass = Pass {
+            input,
+            file: self.sheet.as_ref().unwrap_or(&input.file),
+            options: to.options,
+            charset: self.charset,
+            progress: self.sheet.is_none().then_some(to.progress),
+        };
+        let mut rows = Rows::open(pass, &self.layout).map_err(of_fault)?;
+        let mut columns = Vec::with_capacity(self.columns.len());
+        for (_, name) in &self.columns {
+            let (field, readings) = to.column(name).map_err(in_file)?;
+            columns.push(Values::new(field.data_type(), readings.scalar(), to.options));
+        }
+        let mut record = Record::default();
+        let mut n_rows = 0;
+        let mut n_bytes = 0;
+        for n_left in (0..self.n_rows).rev() {
+            if !rows.next(&mut record).map_err(of_fault)? {
+                break;
+            }
+            for ((at, name), values) in self.columns.iter().zip(&mut columns) {
+                let position = || format!("line {}, column '{name}'", record.line);
+                let pushed = values.push(record.cell(*at));
+                pushed.map_err(|problem| in_file(problem.at(position())))?;
+            }
+            n_rows += 1;
+            n_bytes += record.n_bytes() + columns.len() * size_of::<i64>();
+            if n_rows == BATCH_ROWS || n_bytes >= BATCH_BYTES || n_left == 0 {
+                let arrays = columns.iter_mut().map(Values::finish);
+                let arrays: Vec<_> = arrays.collect::<Result<_, _>>().map_err(in_file)?;
+                let columns = self.names().map(str::to_owned).zip(arrays).collect();
+                sink(Batch { n_rows, columns })?;
+                (n_rows, n_bytes) = (0, 0);
+            }
+        }
+        if self.sheet.is_some() {
+            to.progress.add(input.size);
+        }
+        Ok(())
+    }
+}
+
+fn rendered(delimiter: u8) -> String {
+    format!("'{}'", printable(&char::from(delimiter).to_string()))
+}
+
+impl<'a> Pass<'a> {
+    /// Scans with standard quoting. If that fails, tries the other ways of quoting that leave no doubt about the values.
+    fn scan(self, layout: &Layout, fields: &Fields) -> Result<Scan<'a>, Fault> {
+        let attempt = |dialect: Dialect| {
+            let mut scan = Scan {
+                pass: self,
+                layout: Layout { dialect, ..layout.clone() },
+                fields: fields.clone(),
+                names: Vec::new(),
+                slots: Vec::new(),
+                n_rows: 0,
+                header_has_quotes: false,
+                swallowed: None,
+                odd_rows: totals::OddRows::default(),
+            };
+            (scan.run(), scan)
+        };
+        let escape = Escape::Backslash;
+        let quote = None;
+        let (done, first) = attempt(layout.dialect);
+        // Most programs that write TSV never quote, so a quote in such a file is part of the value.
+        let may_be_literal = layout.dialect.delimiter == b'\t'
+            && self.options.quote.is_none()
+            && !first.header_has_quotes;
+        let literal = Dialect { quote, ..layout.dialect };
+        let bad_quote = match done {
+            Err(Fault::Quote(bad_quote)) => bad_quote,
+            Ok(()) if may_be_literal && first.swallowed == Some(Swallowed::Surely) => {
+                let (done, scan) = attempt(literal);
+                return Ok(if done.is_ok() { scan } else { first });
+            }
+            other => return other.map(|()| first),
+        };
+        let may_escape = self.options.escape.is_none() && !bad_quote.follows_escapes;
+        let others = [
+            may_escape.then_some(Dialect { escape, ..layout.dialect }),
+            (may_be_literal && !bad_quote.follows_escapes).then_some(literal),
+        ];
+        for dialect in others.into_iter().flatten() {
+            match attempt(dialect) {
+                (Ok(()), scan) => return Ok(scan),
+                (Err(fault @ Fault::Encoding { .. }), _) => return Err(fault),
+                _ => {}
+            }
+        }
+        Err(bad_quote.problem(&first.names).into())
+    }
+}
+
+impl Scan<'_> {
+    fn run(&mut self) -> Result<(), Fault> {
+        let options = self.pass.options;
+        let mut rows = Rows::open(self.pass, &self.layout)?;
+        let Some(first) = rows.first().cloned() else {
+            return Ok(());
+        };
+        self.header_has_quotes = (0..first.len()).any(|at| first.cell(at).origin == Origin::Quoted);
+        for (name, is_named) in rows.names(&mut self.layout.warnings)? {
+            self.slots.push((self.fields.index_of(&name), is_named));
+            self.names.push(name);
+        }
+        // The last rows are held back until it is known whether they are a footer.
+        let n_held = options.skip_footer.unwrap_or(totals::FOOTER_ROWS_MAX);
+        let mut held = VecDeque::new();
+        let mut record = Record::default();
+        while rows.next(&mut record)? {
+            held.push_back(std::mem::take(&mut record));
+            if held.len() > n_held {
+                record = held.pop_front().unwrap_or_default();
+                rows.check_width(&record, false)?;
+                self.add(&record);
+            }
+        }
+        if options.skip_footer.is_none() {
+            self.add_last(held.make_contiguous(), &mut rows)?;
+        }
+        if !options.keeps_all_rows {
+            self.layout.warnings.extend(self.odd_rows.warnings(self.n_rows));
+        }
+        self.layout.warnings.extend(rows.warnings());
+        Ok(())
+    }
+
+    /// Adds the last rows of the file, except for a total and the notes below it.
+    fn add_last(&mut self, last: &[Record], rows: &mut Rows<'_>) -> Result<(), Fault> {
+        let above_notes = last.iter().rposition(|row| !totals::is_note(row));
+        let candidate = above_notes.filter(|_| !self.pass.options.keeps_all_rows);
+        for (at, record) in last.iter().enumerate() {
+            let n_below = last.len() - at - 1;
+            if candidate == Some(at) && totals::is_total(record, self)? {
+                self.layout.warnings.push(totals::skipped(record, n_below));
+                break;
+            }
+            rows.check_width(record, n_below == 0)?;
+            self.add(record);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, record: &Record) {
+        self.odd_rows.add(record, self.n_rows);
+        self.n_rows += 1;
+        let dialect = self.layout.dialect;
+        let position = Position {
+            file: &self.pass.input.name,
+            line: record.line,
+            delimiter: (!dialect.is_sheet).then_some(dialect.delimiter),
+        };
+        for (at, (index, is_column)) in self.slots.iter_mut().enumerate() {
+            let cell = record.cell(at);
+            *is_column = *is_column || !cell.text.trim().is_empty();
+            if let Some(profile) = self.fields.at(*index).profile() {
+                profile.add(cell, position, self.pass.options);
+                if dialect.is_sheet && !self.pass.options.is_null(cell) {
+                    profile.add_shown(record.shown_cell(at).0, cell.text, position);
+                }
+            }
+        }
+        if record.last_line > record.line && self.swallowed.is_none() {
+            self.check_swallowed_rows(record);
+        }
+    }
+
+    /// Two stray quotes make valid CSV in which the rows between them are one value. Warns where a value looks like that.
+    fn check_swallowed_rows(&mut self, record: &Record) {
+        let delimiter = char::from(self.layout.dialect.delimiter);
+        let width = record.len();
+        let holds_rows = |at: &usize| {
+            let lines: Vec<&str> = record.cell(*at).text.lines().collect();
+            let starts_alike = |line: &&str| {
+                let first = line.split(delimiter).next().unwrap_or_default();
+                *at == 0 || is_typed(first) == is_typed(record.cell(0).text)
+            };
+            let n_delimiters = lines.iter().map(|line| line.matches(delimiter).count());
+            width > 1
+                && lines.len() > 1
+                && n_delimiters.sum::<usize>() == (lines.len() - 1) * (width - 1)
+                && lines[1..].iter().all(starts_alike)
+        };
+        if let Some(name) = (0..width).find(holds_rows).and_then(|at| self.names.get(at)) {
+            self.swallowed = Some(if is_typed(record.cell(0).text) {
+                Swallowed::Surely
+            } else {
+                Swallowed::Perhaps
+            });
+            self.layout.warnings.push(format!(
+                "line {}, column '{name}': a quoted value spans {} that look like rows. If the quotes are ordinary \
+                 characters, pass --quote none",
+                record.line,
+                counted(record.last_line - record.line + 1, "line"),
+            ));
+        }
+    }
+}

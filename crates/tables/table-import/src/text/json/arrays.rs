@@ -1,0 +1,207 @@
+//! Converts JSON values to an Arrow array of the table's type, one level of nesting at a time.
+
+use super::super::shape::Readings;
+use super::super::values::Values;
+use super::super::{Cell, Origin, TextOptions};
+use super::Node;
+use crate::columns::fold_case;
+use crate::problem::{Problem, printable};
+use arrow::array::{ArrayRef, ListArray, MapArray, StructArray};
+use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::datatypes::{DataType, FieldRef, Fields};
+use arrow::error::ArrowError;
+use serde_json::value::RawValue;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// A value of one row; `None` where its key is missing.
+#[derive(Clone, Copy)]
+pub(super) struct Item<'a> {
+    pub(super) line: u64,
+    pub(super) value: Option<&'a RawValue>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Converter<'a> {
+    pub(super) options: &'a TextOptions,
+    /// The column, for messages.
+    pub(super) path: &'a str,
+}
+
+impl<'a> Item<'a> {
+    fn node(self) -> Result<Node<'a>, Problem> {
+        self.value.map_or(Ok(Node::Null), Node::of)
+    }
+
+    fn with(self, value: Option<&'a RawValue>) -> Self {
+        Self { value, ..self }
+    }
+}
+
+impl Converter<'_> {
+    pub(super) fn array(
+        self,
+        items: &[Item<'_>],
+        to: &DataType,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        match to {
+            DataType::Struct(fields) => self.structs(items, fields, readings),
+            DataType::List(element) => self.lists(items, element, readings),
+            DataType::Map(entries, _) => self.maps(items, entries, readings),
+            _ => self.scalars(items, to, readings),
+        }
+    }
+
+    fn scalars(
+        self,
+        items: &[Item<'_>],
+        to: &DataType,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        let mut values = Values::new(to, readings.scalar(), self.options);
+        let is_verbatim = matches!(readings, Readings::Verbatim);
+        for item in items {
+            let node = item.node().map_err(|problem| self.at(*item, problem))?;
+            let Some(raw) = item.value.filter(|_| !matches!(node, Node::Null)) else {
+                values.push_null();
+                continue;
+            };
+            let verbatim = Cell { text: raw.get(), origin: Origin::Literal };
+            let cell = node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim);
+            values.push(cell).map_err(|problem| self.at(*item, problem))?;
+        }
+        values.finish()
+    }
+
+    /// Splits objects into one list of items for each of `names`. Also returns which objects are not null.
+    pub(super) fn members<'v, 'n>(
+        self,
+        items: &[Item<'v>],
+        names: impl Iterator<Item = &'n str>,
+    ) -> Result<(Vec<Vec<Item<'v>>>, NullBuffer), Problem> {
+        let index: HashMap<String, usize> = names.map(fold_case).zip(0..).collect();
+        let missing: Vec<Item<'v>> = items.iter().map(|item| item.with(None)).collect();
+        let mut columns = vec![missing; index.len()];
+        let mut valid = Vec::with_capacity(items.len());
+        for (row, item) in items.iter().enumerate() {
+            let members = self.object(*item)?;
+            valid.push(members.is_some());
+            for (key, value) in members.unwrap_or_default() {
+                let slot = index.get(&fold_case(&key)).map(|at| &mut columns[*at][row].value);
+                if slot.is_none_or(|slot| slot.replace(value).is_some()) {
+                    let message = format!(
+                        "key '{}' is repeated or is not a field of the table",
+                        printable(&key)
+                    );
+                    let problem = Problem::new(
+                        message,
+                        "pass --add-columns to add the field to the table, or remove the key",
+                    );
+                    return Err(self.at(*item, problem));
+                }
+            }
+        }
+        Ok((columns, valid.into()))
+    }
+
+    fn object<'v>(self, item: Item<'v>) -> Result<Option<Vec<(String, &'v RawValue)>>, Problem> {
+        match item.node()? {
+            Node::Null => Ok(None),
+            Node::Object(members) => Ok(Some(members)),
+            _ => Err(self.expected(item, "an object")),
+        }
+    }
+
+    fn structs(
+        self,
+        items: &[Item<'_>],
+        fields: &Fields,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        let (members, nulls) = self.members(items, fields.iter().map(|f| f.name().as_str()))?;
+        let mut arrays = Vec::with_capacity(fields.len());
+        for (at, (field, items)) in fields.iter().zip(members).enumerate() {
+            let path = &format!("{}.{}", self.path, field.name());
+            let inner = Converter { options: self.options, path };
+            arrays.push(inner.array(&items, field.data_type(), readings.nested(at))?);
+        }
+        let array = StructArray::try_new(fields.clone(), arrays, Some(nulls));
+        Ok(Arc::new(array.map_err(|error| self.rejected(&error))?))
+    }
+
+    fn lists(
+        self,
+        items: &[Item<'_>],
+        element: &FieldRef,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        let mut elements = Vec::new();
+        let mut lengths = Vec::with_capacity(items.len());
+        for item in items {
+            lengths.push(match item.node()? {
+                Node::Null => None,
+                Node::Array(values) => {
+                    elements.extend(values.iter().map(|value| item.with(Some(*value))));
+                    Some(values.len())
+                }
+                _ => return Err(self.expected(*item, "an array")),
+            });
+        }
+        let values = self.array(&elements, element.data_type(), readings.nested(0))?;
+        let (offsets, nulls) = offsets(&lengths);
+        let array = ListArray::try_new(Arc::clone(element), offsets, values, Some(nulls));
+        Ok(Arc::new(array.map_err(|error| self.rejected(&error))?))
+    }
+
+    fn maps(
+        self,
+        items: &[Item<'_>],
+        entries: &FieldRef,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        let DataType::Struct(pair) = entries.data_type() else {
+            return Err(Problem::damaged("a map has no keys and values"));
+        };
+        let mut keys = Values::new(pair[0].data_type(), readings.scalar(), self.options);
+        let mut values = Vec::new();
+        let mut lengths = Vec::with_capacity(items.len());
+        for item in items {
+            let members = self.object(*item)?;
+            lengths.push(members.as_ref().map(Vec::len));
+            for (key, value) in members.unwrap_or_default() {
+                let key = Cell { text: &key, origin: Origin::String };
+                keys.push(key).map_err(|problem| self.at(*item, problem))?;
+                values.push(item.with(Some(value)));
+            }
+        }
+        let values = self.array(&values, pair[1].data_type(), readings.nested(0))?;
+        let (offsets, nulls) = offsets(&lengths);
+        let array = StructArray::try_new(pair.clone(), vec![keys.finish()?, values], None)
+            .and_then(|pairs| {
+                MapArray::try_new(Arc::clone(entries), offsets, pairs, Some(nulls), false)
+            });
+        Ok(Arc::new(array.map_err(|error| self.rejected(&error))?))
+    }
+
+    fn at(self, item: Item<'_>, problem: Problem) -> Problem {
+        problem.at(format_args!("line {}, column '{}'", item.line, self.path))
+    }
+
+    fn expected(self, item: Item<'_>, what: &str) -> Problem {
+        let found = printable(item.value.map_or("", RawValue::get));
+        self.at(item, Problem::new(format!("expected {what}, found {found}"), "correct the value"))
+    }
+
+    /// Arrow rejects nulls in required fields.
+    fn rejected(self, error: &ArrowError) -> Problem {
+        let message = format!("column '{}': {error}", self.path);
+        Problem::new(message, "supply the missing values, or make the field optional")
+    }
+}
+
+/// The offsets and validity of lists with these lengths.
+fn offsets(lengths: &[Option<usize>]) -> (OffsetBuffer<i32>, NullBuffer) {
+    let offsets = OffsetBuffer::from_lengths(lengths.iter().map(|length| length.unwrap_or(0)));
+    (offsets, lengths.iter().map(Option::is_some).collect())
+}

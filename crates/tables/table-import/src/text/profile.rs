@@ -1,0 +1,323 @@
+//! What the values of a column look like, gathered over all files in constant memory.
+//!
+//! Numbers are tallied under both decimal marks and dates under both orders of day and month. [`super::verdict`] decides.
+
+use super::number::{DecimalMark, Number, Oddity, has_unit, infinity, is_shortened};
+use super::temporal::{self, DateOrder};
+use super::xlsx::Shown;
+use super::{Cell, Origin, TextOptions, is_nan, is_null_marker};
+use crate::problem::printable;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// After this many values that do not fit a type, and fewer that do, the type is no longer tried.
+const MISSES_MAX: u64 = 200;
+/// The years 2000 to 2039 in the days that spreadsheets count.
+const SERIAL_DATES: Range<u32> = 36_526..51_136;
+
+#[derive(Clone, Copy)]
+pub(super) struct Position<'a> {
+    pub(super) file: &'a Arc<str>,
+    /// 0 for a folder's name.
+    pub(super) line: u64,
+    /// Of a CSV file.
+    pub(super) delimiter: Option<u8>,
+}
+
+/// A value that a message quotes.
+#[derive(Clone, Debug)]
+pub(super) struct Example {
+    file: Arc<str>,
+    line: u64,
+    pub(super) text: String,
+}
+
+/// How many values fit one reading.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) n_hits: u64,
+    n_misses: u64,
+    pub(super) first_miss: Option<Example>,
+}
+
+/// The values that are numbers under one decimal mark.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Numbers {
+    pub(super) tally: Tally,
+    /// Most digits before and after the decimal mark.
+    pub(super) whole: usize,
+    pub(super) fraction: usize,
+    /// Whether a value needs a floating-point type: an exponent that is no code, an infinity or a negative zero.
+    pub(super) needs_double: bool,
+    /// Whether a value is not a whole number.
+    pub(super) has_fractions: bool,
+    pub(super) exceeds_long: bool,
+    pub(super) n_infinite: u64,
+    /// Values with a thousands separator, and with more than one.
+    pub(super) n_grouped: u64,
+    pub(super) n_long_grouped: u64,
+    /// Values in [`SERIAL_DATES`], and values that end in `.0`.
+    pub(super) n_serial_dates: u64,
+    pub(super) n_point_zero: u64,
+    /// Whether a fraction has other than two digits.
+    pub(super) has_uneven_cents: bool,
+    /// The first value with a decimal mark or separator.
+    pub(super) punctuated: Option<Example>,
+    /// The first value with each oddity.
+    pub(super) odd: Vec<(Oddity, Example)>,
+    pub(super) code: Option<Example>,
+    /// A value with an exponent that is no code.
+    pub(super) exponent: Option<Example>,
+    /// An integer and a fraction that the type would round.
+    pub(super) beyond_double: [Option<Example>; 2],
+    pub(super) beyond_float: [Option<Example>; 2],
+    pub(super) out_of_range: Option<Example>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Profile {
+    /// Values that are neither null, blank nor a null marker.
+    pub(super) n_values: u64,
+    pub(super) has_blanks: bool,
+    /// A value with spaces around it.
+    pub(super) padded: Option<Example>,
+    pub(super) marker: Option<Example>,
+    pub(super) nan: Option<Example>,
+    pub(super) booleans: Tally,
+    /// In the order of [`DecimalMark::BOTH`].
+    pub(super) numbers: [Numbers; 2],
+    /// The first value that is a different number under each mark.
+    pub(super) two_numbers: Option<Example>,
+    /// Values such as `12 kg` or `5%`, counted for as long as numbers are tried.
+    pub(super) units: Tally,
+    /// In the order of [`DateOrder::BOTH`].
+    pub(super) dates: [Tally; 2],
+    pub(super) two_dates: Option<Example>,
+    /// Whatever the options say: a date that exists in both orders, and whether some date exists in only one.
+    pub(super) either_order: Option<Example>,
+    pub(super) seen_orders: [bool; 2],
+    /// A value such as `4.00638E+12`.
+    pub(super) shortened: Option<Example>,
+    /// Numbers of a workbook, by how they are [`Shown`].
+    pub(super) decorated: Option<Example>,
+    pub(super) disguised: Option<Example>,
+    pub(super) has_time: bool,
+    /// A timestamp with digits below microseconds.
+    pub(super) truncated: Option<Example>,
+    /// A timestamp with an offset from UTC.
+    pub(super) offset: Option<Example>,
+    pub(super) first: Option<Example>,
+    /// The delimiters of the files that have the column; `None` for JSON and workbooks.
+    pub(super) delimiters: Vec<Option<u8>>,
+}
+
+impl fmt::Display for Example {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            0 => write!(f, "'{}' ({})", self.text, self.file),
+            line => write!(f, "'{}' ({}, line {line})", self.text, self.file),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Seen<'a> {
+    text: &'a str,
+    position: Position<'a>,
+}
+
+impl Seen<'_> {
+    fn example(self) -> Example {
+        Example {
+            file: Arc::clone(self.position.file),
+            line: self.position.line,
+            text: printable(self.text),
+        }
+    }
+
+    fn oddity(self, number: Number<'_>, origin: Origin) -> Option<Oddity> {
+        match (number.oddity, origin) {
+            (Some(Oddity::LeadingZero), Origin::Literal) => Some(Oddity::Padding),
+            (None, Origin::String) => Some(Oddity::Quoted),
+            (None, Origin::Quoted) if self.position.delimiter.is_none() => {
+                let is_same = !number.fraction.ends_with('0')
+                    && number.exponent.is_empty()
+                    && number.plain() == self.text.replace(',', ".");
+                (!is_same).then_some(Oddity::TextCell)
+            }
+            (oddity, _) => oddity,
+        }
+    }
+
+    /// Fills `slot` if this is the first value for which the condition holds.
+    fn note_if(self, condition: bool, slot: &mut Option<Example>) {
+        if condition && slot.is_none() {
+            *slot = Some(self.example());
+        }
+    }
+}
+
+impl Tally {
+    fn add(&mut self, is_hit: bool, seen: Seen<'_>) {
+        self.n_hits += u64::from(is_hit);
+        self.n_misses += u64::from(!is_hit);
+        seen.note_if(!is_hit, &mut self.first_miss);
+    }
+
+    /// Whether every value fits.
+    pub(super) fn is_unanimous(&self) -> bool {
+        self.n_hits > 0 && self.n_misses == 0
+    }
+
+    fn is_hopeless(&self) -> bool {
+        self.n_misses > MISSES_MAX.max(self.n_hits)
+    }
+}
+
+impl Numbers {
+    pub(super) fn is_real(&self) -> bool {
+        self.fraction > 0 || self.needs_double
+    }
+
+    fn add(&mut self, number: Option<Number<'_>>, origin: Origin, seen: Seen<'_>) {
+        self.tally.add(number.is_some(), seen);
+        let Some(number) = number else { return };
+        if let Some(oddity) = seen.oddity(number, origin)
+            && self.odd.iter().all(|(known, _)| *known != oddity)
+        {
+            self.odd.push((oddity, seen.example()));
+        }
+        let n_whole = number.n_whole_digits();
+        let n_fraction = number.fraction.len();
+        let n_separators = number.separator.map_or(0, |c| number.whole.matches(c).count());
+        self.n_grouped += u64::from(n_separators > 0);
+        self.n_long_grouped += u64::from(n_separators > 1 && number.separator != Some(','));
+        seen.note_if(n_separators + n_fraction > 0, &mut self.punctuated);
+        let is_serial = |days: u32| SERIAL_DATES.contains(&days) && !number.is_negative;
+        self.n_serial_dates += u64::from(n_whole == 5 && number.whole.parse().is_ok_and(is_serial));
+        self.n_point_zero += u64::from(number.fraction == "0");
+        self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
+        self.has_fractions = self.has_fractions
+            || (!is_shortened(seen.text)
+                && (n_fraction > 0 || !number.exponent.is_empty())
+                && number.scaled(0).is_none());
+        self.whole = self.whole.max(n_whole);
+        self.fraction = self.fraction.max(n_fraction);
+        let slot = usize::from(n_fraction > 0 || !number.exponent.is_empty());
+        let beyond_float = &mut self.beyond_float[slot];
+        seen.note_if(beyond_float.is_none() && !number.fits_float(), beyond_float);
+        if !number.exponent.is_empty() {
+            seen.note_if(!number.is_code(), &mut self.exponent);
+            self.needs_double |= !number.is_code();
+            seen.note_if(number.is_code(), &mut self.code);
+            seen.note_if(number.to_double().is_none(), &mut self.out_of_range);
+            return;
+        }
+        let is_long = || number.scaled(0).is_some_and(|n| i64::try_from(n).is_ok());
+        self.needs_double |= n_fraction == 0 && number.is_negative && number.is_zero();
+        self.exceeds_long |= n_fraction == 0 && n_whole > 18 && !is_long();
+        let beyond_double = &mut self.beyond_double[slot];
+        seen.note_if(beyond_double.is_none() && !number.fits_double(), beyond_double);
+    }
+}
+
+impl Profile {
+    /// Whether some value is a number under only one decimal mark.
+    pub(super) fn proves_mark(&self) -> bool {
+        self.numbers[0].tally.n_hits != self.numbers[1].tally.n_hits
+    }
+
+    pub(super) fn add(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
+        if options.is_null(cell) {
+            return;
+        }
+        let text = cell.text.trim();
+        let seen = Seen { text, position };
+        let is_marker = is_null_marker(text);
+        let is_nan = is_nan(text);
+        seen.note_if(is_marker, &mut self.marker);
+        seen.note_if(is_nan, &mut self.nan);
+        self.has_blanks |= text.is_empty();
+        if text.is_empty() || is_marker || is_nan {
+            return;
+        }
+        self.n_values += 1;
+        seen.note_if(true, &mut self.first);
+        seen.note_if(cell.origin != Origin::Literal && is_shortened(text), &mut self.shortened);
+        let is_padded = cell.text.starts_with(' ') || cell.text.ends_with(' ');
+        seen.note_if(is_padded, &mut self.padded);
+        if !self.delimiters.contains(&position.delimiter) {
+            self.delimiters.push(position.delimiter);
+        }
+        let is_boolean = text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
+        self.booleans.add(is_boolean && cell.origin != Origin::String, seen);
+        if !self.numbers.iter().all(|n| n.tally.is_hopeless()) {
+            self.add_number(seen, cell.origin);
+        }
+        if !self.dates.iter().all(Tally::is_hopeless) {
+            self.add_date(seen, options);
+        }
+        let time = temporal::time_of_day(text);
+        seen.note_if(time.is_some_and(|(_, is_cut)| is_cut), &mut self.truncated);
+    }
+
+    pub(super) fn add_shown(&mut self, shown: Shown, text: &str, position: Position<'_>) {
+        let seen = Seen { text, position };
+        seen.note_if(shown == Shown::Decorated, &mut self.decorated);
+        seen.note_if(shown == Shown::Disguised, &mut self.disguised);
+    }
+
+    fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
+        if infinity(seen.text).is_some() {
+            for numbers in &mut self.numbers {
+                numbers.tally.add(true, seen);
+                numbers.n_infinite += 1;
+                numbers.needs_double = true;
+            }
+            return;
+        }
+        let point = Number::parse(seen.text, DecimalMark::Point);
+        let comma = if origin != Origin::Literal && seen.text.contains(['.', ',']) {
+            Number::parse(seen.text, DecimalMark::Comma)
+        } else {
+            point
+        };
+        self.units.add(point.or(comma).is_none() && has_unit(seen.text), seen);
+        let are_two = point.is_some() && comma.is_some() && point != comma;
+        seen.note_if(are_two, &mut self.two_numbers);
+        for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {
+            numbers.add(number, origin, seen);
+        }
+    }
+
+    fn add_date(&mut self, seen: Seen<'_>, options: &TextOptions) {
+        match temporal::possible_orders(seen.text) {
+            Some([true, true]) => seen.note_if(true, &mut self.either_order),
+            Some([true, false]) => self.seen_orders[0] = true,
+            Some([false, true]) => self.seen_orders[1] = true,
+            _ => {}
+        }
+        let parse = |order| temporal::parse(seen.text, Some(order), &options.date_formats);
+        let day_first = parse(DateOrder::DayFirst);
+        let mut start = seen.text.bytes().take(3);
+        let month_first = if start.any(|byte| matches!(byte, b'/' | b'-')) {
+            parse(DateOrder::MonthFirst)
+        } else {
+            day_first
+        };
+        let are_two = day_first.is_some() && month_first.is_some() && day_first != month_first;
+        seen.note_if(are_two, &mut self.two_dates);
+        for (tally, moment) in self.dates.iter_mut().zip([day_first, month_first]) {
+            tally.add(moment.is_some(), seen);
+        }
+        if let Some(moment) = day_first.or(month_first) {
+            self.has_time |= moment.has_time;
+            seen.note_if(moment.is_truncated, &mut self.truncated);
+            let (_, time) = seen.text.split_once(':').unwrap_or_default();
+            let (_, offset) = time.split_once(['+', '-']).unwrap_or_default();
+            let has_offset = offset.bytes().any(|byte| matches!(byte, b'1'..=b'9'));
+            seen.note_if(has_offset, &mut self.offset);
+        }
+    }
+}

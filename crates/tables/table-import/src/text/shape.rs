@@ -1,0 +1,249 @@
+//! The columns of all text files by name, with the nesting that JSON files give them.
+
+use super::choices::Choices;
+use super::profile::{Position, Profile};
+use super::reading::Policy;
+use super::verdict::{Case, Conventions, Reading};
+use super::{Cell, Origin, TextOptions};
+use crate::columns::{Column, Kind, fold_case};
+use crate::inputs::Input;
+use crate::notes::Notes;
+use crate::problem::Problem;
+use crate::types::Types;
+use std::collections::{BTreeMap, HashMap};
+
+/// What the values of a column, list element or struct field look like.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Shape {
+    /// Only nulls so far.
+    #[default]
+    Empty,
+    Scalar(Box<Profile>),
+    List(Box<Shape>),
+    Struct(Fields),
+    /// Values that have no common structure. They are stored as JSON text, for the reason given.
+    Irregular(String),
+}
+
+/// Named shapes in the order in which they appeared. Names are case-insensitive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fields {
+    shapes: Vec<(String, Shape)>,
+    index: HashMap<String, usize>,
+}
+
+/// How each scalar of a column is read, nested like the column.
+#[derive(Clone, Debug)]
+pub(crate) enum Readings {
+    Scalar(Reading),
+    /// Every value is kept as JSON text.
+    Verbatim,
+    /// For the element of a list, the value of a map, or the fields of a struct in the table's order.
+    Nested(Vec<Readings>),
+}
+
+/// How the text files are read into the table.
+pub(crate) struct Resolved {
+    /// For each column.
+    pub(crate) readings: Vec<Readings>,
+    /// The same choices as properties for a new table.
+    pub(crate) properties: BTreeMap<String, String>,
+}
+
+/// Decides about the columns once all files are read.
+pub(crate) struct Inference<'a> {
+    fields: &'a Fields,
+    conventions: Conventions,
+    options: &'a TextOptions,
+    notes: &'a Notes,
+}
+
+impl Fields {
+    pub(super) fn len(&self) -> usize {
+        self.shapes.len()
+    }
+
+    /// The index of a field, which is added if it is new.
+    pub(super) fn index_of(&mut self, name: &str) -> usize {
+        *self.index.entry(fold_case(name)).or_insert_with(|| {
+            self.shapes.push((name.to_owned(), Shape::Empty));
+            self.shapes.len() - 1
+        })
+    }
+
+    pub(super) fn at(&mut self, index: usize) -> &mut Shape {
+        &mut self.shapes[index].1
+    }
+
+    fn get(&self, name: &str) -> Option<&Shape> {
+        Some(&self.shapes[*self.index.get(&fold_case(name))?].1)
+    }
+}
+
+impl Shape {
+    /// The profile for a scalar value, unless the shape is nested.
+    pub(super) fn profile(&mut self) -> Option<&mut Profile> {
+        if matches!(self, Self::Empty) {
+            *self = Self::Scalar(Box::default());
+        }
+        match self {
+            Self::Scalar(profile) => Some(profile),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Inference<'a> {
+    pub(crate) fn new(fields: &'a Fields, options: &'a TextOptions, notes: &'a Notes) -> Self {
+        let mut conventions = Conventions::default();
+        for (_, shape) in &fields.shapes {
+            if let Shape::Scalar(profile) = shape {
+                conventions.learn(profile);
+            }
+        }
+        Self { fields, conventions, options, notes }
+    }
+
+    fn case<'b>(&'b self, name: &'b str, profile: &'b Profile) -> Case<'b> {
+        Case { name, profile, conventions: self.conventions, options: self.options }
+    }
+
+    /// The type that the text files' values suggest for a column.
+    pub(crate) fn kind(&self, name: &str) -> Kind {
+        let shape = self.fields.get(name);
+        shape.map_or(Kind::Unknown, |shape| self.kind_of(name, shape))
+    }
+
+    fn kind_of(&self, path: &str, shape: &Shape) -> Kind {
+        match shape {
+            Shape::Empty => Kind::Unknown,
+            Shape::Scalar(profile) => self.case(path, profile).infer(self.notes),
+            Shape::List(element) => Kind::List(Box::new(self.kind_of(path, element))),
+            // Parquet has no struct without fields.
+            Shape::Struct(fields) if fields.shapes.is_empty() => Kind::Text,
+            Shape::Struct(fields) => {
+                let columns = fields.shapes.iter().map(|(name, shape)| Column {
+                    name: name.clone(),
+                    kind: self.kind_of(&format!("{path}.{name}"), shape),
+                });
+                Kind::Struct(columns.collect())
+            }
+            Shape::Irregular(why) => {
+                self.notes.warn(format!("column '{path}' is stored as JSON text: {why}"));
+                Kind::Text
+            }
+        }
+    }
+
+    /// Checks the values of text files and folder names against the table's columns, and decides
+    /// how they are read. Fails if they can be read in two ways, or would lose information.
+    pub(crate) fn resolve(
+        &self,
+        columns: &[Column],
+        types: &Types,
+        inputs: &[&Input],
+    ) -> Result<Resolved, Problem> {
+        let mut shapes = self.fields.shapes.iter();
+        let delimiter = shapes.find_map(|(_, shape)| match shape {
+            Shape::Scalar(profile) => profile.delimiters.first().copied(),
+            _ => None,
+        });
+        let mut choices = Choices::new(self.options, delimiter.flatten());
+        let mut readings = Vec::new();
+        let folders = self.folder_profiles(inputs);
+        for Column { name, kind } in columns {
+            let is_given = types.get(name).is_some();
+            let policy = |or| if is_given { Policy::Convert } else { or };
+            if let Some(profile) = folders.get(&fold_case(name)).filter(|_| kind.is_number()) {
+                let case = self.case(name, profile);
+                let (_, choice) = case.reading(kind, policy(Policy::Warn), self.notes)?;
+                choices.set_column(name, choice);
+            }
+            let shape = self.fields.get(name);
+            let policy = policy(Policy::Refuse);
+            readings.push(self.readings_of(name, kind, shape, policy, &mut choices)?);
+        }
+        Ok(Resolved { readings, properties: choices.into_properties() })
+    }
+
+    /// The values of `KEY=VALUE` folders, by key.
+    fn folder_profiles(&self, inputs: &[&Input]) -> HashMap<String, Profile> {
+        let mut profiles = HashMap::<String, Profile>::new();
+        for input in inputs {
+            let position = Position { file: &input.name, line: 0, delimiter: None };
+            for partition in &input.partitions {
+                let cell = Cell {
+                    text: partition.value.as_deref().unwrap_or_default(),
+                    origin: match partition.value {
+                        Some(_) => Origin::Literal,
+                        None => Origin::Bare,
+                    },
+                };
+                let profile = profiles.entry(fold_case(&partition.name)).or_default();
+                profile.add(cell, position, self.options);
+            }
+        }
+        profiles
+    }
+
+    fn readings_of(
+        &self,
+        path: &str,
+        kind: &Kind,
+        shape: Option<&Shape>,
+        policy: Policy,
+        choices: &mut Choices,
+    ) -> Result<Readings, Problem> {
+        let mut nested = |path: &str, kind: &Kind, shape: Option<&Shape>| {
+            self.readings_of(path, kind, shape, Policy::WarnNested, choices)
+        };
+        Ok(match (kind, shape) {
+            (Kind::Struct(columns), _) => {
+                let fields = columns.iter().map(|Column { name, kind }| {
+                    let shape = match shape {
+                        Some(Shape::Struct(fields)) => fields.get(name),
+                        _ => None,
+                    };
+                    nested(&format!("{path}.{name}"), kind, shape)
+                });
+                Readings::Nested(fields.collect::<Result<_, _>>()?)
+            }
+            (Kind::List(kind), Some(Shape::List(element))) => {
+                Readings::Nested(vec![nested(path, kind, Some(element))?])
+            }
+            (Kind::List(kind) | Kind::Map(_, kind), _) => {
+                // The values of a map were profiled by key.
+                if let Some(Shape::Struct(fields)) = shape {
+                    for (key, shape) in &fields.shapes {
+                        nested(&format!("{path}.{key}"), kind, Some(shape))?;
+                    }
+                }
+                Readings::Nested(vec![nested(path, kind, None)?])
+            }
+            (_, Some(Shape::Scalar(profile))) => {
+                let (reading, choice) =
+                    self.case(path, profile).reading(kind, policy, self.notes)?;
+                choices.set_column(path, choice);
+                Readings::Scalar(reading)
+            }
+            (Kind::Text, Some(Shape::Irregular(_))) => Readings::Verbatim,
+            _ => Readings::Scalar(Reading::default()),
+        })
+    }
+}
+
+impl Readings {
+    pub(crate) fn scalar(&self) -> Reading {
+        match self {
+            Self::Scalar(reading) => *reading,
+            _ => Reading::default(),
+        }
+    }
+
+    pub(super) fn nested(&self, at: usize) -> &Self {
+        match self {
+            Self::Nested(inner) => inner.get(at).unwrap_or(self),
+            _ => self,
+        }
+    }
+}
