@@ -1,5 +1,6 @@
 //! Why an import failed.
 
+use crate::Answer;
 use std::io;
 
 /// Except after [`ImportError::OutcomeUnknown`], no rows were committed.
@@ -14,6 +15,8 @@ pub enum ImportError {
         /// The file, the position and the cause.
         message: String,
         remedy: String,
+        /// The options that settle it, if the file only leaves something open.
+        answers: Vec<Answer>,
     },
     #[error("{what}: {source}")]
     Local {

@@ -43,7 +43,7 @@ pub use iceberg::iceberg_version;
 pub use inputs::is_pattern;
 pub use lakeport_table_read::Content;
 pub use objects::ObjectInput;
-pub use problem::printable;
+pub use problem::{Answer, printable};
 pub use summary::{Imported, SchemaColumn, Summary};
 pub use text::temporal::parse_format as parse_date_format;
 pub use text::{Choices, DecimalMark, Escape, Hidden, TextOptions};

@@ -4,7 +4,8 @@ use crate::ClientError;
 use crate::catalog::{Catalog, EntryRoute};
 use crate::s3::RemoteTables;
 use async_trait::async_trait;
-use lakeport_table_import::{CatalogClient, ImportError, RequestError};
+use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_table_import::{Answer, CatalogClient, ImportError, RequestError};
 use lakeport_table_read::StoreError;
 use reqwest::Method;
 use serde_json::Value;
@@ -83,6 +84,12 @@ impl From<ClientError> for RequestError {
     }
 }
 
+/// The answer as programs get it. A switch has the value `on`.
+fn diagnostic(answer: &Answer) -> Diagnostic {
+    let value = answer.value.as_deref().unwrap_or("on");
+    Code::ImportAnswer { option: answer.option, value, effect: &answer.effect }.into()
+}
+
 impl From<ImportError> for ClientError {
     fn from(error: ImportError) -> Self {
         let message = error.to_string();
@@ -99,7 +106,10 @@ impl From<ImportError> for ClientError {
             ImportError::Store(StoreError::NotFound { .. }) => (404, "NoSuchKey", String::new()),
             ImportError::Store(StoreError::Refused { .. }) => (400, "EncryptionConflict", String::new()),
             ImportError::Store(_) => (500, "Internal", String::new()),
-            ImportError::InvalidFile { remedy, .. } => (422, "MalformedFile", remedy),
+            ImportError::InvalidFile { remedy, answers, .. } => {
+                let error = Self::refused(422, "MalformedFile", &message).with_remedy(&remedy);
+                return error.with_diagnostics(answers.iter().map(diagnostic).collect());
+            }
             ImportError::TableExists { .. } => (
                 409,
                 "AlreadyExistsException",
@@ -138,7 +148,9 @@ mod tests {
         };
         let text = String::new;
         check(ImportError::Usage { message: text(), remedy: text() }, ("Usage", 2));
-        check(ImportError::InvalidFile { message: text(), remedy: text() }, ("MalformedFile", 1));
+        let invalid =
+            ImportError::InvalidFile { message: text(), remedy: text(), answers: Vec::new() };
+        check(invalid, ("MalformedFile", 1));
         check(
             ImportError::OutcomeUnknown { message: text(), remedy: text() },
             ("OutcomeUnknown", 1),
