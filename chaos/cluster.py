@@ -97,7 +97,7 @@ class Node(Store):
 
     def ask(self, method, path, body=None, within=ANSWERS_WITHIN_S):
         """The text of an answer."""
-        with urllib.request.urlopen(self.signed(method, path, body), timeout=within) as answer:
+        with urllib.request.urlopen(self.signed(method, path, body, {"lakeport-confirm": "true"}), timeout=within) as answer:
             return answer.read().decode()
 
     def admin(self, method, path, body=None):

@@ -108,10 +108,10 @@ class Run:
         self.cluster.start()
         self.settle()
         # What is overwritten, or was never committed, is collected while the run lasts.
-        self.cluster.nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m")
+        self.cluster.nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
         self.cluster.nodes[0].cli("admin", "config", "set", "it", "orphans.every", "1m")
         for name, value in self.schedule.scenario.settings.items():
-            self.cluster.nodes[0].cli("admin", "config", "set", "it", name, value)
+            self.cluster.nodes[0].cli("admin", "config", "set", "it", name, value, "--yes")
         if self.production:
             self.production.connect()
         if self.expiry:

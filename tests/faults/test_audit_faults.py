@@ -137,7 +137,7 @@ def test_no_change_is_without_a_record_and_no_row_is_there_twice(make_store):
     assert any(s.summary.operation.value == "replace" for s in catalog.load_table("access.audit").snapshots())
     compacted = in_table()
     assert compacted == sorted(record["id"] for record in records(store, "--event", "admin"))[:len(compacted)]
-    store.cli("admin", "config", "set", "it", "audit.table_retention", "1s")
+    store.cli("admin", "config", "set", "it", "audit.table_retention", "1s", "--yes")
     wait_for(lambda: not in_table(), "compacted rows expire too")
 
 

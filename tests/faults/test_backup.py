@@ -180,7 +180,7 @@ def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     s3.create_bucket(Bucket=BUCKET)
     for name in ("kept", "deleted"):
         s3.put_object(Bucket=BUCKET, Key=name, Body=bytes(100_000))
-    store.cli("admin", "config", "set", "it", "garbage.grace", "1m")
+    store.cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
     backup(store, "configure", "it", folder, *key, "--every", "off")
     backup(store, "create", "it")
     wait_for(lambda: any(folder.glob("access/*.json")), "an access snapshot is written")

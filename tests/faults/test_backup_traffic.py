@@ -208,7 +208,7 @@ def test_restored_tables_are_valid_and_survive_garbage_collection(make_cluster, 
     s3 = nodes[0].s3()
     for key in keys_of(s3, "renamed/")[:-1]:
         s3.delete_object(Bucket=BUCKET, Key=key)
-    nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m")
+    nodes[0].cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
     for _ in range(2):
         before = n_collected(nodes)
         s3.put_object(Bucket=BUCKET, Key="garbage", Body=BODY)

@@ -121,7 +121,7 @@ def test_each_suggested_command_turns_its_protection_on(make_cluster, tmp_path):
     off = {"scrub.every": "off", "rebalance": "off", "rebuild.max_drives": "0", "rebuild.max_nodes": "0",
            "replication.recovery_window": "off"}
     for name, value in off.items():
-        store.cli("admin", "config", "set", "it", name, value)
+        store.cli("admin", "config", "set", "it", name, value, "--yes")
     wait_for(lambda: all(notice(store, name) for name in off) and not store.health()["reasons"], "suggestions are not problems")
     for name in off:
         follow(store, name)

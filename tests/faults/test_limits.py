@@ -320,7 +320,7 @@ def test_abandoned_uploads_expire(make_store):
     s3 = with_bucket(store)
     upload = s3.create_multipart_upload(Bucket=BUCKET, Key="k")["UploadId"]
     s3.upload_part(Bucket=BUCKET, Key="k", UploadId=upload, PartNumber=1, Body=bytes(MIB))
-    store.cli("admin", "config", "set", "it", "multipart.expiry", "1m")
+    store.cli("admin", "config", "set", "it", "multipart.expiry", "1m", "--yes")
     wait_for(lambda: metric(store, "lakeport_multipart_uploads_expired_total") == 1, "the upload expires", 180)
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=BUCKET)
 

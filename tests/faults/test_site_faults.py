@@ -191,5 +191,5 @@ def test_a_recovered_standby_repeats_a_deletion_that_only_its_control_state_has(
         return standby.cli("admin", "recovery-window", "info", "it").stdout
 
     assert "gone" in windows()
-    standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s", "--yes")
     wait_for(lambda: "gone" not in windows(), "the deleted bucket expires")

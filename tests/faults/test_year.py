@@ -166,7 +166,7 @@ def live_a_year(home):
         for name in "usedBytes", "streams", "control":
             assert history[-1][name] < 1.15 * max(week[name] for week in history[:9]), name
 
-        year.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1h")
+        year.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1h", "--yes")
         wait_for(lambda: year.space()["streams"] < TABLE_BYTES, "the warning's remedy frees the space")
         wait_for(year.is_purged, "all erasures are complete", 300)
         drives = [*map(year.disks.outside, year.store.drives), *year.standby.drives]

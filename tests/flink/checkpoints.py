@@ -47,7 +47,7 @@ class Run:
         self.samples: list[dict[str, float]] = []
         self.store = stack.enter_context(closing(Store(home, n_drives=1))).start()
         for setting in SETTINGS.items():
-            self.store.cli("admin", "config", "set", "it", *setting)
+            self.store.cli("admin", "config", "set", "it", *setting, "--yes")
         # For a week after their lifetime was changed, expiry allows for URLs with the longest one.
         self.pass_time(8 * DAY_S)
         self.store.cli("table", "warehouse", "create", "it/lake")

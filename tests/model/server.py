@@ -106,8 +106,13 @@ class Client:
         headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={who.key}/{scope}, SignedHeaders={';'.join(names)}, Signature={key.hex()}"
         return self.send(method, f"{path}?{parameters}" if parameters else path, body, headers)
 
-    def admin(self, method: str, path: str, body: Any = None, **how: Any) -> Any:
-        return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
+    def admin(self, method: str, path: str, body: Any = None, confirms: bool = True, **how: Any) -> Any:
+        """Repeats a request that needs a confirmation, as the CLI and the console do after a yes."""
+        response = self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
+        if confirms and response.status_code == 409 and "ConfirmationRequired" in response.text:
+            how["headers"] = {"lakeport-confirm": "true"} | (how.get("headers") or {})
+            return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
+        return response
 
     def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
         return self.signed(method, f"/_iceberg/v1{path}", body, query)

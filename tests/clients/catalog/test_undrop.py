@@ -188,7 +188,7 @@ def test_the_undrop_period_outlasts_the_window(store, window):
     store.cli("admin", "recovery-window", "set", owner.path, window, "--yes")
     store.cli("admin", "config", "set", "it", "iceberg.undrop_period", "1h")
     drop_both(owner)
-    store.cli("admin", "config", "set", "it", "iceberg.undrop_period", "off")
+    store.cli("admin", "config", "set", "it", "iceberg.undrop_period", "off", "--yes")
     store.cli("admin", "recovery-window", "set", owner.path, window, "--yes")
     store.cli("admin", "recovery-window", "set", "it/lake", "1s", "--yes")
     store.s3().put_object(Bucket="lake", Key="later", Body=b"x")

@@ -10,8 +10,8 @@ def test_settings_and_edits_say_what_they_take_away(own_store):
     shorten = ["admin", "config", "set", "it", "audit.retention", "6m"]
     warning = "from 90 days to 6 minutes: audit records beyond that are deleted"
     assert warning in store.cli(*shorten, "--dry-run").stdout
-    done = store.cli(*shorten)
-    assert warning in done.stderr and done.stdout == "audit.retention is now 6 minutes. It was 90 days.\n"
+    done = store.cli(*shorten, "--yes")
+    assert done.stdout == "audit.retention is now 6 minutes. It was 90 days.\n"
     assert store.cli("admin", "config", "reset", "it", "audit.retention").stderr == ""
 
     store.cli("admin", "config", "set", "it", "rebuild.after", "2h")

@@ -154,9 +154,9 @@ def test_the_drop_dialog_follows_the_window_that_the_rules_page_sets(site, ui):
     ui.check("recovery-window", "36 hours")
     drop_dialog(delta, "which is 36 hours from now")
     set_window("0", "days")
-    ui.check("recovery-window-off", "All of that is deleted for good")
+    ui.check("recovery-window-off", "Ending it deletes that for good")
     assert site.cli_json("admin", "recovery-window", "info", owner.path)[0]["seconds"] == 36 * 3600
-    ui.click("Change and delete")
+    ui.click("Go ahead")
     ui.see("Off. What is deleted")
     for address in delta, iceberg:
         drop_dialog(address, f"It can't be restored, because {owner.name} has no recovery window")
@@ -181,7 +181,7 @@ def test_a_change_that_deletes_data_says_what_is_lost(site, ui, tmp_path):
         ui.click(f"Edit {key}")
         ui.fill(Value=value)
         ui.click("Save")
-        ui.see("Delete data?")
+        ui.see("Go ahead?")
         ui.check(f"setting-{key}", loss)
         cancel(ui)
         cancel(ui)

@@ -108,7 +108,7 @@ def test_events_wait_in_order_through_an_outage_a_range_move_and_a_crash(store, 
 def test_what_overflows_is_counted(store, receiver):
     s3, receiver.status = store.s3(), 503
     subscribe(store, {})
-    store.cli("admin", "config", "set", "it", "change_log.limit", "100")
+    store.cli("admin", "config", "set", "it", "change_log.limit", "100", "--yes")
     for size in range(108):
         s3.put_object(Bucket="bucket", Key="k", Body=bytes(size))
     wait_for(lambda: 'lakeport_webhook_dropped_events{webhook="jobs"} 8' in store.get("/_lakeport/metrics")[1], "drops are counted")

@@ -41,7 +41,7 @@ def sink(store, name):
 
 def configure(store, **settings):
     for name, value in settings.items():
-        store.cli("admin", "config", "set", "it", f"audit.{name}", str(value))
+        store.cli("admin", "config", "set", "it", f"audit.{name}", str(value), "--yes")
 
 
 def denials(store, n):

@@ -231,7 +231,7 @@ def test_an_erasure_reaches_replicas_that_were_away(site, tmp_path, overflows):
     primary, standby, service = site(), site(), site()
     service.s3().create_bucket(Bucket="copies")
     primary.cli("alias", "set", "s3", service.endpoint, service.user, service.password)
-    primary.cli("admin", "config", "set", "it", "change_log.limit", "100")
+    primary.cli("admin", "config", "set", "it", "change_log.limit", "100", "--yes")
     fill(primary, ["kept", "p/early", "p/late", "p/live"])
     add_standby(primary, standby)
     replication(primary, "add", "s3/copies/lake", *key_file(tmp_path))
@@ -266,7 +266,7 @@ def test_giving_way_is_reported(site):
     store = site()
     at = fill(store, "a", "1h")
     delete(store, "a")
-    store.cli("admin", "config", "set", "it", "recovery_window.min_free_percent", "100")
+    store.cli("admin", "config", "set", "it", "recovery_window.min_free_percent", "100", "--yes")
     wait_for(lambda: "gave way" in str(store.health()), "health has the notice")
     assert "gave way" in store.log() and "gave way" in str(status(store)) and "gaveWayAt" in windows(store)[0]
     assert metric(store, "lakeport_recovery_window_gave_way_bytes_total") == len(BODY)

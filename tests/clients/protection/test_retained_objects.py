@@ -128,7 +128,7 @@ def test_a_copy_in_s3_has_them(site, tmp_path):
     assert service.s3().list_objects_v2(Bucket="copies", Prefix="lake/retained/")["KeyCount"] == 0
     assert service.s3().list_objects_v2(Bucket="copies", Prefix="lake/bodies/")["KeyCount"] == 1
     # The share's record alone keeps the bytes.
-    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "off")
+    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "off", "--yes")
     wait_for(lambda: service.s3().list_objects_v2(Bucket="copies", Prefix="lake/removed/")["KeyCount"] == 0, "the window is empty")
     primary.kill()
     replication(new, "rebuild", "s3/copies/lake", *key)

@@ -27,7 +27,7 @@ PATHS = {"d": "d", "i": "n/i"}
 @pytest.fixture(scope="module")
 def store(tmp_path_factory):
     started = Store(tmp_path_factory.mktemp("erasure"), n_drives=1, env=FAST).start()
-    started.cli("admin", "config", "set", "it", "garbage.grace", "1m")
+    started.cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
     yield started
     started.close()
 
@@ -209,7 +209,7 @@ def test_locks_partition_values_and_uncommitted_files_are_named_and_encryption_s
 def test_an_erasure_waits_for_a_standby_and_names_backups(own_store, tmp_path):
     sites = primary, standby = [own_store(n_drives=1, env=FAST) for _ in range(2)]
     for site in sites:
-        site.cli("admin", "config", "set", "it", "garbage.grace", "1m")
+        site.cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
     add_standby(primary, standby)
     owner, marker = with_person(primary)
     wait_current(primary)
@@ -233,7 +233,7 @@ def test_four_nodes_purge_their_drives_and_lose_nothing_in_a_crash(tmp_path, mon
     cluster = Cluster(tmp_path, n_nodes=4)
     try:
         first, *_, last = cluster.start().nodes
-        first.cli("admin", "config", "set", "it", "garbage.grace", "1m")
+        first.cli("admin", "config", "set", "it", "garbage.grace", "1m", "--yes")
         owner, marker = with_person(first)
         reader = owner.share_history().recipient()
         assert all(3 in reader.ids(table) for table in TABLES)

@@ -245,7 +245,7 @@ def test_lost_rows_revive_no_user_and_resync_repairs_everything(site):
 
 def test_an_upload_resumes_and_an_abandoned_one_leaves_nothing(site):
     primary, s3, service = site.begin()
-    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "off")
+    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "off", "--yes")
     service.refuse = lambda method, key: "RequestTimeout" if method == "PUT" and key.endswith(".0.2") else None
     for key in "kept", "abandoned":
         s3.put_object(Bucket="data", Key=key, Body=random.Random(key).randbytes(17 * MIB))
@@ -320,7 +320,7 @@ def test_expiry_and_erasure_take_only_what_they_should(site):
     assert service.names("deleted-buckets/")
 
     service.requests.clear()
-    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "1s", "--yes")
     wait_for(lambda: not service.names("expiry/"), "the window has passed")
     assert service.names("bodies/") == live and service.names("removed/") + service.names("deleted-buckets/") == []
     assert service.asked("LIST", "records/") + service.asked("LIST", "removed/") == []
@@ -465,7 +465,7 @@ def test_a_restore_names_a_discarded_version_whose_name_was_used_again(site):
     done = site.restore("data", at, "--to", "earlier", check=False)
     assert done.returncode != 0 and "large" in done.stdout + done.stderr, done
     assert objects(primary, "earlier") == {"small": b"lost"}
-    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    primary.cli("admin", "config", "set", "it", "replication.recovery_window", "1s", "--yes")
     wait_for(lambda: not service.names("expiry/"), "the window has passed")
     replication(primary, "verify", "s3", "--data")
 

@@ -333,7 +333,7 @@ def test_the_window_of_a_standby_expires(pair):
 
     primary.s3().delete_object(Bucket="data", Key="old")
     wait_for(lambda: held() >= 1_000_000, "the standby keeps the object")
-    standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s")
+    standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s", "--yes")
     wait_for(lambda: held() == 0, "the object expires")
 
 

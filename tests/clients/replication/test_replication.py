@@ -308,7 +308,7 @@ def test_ranges_move_and_the_log_overflows(site):
     churn(20)
     assert status(primary)["retainedBytes"] > 0
     check(1)
-    primary.cli("admin", "config", "set", "it", "change_log.limit", "100")
+    primary.cli("admin", "config", "set", "it", "change_log.limit", "100", "--yes")
     churn(300)
     wait_for(lambda: status(primary)["replicas"][0]["pendingChanges"] < 100, "the log has overflowed")
     check(2)

@@ -55,7 +55,7 @@ class Pair:
         return self.primary.log().count("comparing listings with a replica")
 
     def overflow(self):
-        self.primary.cli("admin", "config", "set", "it", "change_log.limit", "100")
+        self.primary.cli("admin", "config", "set", "it", "change_log.limit", "100", "--yes")
         wait_for(lambda: [self.put("churn", 1) for _ in range(60)] and self.replica()["pendingChanges"] < 100, "the log has overflowed")
 
     def assert_equal(self):

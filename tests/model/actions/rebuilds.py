@@ -144,6 +144,8 @@ def drop_and_undrop(world: World) -> None:
         table.metadata_location = loaded.metadata_location
         checked(world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "1h"}))
         checked(world.server.catalog("DELETE", table_route(table), query={"purgeRequested": str(purges).lower()}))
+        unconfirmed = world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "off"}, confirms=False)
+        assert unconfirmed.status_code == 409, "a shorter undrop period needs a confirmation"
         checked(world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "off"}))
         table.state = "dropped"
     path = table.path if world.chance(0.7) else world.pick(free_paths(world, ICEBERG))

@@ -1,5 +1,7 @@
 // Requests to the admin API, the catalog and S3, through the console's port.
 
+import { ask } from "./dialog.js";
+import { notice } from "./dom.js";
 import { inClicks, remedyOf } from "./remedies.js";
 import { ApiError, path, query } from "./requests.js";
 
@@ -54,7 +56,22 @@ export async function json(method, url, body, headers) {
   return text ? parse(text) : null;
 }
 
-export const admin = (method, url, body, headers) => json(method, `/admin${url}`, body, headers);
+/** The headers of an admin request that the user has confirmed in the page's own dialog. */
+export const CONFIRMED = Object.freeze({ "lakeport-confirm": "true" });
+
+export const askToConfirm = (consequences) => ask("Go ahead?", consequences.map((text) => notice("warn", text)), "Go ahead", { isDangerous: true });
+
+/** Sends an admin request, and again if the server requires a confirmation and the user gives it. */
+export async function admin(method, url, body, headers) {
+  try {
+    return await json(method, `/admin${url}`, body, headers);
+  } catch (error) {
+    if (error.code !== "ConfirmationRequired") throw error;
+    await askToConfirm([error.message]);
+    return json(method, `/admin${url}`, body, { ...headers, ...CONFIRMED });
+  }
+}
+
 export const catalog = (method, url, body) => json(method, `/catalog${url}`, body);
 export const s3 = async (method, url, options) => (await send(method, `/s3${url}`, options)).text();
 

@@ -1,6 +1,6 @@
 // The one way in which pages save an edit: on the revision that they showed, and after a question if it widens access.
 
-import { ApiError, admin, path } from "./api.js";
+import { ApiError, CONFIRMED, admin, askToConfirm, path } from "./api.js";
 import { ask } from "./dialog.js";
 import { bullets, go, h, muted, notice } from "./dom.js";
 import { inClicks } from "./remedies.js";
@@ -107,7 +107,6 @@ export const takeWarnings = () => [...new Set(unread.splice(0))];
 
 async function approve(plans, details) {
   const all = (name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))];
-  if (all("deletes").length) await ask("Delete data?", all("deletes").map((text) => notice("warn", `${text}.`)), "Change and delete", { isDangerous: true });
   if (!all("widens").length) return;
   const part = (title, lines, ifNone) => (lines.length || ifNone ? h("div", null, h("strong", null, title), lines.length ? bullets(lines) : h("p", null, muted(ifNone))) : null);
   await ask("Give more access?", [
@@ -125,16 +124,19 @@ async function approve(plans, details) {
  * `[method, url, body]`. `details()` adds to the question.
  */
 export function changeInSteps(steps, basis, details) {
-  const send = (prefix, [method, url, body]) => admin(method, prefix + url, body, precondition(basis));
+  const send = (prefix, [method, url, body], headers) => admin(method, prefix + url, body, { ...precondition(basis), ...headers });
   const plan = () => Promise.all(steps(basis?.seen).filter(([, url]) => PLANNED.test(url)).map((step) => send("/plan", step)));
   return writeOn(basis, async (_, seen) => {
     const [requests, plans] = [steps(seen), await plan()];
+    // Asked before the first step, so that a no leaves nothing half done.
+    const consequences = [...new Set(plans.flatMap((one) => one.consequences ?? []))];
+    if (consequences.length) await askToConfirm(consequences.map((text) => inClicks(text, plans.flatMap((one) => one.diagnostics ?? []))));
     // A new share has no readers, and its form states what it shares.
     if (requests[0][1] !== "/shares" || plans[0].warnings.length) await approve(plans, details);
     let response;
     for (const request of requests) {
       if (response) basis.seen = response;
-      response = await send("", request);
+      response = await send("", request, consequences.length ? CONFIRMED : {});
       if (response?.revision) unread.splice(0, Infinity, ...warningsOf(response));
     }
     return response;

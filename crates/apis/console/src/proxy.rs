@@ -23,7 +23,8 @@ const MOUNTS: [(&str, &str); 4] = [
     ("/api/s3", ""),
     (DOWNLOAD, ""),
 ];
-static REQUEST_HEADERS: [HeaderName; 7] = [
+static REQUEST_HEADERS: [HeaderName; 8] = [
+    HeaderName::from_static(lakeport_admin_api::CONFIRM_HEADER),
     HeaderName::from_static("x-amz-checksum-crc32"),
     CONTENT_LENGTH,
     CONTENT_TYPE,

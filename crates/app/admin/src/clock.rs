@@ -72,6 +72,10 @@ async fn confirm(
         if attempt == 1 {
             let from = print_time(status.trusted);
             let to = print_time(status.wall);
+            crate::request::confirm(format!(
+                "The cluster time is {from}, and the node's clock shows {to}. That clock is taken as right, and whatever \
+                 has expired by it is deleted."
+            ))?;
             audit::detail(&format_args!("from={from} to={to}"));
             audit::before_change().await;
         }
@@ -102,6 +106,13 @@ async fn repair(
     let view = admin.control(Freshness::Linearizable).await?;
     if let Err(why) = view.cluster_time() {
         return Err(wrong_state(why.to_string()));
+    }
+    // The later pages continue a repair that was confirmed.
+    if !request.dry_run && request.cursor.is_none() {
+        let now = print_time(view.clock().status().trusted);
+        crate::request::confirm(format!(
+            "The time is taken to be {now}, and everything that is dated later gets that date."
+        ))?;
     }
     let mut groups: Vec<IndexGroupId> = match view.map()? {
         Some(map) => map.index_groups.keys().copied().collect(),

@@ -71,6 +71,7 @@ pub use jobs::JobBoard;
 pub use lakeport_admin_api::ErrorBody;
 pub use ldap_sync::LdapSync;
 pub use nodes::{Build, NodeBuilds};
+pub use request::confirm;
 pub use router::{
     Admin, AdminSettings, ControlVoters, DriveReplacer, DriveSpaces, Suspicion, router,
 };

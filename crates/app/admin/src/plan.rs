@@ -6,6 +6,7 @@ use crate::error::AdminError;
 use crate::request::with_context;
 use axum::response::Response;
 use lakeport_admin_api::{AccessObject, Plan};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::control::edits::Object;
@@ -42,7 +43,7 @@ pub(crate) struct Rehearsal {
     scratch: Scratch,
     changed: Vec<Object>,
     n_commands: usize,
-    stated: Plan,
+    pub(crate) stated: Plan,
 }
 
 /// All that a plan takes from the handler's response, which may hold a secret.
@@ -53,7 +54,7 @@ struct Remarks {
     #[serde(rename = "dryRun")]
     dry_run: Option<bool>,
     widens: Vec<String>,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
     notes: Vec<String>,
     diagnostics: Vec<lakeport_diagnostics::Diagnostic>,
     schemas: Vec<lakeport_admin_api::SchemaView>,
@@ -108,10 +109,8 @@ impl Rehearsal {
         let mut plan = Plan { warnings, notes, diagnostics, ..self.stated.clone() };
         for schema in schemas {
             for table in &schema.skipped {
-                plan.warnings.push(format!(
-                    "{}: {:?} is not shared: {}",
-                    schema.name, table.name, table.reason
-                ));
+                let text = format!("{:?} is not shared: {}", table.name, table.reason);
+                plan.warnings.push(Warning::new(Advice::TableNotShared, text).about(&schema.name));
             }
         }
         for mut check in checks {
@@ -120,11 +119,11 @@ impl Rehearsal {
                 let names: Vec<&str> = alike.iter().map(|one| one.client.as_str()).collect();
                 let reason = alike[0].reason.as_deref().unwrap_or_default();
                 if !check.warnings.iter().any(|warning| warning.contains(reason)) {
-                    check.warnings.push(format!("not readable by {}: {reason}", names.join(", ")));
+                    let text = format!("not readable by {}: {reason}", names.join(", "));
+                    check.warnings.push(Warning::new(Advice::ClientCannotRead, text));
                 }
             }
-            plan.warnings
-                .extend(check.warnings.iter().map(|warning| format!("{}: {warning}", check.table)));
+            plan.warnings.extend(check.warnings.iter().map(|warning| warning.about(&check.table)));
         }
         let views = [&self.before, self.scratch.view()];
         let mut named = BTreeSet::new();

@@ -57,13 +57,17 @@ pub(crate) async fn put(
     let is_policy = |stored: &PolicyDocument| {
         Policy::parse(&stored.document).is_ok_and(|stored| stored == policy)
     };
-    if !there.as_ref().is_some_and(is_policy) {
+    let is_new = !there.as_ref().is_some_and(is_policy);
+    if is_new {
         Policy::parse_new(document).map_err(malformed)?;
     }
     // Whoever has a policy that is changed has another one from then on.
     if there.is_some() {
         let attach = Action::AttachPolicy;
         caller.authorize_also(attach, &Resource::Server).await?;
+    }
+    if is_new {
+        confirm_open_listings(document)?;
     }
     let seen = there.map(|policy| policy.revision);
     let command = command::Kind::PutPolicy(PutPolicy {
@@ -73,6 +77,18 @@ pub(crate) async fn put(
     });
     admin.propose(command, &name).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Requires a confirmation for a Deny that would hide a bucket's keys in MinIO, and does not here.
+fn confirm_open_listings(document: &str) -> Result<(), AdminError> {
+    let buckets = lakeport_iam::minio::listed_only_in_minio(document, "Deny");
+    let sentences = Vec::from_iter(buckets.iter().map(|bucket| {
+        format!(
+            "Unlike in MinIO, \"{bucket}/*\" does not deny listing the bucket, so its keys stay visible. To deny that, add \
+             the resource \"{bucket}\". To leave it, deny only actions on objects."
+        )
+    }));
+    if sentences.is_empty() { Ok(()) } else { crate::request::confirm(sentences.join(" ")) }
 }
 
 pub(crate) async fn get(

@@ -3,16 +3,19 @@
 use crate::buckets::find;
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
+use crate::request::confirm;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api as api;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_object::{ListVersions, RecoveryWindow};
 use lakeport_proto::control::ErasureRow;
-use lakeport_types::{BucketName, ObjectKey, TimestampMs};
+use lakeport_settings::changes::duration_in_words;
+use lakeport_types::{BucketName, ObjectKey, TimestampMs, format_size};
 use std::time::Duration;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -80,7 +83,22 @@ async fn put(
     let bucket = find(&admin, &name).await?;
     let seconds = body.parse()?.seconds;
     audit::detail(&format_args!("bucket={name} seconds={seconds}"));
-    admin.engine.set_recovery_window(&bucket, Duration::from_secs(seconds)).await?;
+    let period = Duration::from_secs(seconds);
+    let before = admin.engine.recovery_window(&bucket).await?;
+    let period_before = Duration::from_millis(before.own_ms);
+    if period < period_before && before.held.objects > 0 {
+        let effect = if period.is_zero() {
+            "Ending it deletes that".to_owned()
+        } else {
+            format!("Shortening it to {} deletes what is older", duration_in_words(period))
+        };
+        confirm(format!(
+            "The window of {} holds {}. {effect} for good.",
+            duration_in_words(period_before),
+            format_size(before.held.bytes)
+        ))?;
+    }
+    admin.engine.set_recovery_window(&bucket, period).await?;
     Ok(Json(describe(name, &admin.engine.recovery_window(&bucket).await?)))
 }
 
@@ -153,6 +171,9 @@ async fn create_erasure(
     if is_key || !prefix.is_empty() {
         ObjectKey::new(&prefix).map_err(|error| AdminError::invalid(error.to_string()))?;
     }
+    confirm(format!(
+        "This erases the deleted and overwritten versions of {bucket}/{prefix} for good, here and on all replicas."
+    ))?;
     let row = ErasureRow { bucket, prefix, is_key, only_deleted, ..ErasureRow::default() };
     let warning = if only_deleted { None } else { what_stays(&admin, &name, &row).await? };
     let mut erasure = erase(&admin, row.clone()).await?;
@@ -172,7 +193,7 @@ async fn what_stays(
     admin: &Admin,
     name: &BucketName,
     row: &ErasureRow,
-) -> Result<Option<String>, AdminError> {
+) -> Result<Option<Warning>, AdminError> {
     let bucket = match admin.engine.bucket(name).await {
         Err(lakeport_object::Error::NoSuchBucket { .. }) => return Ok(None),
         found => found?,
@@ -187,7 +208,8 @@ async fn what_stays(
     };
     let page = admin.engine.list_versions(&first).await?;
     Ok(page.versions.iter().any(|version| row.covers(&version.key)).then(|| {
-        "current and noncurrent versions there are not erased: to be rid of them, delete them and erase again".to_owned()
+        let text = "current and noncurrent versions there are not erased: to be rid of them, delete them and erase again";
+        Warning::new(Advice::NotErased, text)
     }))
 }
 

@@ -14,7 +14,7 @@ use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
-use lakeport_admin_api::PLANNED_ROUTES;
+use lakeport_admin_api::{CONFIRM_HEADER, CONFIRMATION_REQUIRED, PLANNED_ROUTES};
 use lakeport_gateway::{Caller, Gateway, required_revision};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
@@ -40,6 +40,7 @@ pub(crate) struct Context {
     /// The revision that the target must have, or 0 if it must not exist. The request's first change ends it.
     pub(crate) required: Option<u64>,
     pub(crate) rehearsal: Option<Rehearsal>,
+    is_confirmed: bool,
 }
 
 tokio::task_local! {
@@ -49,6 +50,25 @@ tokio::task_local! {
 /// Returns `None` outside a request.
 pub(crate) fn with_context<T>(read: impl FnOnce(&mut Context) -> Option<T>) -> Option<T> {
     CONTEXT.try_with(|context| read(&mut context.borrow_mut())).ok().flatten()
+}
+
+/// Requires the request's confirmation for a `consequence`, which is one or more sentences. A plan lists it instead.
+///
+/// One confirmation covers the whole request. So a handler calls this once, after its validation and before any effect.
+pub fn confirm(consequence: impl Into<String>) -> Result<(), AdminError> {
+    let consequence = consequence.into();
+    let may_go_on = with_context(|context| {
+        if let Some(rehearsal) = &mut context.rehearsal {
+            rehearsal.stated.consequences.push(consequence.clone());
+        }
+        Some(context.is_confirmed || context.rehearsal.is_some())
+    });
+    if may_go_on == Some(true) {
+        return Ok(());
+    }
+    Err(AdminError::new(ErrorClass::Conflict, CONFIRMATION_REQUIRED, consequence).with_remedy(format!(
+        "repeat the request with the header `{CONFIRM_HEADER}: true`, or with --yes in a CLI of this release"
+    )))
 }
 
 /// A route that may change something.
@@ -85,7 +105,9 @@ impl Change {
         } else {
             None
         };
-        let context = Context { editor: caller.principal.name(), target, required, rehearsal };
+        let is_confirmed = parts.headers.get(CONFIRM_HEADER).is_some_and(|value| value == "true");
+        let context =
+            Context { editor: caller.principal.name(), target, required, rehearsal, is_confirmed };
         let run = self.run(&admin, &caller, Request::from_parts(parts, body));
         CONTEXT.scope(RefCell::new(context), Box::pin(run)).await
     }

@@ -2,6 +2,7 @@
 
 use crate::error::AdminError;
 use crate::json::{Body, print_time};
+use crate::request::confirm;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
@@ -9,9 +10,11 @@ use axum::extract::{Path, State};
 use http::StatusCode;
 use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
+use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
 use lakeport_proto::control::{SetSetting, command};
 use lakeport_settings::ENCRYPTION_DEFAULT;
+use lakeport_settings::changes::{deletion, effective_value};
 use lakeport_types::ErrorClass;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -62,6 +65,7 @@ async fn put(
     if let Some(value) = value.as_ref().filter(|_| key == ENCRYPTION_DEFAULT.name()) {
         crate::kms::check_default(&admin, value).await?;
     }
+    confirm_deletion(&admin, &caller, &key, value.as_deref()).await?;
     let command = command::Kind::SetSetting(SetSetting {
         key: key.clone(),
         unset: value.is_none(),
@@ -72,4 +76,24 @@ async fn put(
     });
     admin.propose(command, &key).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Requires a confirmation if the new value keeps less data than the present one.
+async fn confirm_deletion(
+    admin: &Admin,
+    caller: &Caller,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), AdminError> {
+    let stored = admin.control(Freshness::Linearizable).await?.setting_value(key)?;
+    let old = effective_value(key, stored.as_deref());
+    let Some(loss) = deletion(key, &old, &effective_value(key, value)) else {
+        return Ok(());
+    };
+    // The description has the present value.
+    if caller.allows_also(Action::ConfigGet, &Resource::Server).await? {
+        confirm(format!("{loss}."))
+    } else {
+        confirm(format!("this change of {key} deletes data."))
+    }
 }

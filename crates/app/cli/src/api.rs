@@ -7,6 +7,7 @@ use crate::output::Output;
 use crate::store::{Ask, Service, Store, Trust, encode_path, harmless};
 use crate::target::check_word;
 use lakeport_admin_api::{self as api, ErrorResponse, HEALTH_PATH, Payload, Route};
+use lakeport_diagnostics::Advice;
 use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,12 @@ impl Api {
 
     pub(crate) fn with_options(self, options: ChangeOptions) -> Self {
         Self { options, ..self }
+    }
+
+    /// For the requests of a command that has asked already, or that changes only what it has created.
+    pub(crate) fn confirmed(mut self) -> Self {
+        self.options.yes = true;
+        self
     }
 
     /// Edits are then planned first, and their narrowings are printed for people. Programs use `--dry-run`.
@@ -128,7 +135,7 @@ impl Api {
         mut basis: Basis,
     ) -> Result<R, ClientError> {
         check_segments(&params)?;
-        let mut narrows = Vec::new();
+        let mut narrows = Ok(Vec::new());
         if route.method != api::Method::Get && !LOOKUPS.contains(&route.path) {
             let path = route.plan_path_with(params);
             basis = Box::pin(self.before_change(route.method, path.clone(), &body, basis)).await?;
@@ -136,19 +143,25 @@ impl Api {
             let is_edit = matches!(route.method, api::Method::Put | api::Method::Patch)
                 || route.path == api::APPLY_SHARING.path;
             if is_edit && self.out.is_some() && api::PLANNED_ROUTES.contains(&route.path) {
-                narrows =
-                    match Box::pin(self.send_plan(route.method, path, body.clone(), basis)).await {
-                        Err(error) if matches!(error, ClientError::Network { .. }) => {
-                            return Err(error);
-                        }
-                        // The change itself reports why it is refused.
-                        plan => plan.unwrap_or_default().narrows,
-                    };
+                let plan = Box::pin(self.send_plan(route.method, path, body.clone(), basis)).await;
+                narrows = match plan {
+                    Err(error @ ClientError::Network { .. }) => return Err(error),
+                    // If the change fails too, it reports why.
+                    plan => plan.map(|plan| plan.narrows),
+                };
             }
         }
         let response = self.send(route.method, route.path_with(params), body, basis).await?;
         if let Some(out) = self.out {
-            out.access("narrows", &narrows);
+            match narrows {
+                Ok(lines) => out.access("narrows", &lines),
+                Err(error) => out.warn(
+                    Advice::PartialResult,
+                    format!(
+                        "the change is made, but what it has withdrawn can't be shown: {error}"
+                    ),
+                ),
+            }
         }
         if !route.has_response_body() {
             // `R` is `()`.
@@ -170,7 +183,7 @@ impl Api {
         body: &[u8],
         basis: Basis,
     ) -> Result<Basis, ClientError> {
-        let ChangeOptions { dry_run, if_revision } = self.options;
+        let ChangeOptions { dry_run, if_revision, .. } = self.options;
         let basis = match if_revision {
             None => basis,
             Some(0) => Basis::Absent,
@@ -221,12 +234,30 @@ impl Api {
         }
     }
 
+    /// Sends a request, and again if the server requires a confirmation and the user gives it.
     async fn send(
         &self,
         method: api::Method,
         path: String,
         body: Vec<u8>,
         basis: Basis,
+    ) -> Result<Response, ClientError> {
+        match self.send_once(method, &path, body.clone(), basis, self.options.yes).await {
+            Err(error) if error.code() == api::CONFIRMATION_REQUIRED && !self.options.yes => {
+                crate::confirm::ask(&format!("{error} Go ahead?")).await?;
+                self.send_once(method, &path, body, basis, true).await
+            }
+            answer => answer,
+        }
+    }
+
+    async fn send_once(
+        &self,
+        method: api::Method,
+        path: &str,
+        body: Vec<u8>,
+        basis: Basis,
+        is_confirmed: bool,
     ) -> Result<Response, ClientError> {
         let method = &match method {
             api::Method::Get => Method::GET,
@@ -241,9 +272,10 @@ impl Api {
             Basis::Absent => Some(("if-none-match", "*".to_owned())),
             Basis::Revision(revision) => Some(("if-match", format!("\"{revision}\""))),
         });
+        headers.extend(is_confirmed.then(|| (api::CONFIRM_HEADER, "true".to_owned())));
         let ask = Ask {
             method,
-            path: &encode_path(&path),
+            path: &encode_path(path),
             service: Service::S3,
             query: &[],
             headers: &headers,
@@ -329,7 +361,8 @@ mod tests {
     #[tokio::test]
     async fn a_dry_run_asks_only_for_the_plan() {
         let (alias, server) = serve(http("404 Not Found", ""));
-        let store = open(alias).with_options(ChangeOptions { dry_run: true, if_revision: None });
+        let store =
+            open(alias).with_options(ChangeOptions { dry_run: true, ..ChangeOptions::default() });
         store.call(&api::DELETE_SHARE, ["s"], &()).await.unwrap_err();
         assert!(server.join().unwrap().starts_with("DELETE /_lakeport/admin/v1/plan/shares/s "));
     }

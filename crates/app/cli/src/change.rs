@@ -1,6 +1,6 @@
-//! `--dry-run` and `--if-revision`, which the binary adds to the commands that change access.
+//! `--dry-run` and `--if-revision`, which the binary adds to the commands that change access, and the global `--yes`.
 //!
-//! [`Api`](crate::api::Api) applies both to the request that makes the change. In a dry run it asks for the plan
+//! [`Api`](crate::api::Api) applies them to the request that makes the change. In a dry run it asks for the plan
 //! instead, and ends the command with [`ClientError::Planned`], so the code after that request never runs.
 
 use crate::output::escaped;
@@ -20,6 +20,8 @@ pub struct ChangeOptions {
     pub dry_run: bool,
     /// The revision that the object must have; 0 if it must not be set.
     pub if_revision: Option<u64>,
+    /// Confirm whatever needs a confirmation.
+    pub yes: bool,
 }
 
 pub(crate) fn print_plan(plan: &Plan, out: Output) -> Result<(), ClientError> {
@@ -32,9 +34,14 @@ pub(crate) fn print_plan(plan: &Plan, out: Output) -> Result<(), ClientError> {
 
 fn plan_text(plan: &Plan) -> String {
     let changes = Vec::from_iter(plan.changes.iter().map(change_line));
+    let others = plan
+        .consequences
+        .iter()
+        .filter(|one| !plan.deletes.iter().any(|line| one.starts_with(line)));
     let mut lines = Vec::new();
     for (heading, items) in [
         ("Would delete data:", &plan.deletes),
+        ("Would ask:", &others.cloned().collect()),
         ("Would widen access:", &grouped(&plan.widens)),
         ("Would narrow access:", &grouped(&plan.narrows)),
         ("Would affect:", &plan.affected),
@@ -48,6 +55,9 @@ fn plan_text(plan: &Plan) -> String {
     }
     if plan.widens.is_empty() {
         lines.push("It would not widen access.".to_owned());
+    }
+    if !plan.consequences.is_empty() {
+        lines.push("It needs a confirmation, which --yes gives.".to_owned());
     }
     lines.push("Dry run: nothing was changed.".to_owned());
     lines.join("\n")

@@ -1,34 +1,29 @@
-//! Asks for a yes before something is done that can't be undone.
+//! Gets the user's confirmation: from `--yes`, or from an answer at the terminal.
+//!
+//! The server decides which admin requests need one, and [`Api`](crate::api::Api) relays its question. Commands call
+//! [`confirm`] only for work that they do themselves, over S3 or the Iceberg catalog.
 
 use crate::Context;
 use crate::error::ClientError;
 use crate::output::printable;
 use std::io::{IsTerminal, Write};
 
-/// Whether a person can see and answer a question.
-pub(crate) fn can_ask(context: &Context) -> bool {
-    // A script inherits the terminal too, but only an interactive shell gives each command its own process group.
-    let own = rustix::process::getpid();
-    let is_typed = rustix::process::getpgrp() == own && rustix::process::getsid(None) != Ok(own);
-    is_typed
-        && std::io::stdin().is_terminal()
-        && std::io::stderr().is_terminal()
-        && !context.out.json
+pub(crate) async fn confirm(context: &Context, question: &str) -> Result<(), ClientError> {
+    if context.change.yes { Ok(()) } else { ask(question).await }
 }
 
-/// Asks for a yes. Where nobody can answer it must be given in the command, by `flag`.
-pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientError> {
-    let unconfirmed = |what: &str| {
-        let remedy = format!("pass {flag} to skip the confirmation prompt");
-        Err(ClientError::usage(format!("{what}: nothing was done"), remedy))
-    };
+/// Asks at the terminal. Without one, fails with the question in its message.
+pub(crate) async fn ask(question: &str) -> Result<(), ClientError> {
+    let unconfirmed = |message: String| ClientError::usage(message, "pass --yes to confirm");
     if !std::io::stdin().is_terminal() {
-        return unconfirmed("confirmation is required, but standard input is not a terminal");
+        return Err(unconfirmed(format!(
+            "confirmation is required, but standard input is not a terminal: nothing was done. {question}"
+        )));
     }
-    // Nowhere is left to ask when stderr is gone; the answer is then no.
+    // A failure to write leaves nowhere to report it.
     let _ = write!(std::io::stderr(), "{} [y/N] ", printable(question));
     let (answer, answered) = tokio::sync::oneshot::channel();
-    // On a thread of its own, so that Ctrl-C still ends the command.
+    // The read has a thread of its own, so that Ctrl-C still ends the command.
     std::thread::spawn(move || {
         let mut line = String::new();
         let _ = std::io::stdin().read_line(&mut line);
@@ -37,6 +32,6 @@ pub(crate) async fn confirm(question: &str, flag: &str) -> Result<(), ClientErro
     let line = answered.await.unwrap_or_default();
     match line.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => unconfirmed("not confirmed"),
+        _ => Err(unconfirmed("not confirmed: nothing was done".to_owned())),
     }
 }

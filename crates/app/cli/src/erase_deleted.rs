@@ -26,9 +26,6 @@ pub(crate) struct EraseArgs {
     /// Say what would be erased and what would remain, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
     /// Also delete incomplete uploads, and young files that no version references. This corrupts the table if a running job then commits them
     #[arg(long)]
     uncommitted: bool,
@@ -63,8 +60,8 @@ pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), Client
     let mut plan = client.call(&api::ERASE_TABLE, [bucket], &spec).await?;
     let uses = Uses::of(&alias, &table.source, context).await;
     let name = &args.table;
-    if !args.dry_run && !args.yes {
-        uses.ask(&format!("Erase the earlier versions of '{name}', and all that was deleted in its folder, for good?")).await?;
+    if !args.dry_run {
+        uses.ask(&format!("Erase the earlier versions of '{name}', and all that was deleted in its folder, for good?"), context).await?;
     }
     spec.left = match (&spec.location, args.dry_run) {
         (Some(_), _) => {
@@ -88,7 +85,8 @@ pub(crate) async fn run(args: EraseArgs, context: &Context) -> Result<(), Client
         return context.out.result("TableErasurePlan", &plan, || lines.join("\n"));
     }
     spec.dry_run = false;
-    let done = client.call(&api::ERASE_TABLE, [bucket], &spec).await?;
+    // The user was asked above, before the data files were deleted.
+    let done = client.confirmed().call(&api::ERASE_TABLE, [bucket], &spec).await?;
     report(done, &alias, &args, context).await
 }
 

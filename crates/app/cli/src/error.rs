@@ -57,7 +57,7 @@ pub enum ClientError {
     Import {
         error: Box<Self>,
         /// Those that it had printed by then.
-        warnings: Vec<String>,
+        warnings: Vec<lakeport_diagnostics::Warning>,
         /// Of the error and the warnings.
         diagnostics: Vec<Diagnostic>,
     },

@@ -40,6 +40,7 @@ mod token;
 
 pub use change::ChangeOptions;
 pub use error::ClientError;
+pub use lakeport_diagnostics::Advice;
 pub use output::Output;
 pub use store::Trust;
 

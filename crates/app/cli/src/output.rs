@@ -9,6 +9,7 @@
 use crate::error::ClientError;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
+use lakeport_diagnostics::{Advice, Warning};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};
@@ -126,9 +127,14 @@ impl Output {
         }
     }
 
-    /// Says a warning on stderr, in any case.
-    pub(crate) fn warning(&self, text: &str) {
-        complain(&format!("{} {}", self.paint("33", "warning:"), printable(text)));
+    /// Prints a warning on stderr, even with `--quiet`.
+    pub(crate) fn warning(&self, warning: &Warning) {
+        complain(&format!("{} {}", self.paint("33", "warning:"), printable(warning)));
+    }
+
+    /// Prints a warning of the command's own.
+    pub fn warn(&self, code: Advice, message: impl std::fmt::Display) {
+        self.warning(&Warning::new(code, message));
     }
 
     /// Says on stderr how a command widens access, unless asked to be quiet. JSON has all lines, and text the first.

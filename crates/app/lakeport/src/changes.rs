@@ -67,13 +67,14 @@ pub(crate) fn with_change_options(path: &str, command: Command) -> Command {
     command.args(dry_run).args(if_revision)
 }
 
-pub(crate) fn change_options(mut matches: &ArgMatches) -> ChangeOptions {
+pub(crate) fn change_options(mut matches: &ArgMatches, yes: bool) -> ChangeOptions {
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
     }
     ChangeOptions {
         dry_run: matches!(matches.try_get_one::<bool>(PLAN), Ok(Some(true))),
         if_revision: matches.try_get_one::<u64>(IF_REVISION).ok().flatten().copied(),
+        yes,
     }
 }
 

@@ -62,6 +62,9 @@ struct GlobalArgs {
     /// Print results and errors only
     #[arg(long, short, global = true)]
     quiet: bool,
+    /// Confirm whatever the command would ask about
+    #[arg(long, global = true)]
+    yes: bool,
     /// Disable colours (or set NO_COLOR)
     #[arg(long, global = true)]
     no_color: bool,
@@ -132,7 +135,9 @@ fn parse(line: Vec<OsString>) -> Result<(Cli, ChangeOptions), clap::Error> {
     let command = with_unwrapped_examples(command());
     let line = in_declared_form(&command, &line).unwrap_or(line);
     let matches = command.try_get_matches_from(line)?;
-    Ok((Cli::from_arg_matches(&matches)?, change_options(&matches)))
+    let cli = Cli::from_arg_matches(&matches)?;
+    let change = change_options(&matches, cli.global.yes);
+    Ok((cli, change))
 }
 
 /// Runs the command this process was started with.
@@ -153,15 +158,17 @@ pub(crate) fn run() -> ExitCode {
         unix_socket: cli.unix_socket,
     };
     if IS_DEMO_BUILD && matches!(cli.command, Command::Server(_) | Command::Demo(_)) {
-        let _ =
-            writeln!(std::io::stderr(), "warning: this is lakeport {VERSION}; use `make build`");
+        out.warn(
+            client::Advice::UnoptimisedBuild,
+            format!("this is lakeport {VERSION}; use `make build`"),
+        );
     }
     let context = Context { out, trust, change };
     let code = match cli.command {
         Command::Server(args) => {
             end(server::run(&args.with_ca_file(context.trust.ca_file), COMMIT))
         }
-        Command::Recover(args) => end(server::recover(&args)),
+        Command::Recover(args) => end(server::recover(&args, change.yes)),
         Command::Completion { shell } => client::run(out, Box::pin(async { complete(shell) })),
         Command::Alias(args) => client::run(out, client::alias::run(args, &context)),
         Command::Demo(args) => client::run(out, client::demo::run(args, out)),
@@ -453,7 +460,6 @@ mod tests {
         "admin key update a AK",
         "admin idp openid update a sso",
         "admin node drain a",
-        "admin node drain a 3 --dry-run --yes",
         "admin node keep a 3 --wait",
         "admin job stop a",
         "admin drive add a /mnt/d5",

@@ -210,12 +210,15 @@ pub struct Plan {
     /// What stored data it would delete, as a shorter retention does.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<String>,
+    /// What the change needs a confirmation for: the message of its `ConfirmationRequired`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
     /// Whose access would change, such as `recipient acme`. Those that the caller may not list are only counted.
     pub affected: Vec<String>,
     /// The objects before and after, if the caller may read them. New objects will get other IDs.
     pub changes: Vec<AccessChange>,
     /// The warnings that the change would return.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<lakeport_diagnostics::Warning>,
     /// The notes that the change would return.
     pub notes: Vec<String>,
     /// The causes of those warnings, for programs.

@@ -62,7 +62,7 @@ pub struct LeavePlan {
     pub can_lose_nodes: Option<u8>,
     /// Why the plan would be refused.
     pub obstacles: Vec<Obstacle>,
-    /// Warnings that do not prevent it.
+    /// Effects that do not prevent it. Its confirmation names them.
     pub notes: Vec<String>,
 }
 

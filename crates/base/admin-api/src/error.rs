@@ -31,3 +31,9 @@ pub struct ErrorBody {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<String>,
 }
+
+/// The code of the 409 for a change that lacks its confirmation. The message says what the change would do.
+pub const CONFIRMATION_REQUIRED: &str = "ConfirmationRequired";
+
+/// The request header that, with the value `true`, confirms a change.
+pub const CONFIRM_HEADER: &str = "lakeport-confirm";

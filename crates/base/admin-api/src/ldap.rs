@@ -38,7 +38,7 @@ pub struct LdapDirectory {
     pub parameters: BTreeMap<String, String>,
     /// Settings that expose passwords.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<lakeport_diagnostics::Warning>,
     /// For the `If-Match` header of an update.
     pub revision: u64,
 }

@@ -69,6 +69,17 @@ impl Document {
                 .schema(Some(String::schema()));
             operation = operation.parameter(parameter.build());
         }
+        if method != Method::Get {
+            let confirmation = ParameterBuilder::new()
+                .name(crate::CONFIRM_HEADER)
+                .parameter_in(ParameterIn::Header)
+                .required(Required::False)
+                .description(Some(
+                    "Confirms a change that otherwise gets 409 `ConfirmationRequired`.",
+                ))
+                .schema(Some(bool::schema()));
+            operation = operation.parameter(confirmation.build());
+        }
         let mut success = ResponseBuilder::new().description("Success");
         if let Some(body) = response {
             success = success.content(JSON, body);

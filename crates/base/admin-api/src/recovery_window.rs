@@ -120,7 +120,7 @@ pub struct Erasure {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erased_bytes: Option<u64>,
     /// What this request has left.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<lakeport_diagnostics::Warning>,
 }
 
 /// Bytes that an erasure has not removed.

@@ -3,15 +3,20 @@
 //!
 //! [`Code`] declares them. A [`Diagnostic`] carries one beside its message, in a JSON field or in
 //! the [`header`]. [`clients`] lists the known clients, whose defects cause some of them.
+//! A [`Warning`] can only be made with one of the codes of [`Advice`].
 //!
 //! **Invariant:** a code and its parameters keep their meaning, and a recipient's diagnostic says
 //! nothing that its message does not.
 
+mod advice;
 pub mod clients;
 mod code;
 pub mod header;
+mod warning;
 
+pub use advice::Advice;
 pub use code::Code;
+pub use warning::Warning;
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -81,6 +86,11 @@ pub fn shell_word(text: &str) -> String {
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
+}
+
+/// A count with its noun: "1 row", "2 rows".
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// The description lists the codes: clients generated from an `enum` would reject new ones.

@@ -6,6 +6,7 @@ use crate::node::Replication;
 use lakeport_admin_api::{self as api, Holder};
 use lakeport_backup::print_time;
 use lakeport_backup::restore::erasure_detail;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::audit;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::ErasureRow;
@@ -164,7 +165,8 @@ impl Replication {
                 api::Erasure { erased_versions, erased_bytes, ..describe(&row, &replicas) }
             }
             Err(error) => {
-                let warnings = vec![format!("the erasure goes on in the background: {error}")];
+                let text = format!("the erasure goes on in the background: {error}");
+                let warnings = vec![Warning::new(Advice::WillRetry, text)];
                 api::Erasure { warnings, ..describe(&row, &replicas) }
             }
         };

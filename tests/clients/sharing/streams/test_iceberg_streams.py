@@ -256,7 +256,7 @@ def test_expired_snapshots_are_not_served_for_ever(own_store, end):
     expire(owner)
     assert status_of(vended(reader.iceberg("i")), deleted) == 200
     if end == "window":
-        owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "2s")
+        owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "2s", "--yes")
     else:
         owner.store.cli("share", "erase-copies", owner.path, "--table", "s/i")
     wait_for(lambda: status_of(vended(reader.iceberg("i")), deleted) in (403, 404), "the end of the promise")

@@ -150,7 +150,7 @@ def test_a_file_that_is_deleted_and_uploaded_again_is_compared_with_its_original
 
 def test_a_checksum_outlasts_the_history_window_while_the_log_names_its_file(new_store):
     file = unprotected(DataFile(store := new_store(), "d"))
-    store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s")
+    store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s", "--yes")
     file.owner.delete("id = 1")
     file.s3.delete_object(**file.where)
     # The window passes, and the job makes two rounds.

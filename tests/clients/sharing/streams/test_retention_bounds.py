@@ -47,7 +47,7 @@ def test_a_repeated_request_keeps_no_file_beyond_the_window(own_store):
     owner.append(rows(4))
     clean_up(owner)
     assert ids_in(files) == [3, 3]
-    owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "5s")
+    owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "5s", "--yes")
     wait_for(lambda: [reader.ask(table, startingVersion=2) for table in TABLES] and retained(owner) == 0, "the files are released")
     for answer in [*map(download, files), *(reader.ask(table, startingVersion=2) for table in TABLES)]:
         assert "reload" in answer.text or "as a snapshot" in answer.text, answer.text

@@ -185,7 +185,7 @@ def test_published_files_are_kept_until_later_ones_are_published(tmp_path, mode)
 
     try:
         owner = Owner(store.start(), rows(1, 2, 3, 4))
-        store.cli("admin", "config", "set", "it", "iceberg.snapshot_management", "disabled maxSnapshotAgeHours=1")
+        store.cli("admin", "config", "set", "it", "iceberg.snapshot_management", "disabled maxSnapshotAgeHours=1", "--yes")
         owner.delete("id = 4")
         reader, kept = owner.share_history("--publish", mode).recipient(), owner.iceberg().current_snapshot().snapshot_id
         # Clients write by the true time, so only the store's own stamps make these commits later.

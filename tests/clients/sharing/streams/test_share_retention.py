@@ -337,7 +337,7 @@ def test_retained_files_end_with_the_window(own_store):
     clean_up(owner)
     await_release(owner)
     assert retained(owner) > 0
-    owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s")
+    owner.store.cli("admin", "config", "set", "it", "delta_sharing.history_window", "1s", "--yes")
     wait_for(lambda: retained(owner) == 0, "the promises have ended")
 
 

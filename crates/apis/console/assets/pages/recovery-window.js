@@ -2,7 +2,7 @@
 
 import { admin, path } from "../api.js";
 import { period, recoveryWindowOf } from "../consequences.js";
-import { ask, button, fields, form, input, select } from "../dialog.js";
+import { button, fields, form, input, select } from "../dialog.js";
 import { card, facts, go, h, muted, notice } from "../dom.js";
 import { bytes, plural, time } from "../format.js";
 
@@ -23,13 +23,6 @@ function edit(bucket, shown) {
       select("Unit", "unit", Object.entries(UNITS).map(([name, seconds]) => [String(seconds), name]), { value: String(UNITS[/** @type {keyof typeof UNITS} */ (unit)]) })),
   ], "Save", async (/** @type {FormData} */ data) => {
     const seconds = Number(data.get("length")) * Number(data.get("unit"));
-    // The window may have been raised, or have taken in more, since the page was loaded.
-    const now = await recoveryWindowOf(bucket) ?? shown;
-    if (seconds < now.ownSeconds) {
-      const loss = seconds > 0 ? `What was removed more than ${period(seconds)} ago is deleted for good` : "All of that is deleted for good";
-      await ask("Delete data?", notice("warn", `The window of ${period(now.ownSeconds)} holds ${held(now)}. ${loss}, and tables can no longer be restored from it.`),
-        "Change and delete", { isDangerous: true });
-    }
     await admin("PUT", path`/buckets/${bucket}/recovery-window`, { seconds });
     go();
   });

@@ -86,6 +86,7 @@ fn start(
             // Repeating a request is idempotent, so the checks apply only to the first one.
             if !plan.is_told {
                 refuse(&plan.obstacles, order.force)?;
+                crate::request::confirm(resolved.consequence(mode, &plan))?;
             }
             let basis = basis_of(&headers)?.or(basis_revision(plan.revision));
             let reason = format!("decommissioned by {}", caller.principal.name());
@@ -130,6 +131,17 @@ impl ResolvedTarget {
             Target::Node(node) => format!("node {node}"),
             Target::Drive(drive) => format!("drive {drive}"),
         }
+    }
+
+    fn consequence(&self, mode: Mode, plan: &LeavePlan) -> String {
+        let name = self.name();
+        let change = match mode {
+            Mode::Drain => format!("This drains and removes {name}."),
+            Mode::Lost => format!("This declares {name} and all data on it permanently lost."),
+        };
+        plan.notes
+            .iter()
+            .fold(change, |text, note| format!("{text} Also, {}.", note.trim_end_matches('.')))
     }
 
     async fn plan(&self, admin: &Admin, mode: Mode) -> Result<LeavePlan, AdminError> {

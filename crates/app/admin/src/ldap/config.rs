@@ -9,6 +9,7 @@ use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use lakeport_admin_api::{LdapDirectory, LdapSpec};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, LdapConfig, LdapTransport, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -129,7 +130,7 @@ pub(crate) fn describe(
     Ok(Some(LdapDirectory {
         enabled: config.enabled,
         parameters: set.map(|(key, value)| (key.to_owned(), value)).collect(),
-        warnings: warning.map(str::to_owned).into_iter().collect(),
+        warnings: Vec::from_iter(warning.map(|text| Warning::new(Advice::InsecureDirectory, text))),
         revision: view.sealed_secret(LDAP_CONFIG)?.map_or(0, |row| row.revision),
     }))
 }

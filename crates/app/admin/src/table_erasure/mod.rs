@@ -64,6 +64,11 @@ pub(crate) async fn erase(
     let folders = run.folders_of(&view, &spec).await?;
     let held_back = held_back_shares(&view, &folders)?;
     drop(view);
+    if !spec.dry_run {
+        crate::request::confirm(
+            "This erases the table's earlier versions, and all that was deleted in its folder, for good.",
+        )?;
+    }
     for folder in &folders {
         Box::pin(run.clear(folder, spec.location.is_some(), &held_back)).await?;
     }

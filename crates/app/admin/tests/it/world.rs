@@ -302,6 +302,7 @@ impl World {
             .header("authorization", signed.authorization)
             .header("x-amz-date", signed.amz_date)
             .header("x-amz-content-sha256", signed.content_sha256)
+            .header(lakeport_admin_api::CONFIRM_HEADER, "true")
             .extension(info);
         let request = match if_match {
             "" => request,

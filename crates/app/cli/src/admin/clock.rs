@@ -1,6 +1,5 @@
 //! `lakeport admin clock`: the cluster time that expiry and cleanup go by.
 
-use crate::confirm::confirm;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -23,13 +22,7 @@ enum Verb {
     Status(AliasArg),
     #[command(before_help = "Examples:\n  lakeport admin clock confirm here")]
     /// Accept the nodes' clocks after a jump or a long downtime, and resume expiry and cleanup
-    Confirm {
-        /// Alias of the store
-        alias: String,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
+    Confirm(AliasArg),
     #[command(
         before_help = "Examples:\n  lakeport admin clock repair here --dry-run\n  lakeport admin clock repair here"
     )]
@@ -40,9 +33,6 @@ enum Verb {
         /// Only count them
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
 }
 
@@ -52,8 +42,8 @@ pub(super) async fn run(args: ClockArgs, context: &Context) -> Result<(), Client
             let clock = context.api(&alias)?.get(&api::GET_CLOCK, []).await?;
             context.out.result("Clock", &clock, || status_text(&clock))
         }
-        Verb::Confirm { alias, yes } => confirm_time(&alias, yes, context).await,
-        Verb::Repair { alias, dry_run, yes } => repair(&alias, dry_run, yes, context).await,
+        Verb::Confirm(AliasArg { alias }) => confirm_time(&alias, context).await,
+        Verb::Repair { alias, dry_run } => repair(&alias, dry_run, context).await,
     }
 }
 
@@ -75,17 +65,9 @@ fn status_text(clock: &api::Clock) -> String {
     lines.join("\n")
 }
 
-async fn confirm_time(alias: &str, yes: bool, context: &Context) -> Result<(), ClientError> {
+async fn confirm_time(alias: &str, context: &Context) -> Result<(), ClientError> {
     let client = context.api(alias)?;
     let before = client.get(&api::GET_CLOCK, []).await?;
-    if before.paused && !yes {
-        let question = format!(
-            "The cluster time is {}, and the node's clock shows {}. Whatever has expired by that clock will be deleted. Is \
-             the node's clock right?",
-            before.cluster_time, before.node_time
-        );
-        confirm(&question, "--yes").await?;
-    }
     let after = if before.paused {
         let time = before.node_time;
         let request = api::ClockConfirmation { time };
@@ -99,20 +81,8 @@ async fn confirm_time(alias: &str, yes: bool, context: &Context) -> Result<(), C
     context.out.done("Clock", &after, &status_text(&after))
 }
 
-async fn repair(
-    alias: &str,
-    dry_run: bool,
-    yes: bool,
-    context: &Context,
-) -> Result<(), ClientError> {
+async fn repair(alias: &str, dry_run: bool, context: &Context) -> Result<(), ClientError> {
     let client = context.api(alias)?;
-    if !dry_run && !yes {
-        let now = client.get(&api::GET_CLOCK, []).await?.cluster_time;
-        let question = format!(
-            "Everything that is dated after {now} will get that date. Is that the right time?"
-        );
-        confirm(&question, "--yes").await?;
-    }
     let mut total = api::ClockRepairPage::default();
     loop {
         let cursor = total.next.take();

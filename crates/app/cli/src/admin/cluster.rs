@@ -8,6 +8,7 @@ use crate::target::parse_alias;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, NodeState};
+use lakeport_diagnostics::Advice;
 use serde::Serialize;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -141,7 +142,7 @@ async fn rotate_sealing_key(alias: &str, context: &Context) -> Result<(), Client
         let text = format!(
             "these nodes have not yet deleted the old key from all drives, and keep trying: {nodes}"
         );
-        context.out.warning(&text);
+        context.out.warn(Advice::WillRetry, text);
     }
     let key = &rotated.key_id;
     let done =
@@ -174,7 +175,7 @@ async fn keep_showing(api: &Api, context: &Context) -> Result<(), ClientError> {
                 context.out.verbatim("Cluster", &info, text)?;
             }
             // Not now, such as during an election: that is when it is watched.
-            Err(error) if error.exit_code() == 3 => context.out.warning(&error.to_string()),
+            Err(error) if error.exit_code() == 3 => context.out.warn(Advice::WillRetry, error),
             Err(error) => return Err(error),
         }
         tokio::time::sleep(WATCH_EVERY).await;

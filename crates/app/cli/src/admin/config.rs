@@ -1,11 +1,11 @@
 //! `lakeport admin config`: settings that change while the store runs.
 
 use crate::api::Api;
-use crate::confirm::{can_ask, confirm};
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, Setting, SettingValue};
+use lakeport_diagnostics::Advice;
 use lakeport_settings::changes::{effective_value, in_words};
 use serde_json::json;
 
@@ -38,7 +38,7 @@ enum Verb {
     #[command(visible_alias = "set")]
     Update {
         #[command(flatten)]
-        change: ChangeArgs,
+        setting: SettingArg,
         /// New value. In a duration, m stands for minutes
         value: String,
     },
@@ -47,16 +47,7 @@ enum Verb {
     )]
     /// Reset a setting to the value that a new store has
     #[command(visible_alias = "reset")]
-    Delete(ChangeArgs),
-}
-
-#[derive(Args)]
-struct ChangeArgs {
-    #[command(flatten)]
-    setting: SettingArg,
-    /// Do not ask before a change that deletes data, such as a shorter retention. Scripts are never asked
-    #[arg(long)]
-    yes: bool,
+    Delete(SettingArg),
 }
 
 #[derive(Args)]
@@ -92,14 +83,14 @@ pub(super) async fn run(args: ConfigArgs, context: &Context) -> Result<(), Clien
             warn_if_overridden(&setting, context);
             context.out.verbatim("Setting", &setting, || value_text(&setting))
         }
-        Verb::Update { change, value } => put(change, Some(value), context).await,
-        Verb::Delete(change) => put(change, None, context).await,
+        Verb::Update { setting, value } => put(setting, Some(value), context).await,
+        Verb::Delete(setting) => put(setting, None, context).await,
     }
 }
 
 /// Sets a setting, or resets it for `None`. Warns if the server's environment overrides it.
 async fn put(
-    ChangeArgs { setting: SettingArg { alias, key }, yes }: ChangeArgs,
+    SettingArg { alias, key }: SettingArg,
     value: Option<String>,
     context: &Context,
 ) -> Result<(), ClientError> {
@@ -108,19 +99,7 @@ async fn put(
     // Whoever may change a setting may not be allowed to list them.
     let read = async || list(&api).await.ok()?.into_iter().find(|setting| setting.key == key);
     let words = |setting: &Setting| in_words(&effective_value(&key, setting.value.as_deref()));
-    let mut before = None;
-    if !context.change.dry_run {
-        // The change itself reports why it is refused.
-        let deletes = match api.plan(&api::PUT_SETTING, [&key], &request).await {
-            Err(error) if !error.is_rejection() => return Err(error),
-            plan => plan.unwrap_or_default().deletes,
-        };
-        deletes.iter().for_each(|line| context.out.warning(line));
-        if !deletes.is_empty() && !yes && can_ask(context) {
-            confirm("Change it?", "--yes").await?;
-        }
-        before = read().await;
-    }
+    let before = if context.change.dry_run { None } else { read().await };
     api.call(&api::PUT_SETTING, [&key], &request).await?;
     let after = read().await;
     let now = after.as_ref().map(words).or_else(|| request.value.as_deref().map(in_words));
@@ -135,7 +114,7 @@ async fn put(
         let was = before.map(|before| format!(" It was {}.", words(&before))).unwrap_or_default();
         return context.out.done("Setting", &object, &format!("{key} {done} {now}.{was}"));
     };
-    context.out.warning(&format!("the server's environment overrides it with {variable}: unset that on every node, and restart them"));
+    context.out.warn(Advice::SettingOverridden, format!("the server's environment overrides it with {variable}: unset that on every node, and restart them"));
     object["overriddenBy"] = variable.into();
     context.out.done("Setting", &object, &format!("{stored}, but is not in effect."))
 }
@@ -146,10 +125,10 @@ async fn list(api: &Api) -> Result<Vec<Setting>, ClientError> {
 
 fn warn_if_overridden(setting: &Setting, context: &Context) {
     if let Some(variable) = &setting.overridden_by {
-        context.out.warning(&format!(
-            "the server's environment overrides {} with {variable}",
-            setting.key
-        ));
+        context.out.warn(
+            Advice::SettingOverridden,
+            format!("the server's environment overrides {} with {variable}", setting.key),
+        );
     }
 }
 

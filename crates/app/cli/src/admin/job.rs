@@ -7,6 +7,7 @@ use crate::{ClientError, Context};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, Census, Job, JobKind, JobState, Route};
+use lakeport_diagnostics::Advice;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 use std::time::Duration;
@@ -149,7 +150,10 @@ async fn all(api: &Api, context: &Context) -> Result<Vec<JobLine>, ClientError> 
     let list = api.get(&api::LIST_JOBS, []).await?;
     if !list.silent_nodes.is_empty() {
         let nodes = list_text(&list.silent_nodes);
-        context.out.warning(&format!("nodes {nodes} did not respond: their jobs are not listed"));
+        context.out.warn(
+            Advice::PartialResult,
+            format!("nodes {nodes} did not respond: their jobs are not listed"),
+        );
     }
     Ok(list.jobs.into_iter().map(JobLine).collect())
 }

@@ -8,6 +8,7 @@ use crate::target::{check_expires, check_word};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -213,7 +214,10 @@ async fn list(alias: &str, user: Option<&str>, context: &Context) -> Result<(), 
     if matches!(user, None | Some("root")) {
         match api.get(&api::LIST_ACCESS_KEYS, ["root"]).await {
             Err(error) if user.is_none() && error.exit_code() == 4 => {
-                context.out.note(&format!("Keys of the root are not listed: {error}"));
+                context.out.warn(
+                    Advice::PartialResult,
+                    format!("the keys of the root are not listed: {error}"),
+                );
             }
             listed => of_root = listed?.keys,
         }

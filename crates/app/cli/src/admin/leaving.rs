@@ -3,7 +3,6 @@
 use super::info::can_lose;
 use super::{UNREACHED_MAX, human_bytes, list_text};
 use crate::api::{Api, Basis};
-use crate::confirm::confirm;
 use crate::{ClientError, Context};
 use clap::Args;
 use indicatif::ProgressBar;
@@ -21,11 +20,8 @@ pub(super) const BEFORE_UNMOUNTING: &str = "Before you unmount it, remove it fro
 #[derive(Args)]
 pub(super) struct LeaveArgs {
     /// Show the plan without changing anything; exits non-zero if it is unsafe
-    #[arg(long, conflicts_with_all = ["yes", "wait"])]
+    #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
     /// Proceed even if the safety checks fail
     #[arg(long)]
     force: bool,
@@ -103,9 +99,6 @@ impl<'a> Leaver<'a> {
             return Ok(());
         }
         if !plan.is_told {
-            if !args.yes {
-                confirm(&self.question(way), "--yes").await?;
-            }
             let order = api::LeaveOrder { force: args.force };
             api.call_if(&apply, [&self.id], &order, Basis::of(plan.revision)).await?;
         }
@@ -137,15 +130,6 @@ impl<'a> Leaver<'a> {
         match self.kind {
             Kind::Node => format!("Node {}", self.id),
             Kind::Drive => format!("Drive {}", self.id),
-        }
-    }
-
-    fn question(&self, way: Way) -> String {
-        let kind = self.kind.name();
-        let id = &self.id;
-        match way {
-            Way::Lost => format!("Declare {kind} {id} and all data on it permanently lost?"),
-            Way::Drain => format!("Drain and remove {kind} {id}?"),
         }
     }
 

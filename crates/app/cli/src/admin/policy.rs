@@ -7,6 +7,7 @@ use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use serde_json::json;
 
 /// Policies
@@ -151,9 +152,13 @@ async fn put(args: &PutArgs, is_update: bool, context: &Context) -> Result<(), C
         (Basis::Absent, "created")
     };
     let document = read_input(&args.file)?;
-    let warnings = lakeport_iam::minio::listing_warnings(&document);
+    let unlisted = lakeport_iam::minio::listed_only_in_minio(&document, "Allow");
     api.call_raw(&api::PUT_POLICY, [name], document.into_bytes(), basis).await?;
-    warnings.iter().for_each(|text| context.out.warning(text));
+    for bucket in unlisted {
+        context.out.warn(Advice::ListingNotAllowed, format!(
+            "unlike in MinIO, \"{bucket}/*\" does not allow listing the bucket; for that, add the resource \"{bucket}\""
+        ));
+    }
     let text = format!("Policy '{name}' {done}.");
     context.out.done("Policy", &json!({ "name": name }), &text)
 }

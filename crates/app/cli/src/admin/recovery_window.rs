@@ -1,7 +1,6 @@
 //! `lakeport admin recovery-window` and `lakeport admin erase`.
 
 use super::{human_bytes, open_bucket};
-use crate::confirm::confirm;
 use crate::output::escaped;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -32,9 +31,6 @@ enum Verb {
         /// Such as 12h or 7d, up to 365d; or off
         #[arg(value_parser = parse_period)]
         period: u64,
-        /// Do not ask before shortening a window that holds something
-        #[arg(long)]
-        yes: bool,
     },
     /// Show recovery windows and what they hold, also those of deleted buckets
     #[command(before_help = "Examples:\n  lakeport admin recovery-window info here/sales", visible_aliases = ["get", "list", "describe"])]
@@ -59,11 +55,8 @@ pub(crate) struct EraseArgs {
     /// Wait this long for all replicas, and fail if one has not erased by then
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     wait: Option<u64>,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
     /// Erase nothing: list the erasures of ALIAS[/BUCKET], and who still has to do them
-    #[arg(long, conflicts_with_all = ["deleted", "wait", "yes"])]
+    #[arg(long, conflicts_with_all = ["deleted", "wait"])]
     list: bool,
 }
 
@@ -87,20 +80,13 @@ fn period(seconds: u64) -> String {
 }
 
 pub(super) async fn run(args: WindowArgs, context: &Context) -> Result<(), ClientError> {
-    let (target, seconds, yes) = match args.verb {
+    let (target, seconds) = match args.verb {
         Verb::Info { target } => return info(target.trim_end_matches('/'), context).await,
-        Verb::Set { bucket, period, yes } => (bucket, period, yes),
+        Verb::Set { bucket, period } => (bucket, period),
     };
     let (client, bucket) = open_bucket(&target, context)?;
     let before = client.get(&api::GET_RECOVERY_WINDOW, [&bucket]).await?;
     let [old, new] = [before.seconds, seconds].map(|seconds| in_words(&period(seconds)));
-    if !yes && seconds < before.seconds && before.held_versions > 0 {
-        let held = human_bytes(before.held_bytes);
-        let question = format!(
-            "The window of {old} holds {held}. Shorten it to {new}, and release what is too old?"
-        );
-        confirm(&question, "--yes").await?;
-    }
     let spec = api::RecoveryWindowSpec { seconds };
     let window = client.call(&api::PUT_RECOVERY_WINDOW, [&bucket], &spec).await?;
     let text = match &window.complete_from {
@@ -209,12 +195,6 @@ pub(super) async fn erase(args: EraseArgs, context: &Context) -> Result<(), Clie
         });
     }
     let (client, bucket) = open_bucket(&format!("{alias}/{bucket}"), context)?;
-    if !args.yes {
-        let path = escaped(&args.target, &[]);
-        let question =
-            format!("Erase the retained versions of {path} for good, here and on all replicas?");
-        confirm(&question, "--yes").await?;
-    }
     let is_prefix = rest.is_empty() || rest.ends_with('/');
     let spec = api::ErasureSpec {
         key: (!is_prefix).then(|| rest.to_owned()),

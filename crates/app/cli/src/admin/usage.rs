@@ -5,6 +5,7 @@ use crate::store::harmless;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 
 #[derive(Args)]
 #[command(
@@ -26,7 +27,9 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
     }
     let buckets = read(target, context).await?;
     if buckets.iter().any(|usage| !usage.complete) {
-        context.out.warning("some buckets are still being counted: run this again");
+        context
+            .out
+            .warn(Advice::PartialResult, "some buckets are still being counted: run this again");
     }
     let mut headings = vec!["BUCKET", "SIZE", "OBJECTS", "VERSIONS", "DELETE MARKERS", "RETAINED"];
     let before_retained = headings.len() - 1;
@@ -53,9 +56,9 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
     // Programs expect one kind of JSON line, and a caller may be allowed to see only some buckets.
     if !target.contains('/') && !context.out.json {
         match drives(target, "\n", context).await {
-            Err(error) if !error.is_rejection() => {
-                context.out.warning(&format!("the drives can't be measured: {error}"))
-            }
+            Err(error) if !error.is_rejection() => context
+                .out
+                .warn(Advice::PartialResult, format!("the drives can't be measured: {error}")),
             _ => {}
         }
     }
@@ -65,10 +68,13 @@ pub(super) async fn run(args: UsageArgs, context: &Context) -> Result<(), Client
 async fn drives(alias: &str, separator: &str, context: &Context) -> Result<(), ClientError> {
     let space = context.api(alias)?.get(&api::GET_SPACE, []).await?;
     if !space.missing_nodes.is_empty() {
-        context.out.warning(&format!(
-            "nodes {:?} did not respond, so their drives are left out",
-            space.missing_nodes
-        ));
+        context.out.warn(
+            Advice::PartialResult,
+            format!(
+                "nodes {:?} did not respond, so their drives are left out",
+                space.missing_nodes
+            ),
+        );
     }
     let held = space
         .holders

@@ -225,25 +225,17 @@ pub fn is_built_in(name: &str, document: &Value) -> bool {
     is_unlimited && (actions.collect::<BTreeSet<_>>().iter()).eq(expected.split(' '))
 }
 
-/// Warnings for the author of a policy that relies on MinIO's matching of `BUCKET/*` to the bucket itself.
-pub fn listing_warnings(document: &str) -> Vec<String> {
+/// The buckets whose listing a policy's statements with this `effect` would cover only in MinIO, where `BUCKET/*` matches
+/// the bucket itself too.
+pub fn listed_only_in_minio(document: &str, effect: &str) -> Vec<String> {
     let document: Value = serde_json::from_str(document).unwrap_or_default();
-    let mut warnings = Vec::new();
-    for (effect, verb) in [("Allow", "allow"), ("Deny", "deny")] {
-        let resources: BTreeSet<String> = items(&document["Statement"])
-            .iter()
-            .filter(|s| s["Effect"] == effect)
-            .filter(|s| (texts(&s["Action"]).iter()).any(|a| matches(a, "s3:ListBucket")))
-            .flat_map(|s| texts(&s["Resource"]))
-            .collect();
-        for bucket in resources.iter().filter_map(|r| r.strip_suffix("/*")) {
-            let is_named = resources.iter().any(|r| r == bucket || matches(r, bucket));
-            if !bucket.contains('/') && !is_named {
-                warnings.push(format!(
-                    "unlike in MinIO, \"{bucket}/*\" does not {verb} listing the bucket; for that, add the resource \"{bucket}\""
-                ));
-            }
-        }
-    }
-    warnings
+    let resources: BTreeSet<String> = items(&document["Statement"])
+        .iter()
+        .filter(|s| s["Effect"] == effect)
+        .filter(|s| (texts(&s["Action"]).iter()).any(|a| matches(a, "s3:ListBucket")))
+        .flat_map(|s| texts(&s["Resource"]))
+        .collect();
+    let is_named = |bucket: &str| resources.iter().any(|r| r == bucket || matches(r, bucket));
+    let buckets = resources.iter().filter_map(|r| r.strip_suffix("/*"));
+    buckets.filter(|bucket| !bucket.contains('/') && !is_named(bucket)).map(str::to_owned).collect()
 }

@@ -6,6 +6,7 @@ use crate::local_time::local;
 use crate::target::{parse_alias, parse_share};
 use crate::{ClientError, Context};
 use lakeport_admin_api::{self as api, ActivityQuery, ActivityRow, AuditPage, SourceReader};
+use lakeport_diagnostics::Advice;
 
 const HEADINGS: [&str; 12] = [
     "FROM",
@@ -122,7 +123,7 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
     let headings = &HEADINGS[usize::from(query.interval.is_none())..];
     context.out.list("ShareActivity", &found.summary, headings, cells)?;
     for advice in found.summary.iter().filter_map(|row| row.advice.as_deref()) {
-        context.out.warning(&plain(advice));
+        context.out.warn(Advice::SlowClient, plain(advice));
     }
     print_warnings(context, &found.warnings)
 }

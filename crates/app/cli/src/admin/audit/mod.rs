@@ -10,6 +10,7 @@ use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, AuditQuery, AuditStatus, AuditWebhook};
+use lakeport_diagnostics::Advice;
 use serde_json::json;
 use text::{plain, print_records};
 
@@ -132,7 +133,7 @@ pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), Client
             let status = context.api(&alias)?.get(&api::GET_AUDIT_STATUS, []).await?;
             context.out.result("AuditStatus", &status, || status_text(&status))?;
             for warning in &status.warnings {
-                context.out.warning(&plain(&warning.message));
+                context.out.warn(Advice::AuditGap, plain(&warning.message));
             }
             Ok(())
         }

@@ -6,6 +6,7 @@ use crate::{ClientError, Context};
 use lakeport_admin_api::{
     AUDIT_PAGE_MAX, Access, AccessChange, AuditPage, AuditRecord, AuditWarning,
 };
+use lakeport_diagnostics::Advice;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -60,7 +61,7 @@ pub(super) fn print_warnings(
     warnings: &[AuditWarning],
 ) -> Result<(), ClientError> {
     for warning in warnings {
-        context.out.warning(&plain(&warning.message));
+        context.out.warn(Advice::AuditGap, plain(&warning.message));
         if context.out.json {
             let object = serde_json::json!({ "node": warning.node, "cause": warning.kind, "message": warning.message });
             context.out.result("AuditWarning", &object, String::new)?;

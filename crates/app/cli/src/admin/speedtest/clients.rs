@@ -6,6 +6,7 @@ use crate::api::json_body;
 use crate::s3::{Request, S3};
 use crate::{ClientError, Output};
 use futures::future::try_join_all;
+use lakeport_diagnostics::Advice;
 use object_store::PutMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,7 +54,7 @@ impl Board {
     pub(super) async fn gather(&self, n_clients: u8, out: Output) -> Result<(), ClientError> {
         self.post(CLIENTS, &n_clients).await?;
         for client in 1..n_clients {
-            out.warning(&format!("waiting for client {} of {n_clients}: run `lakeport admin speedtest ALIAS --join {}`", client + 1, self.bucket));
+            out.warn(Advice::WaitingForClient, format!("waiting for client {} of {n_clients}: run `lakeport admin speedtest ALIAS --join {}`", client + 1, self.bucket));
             self.wait_for::<()>(&format!("joined/{client}"), JOIN_TIME).await?;
         }
         Ok(())

@@ -13,6 +13,7 @@ use crate::{ClientError, Context, alias_of};
 use clap::Args;
 use clients::Board;
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use lakeport_env::{Randomness, SystemRandom};
 use lakeport_settings::parse;
 use load::{Operation, Task, Work};
@@ -104,7 +105,7 @@ pub(super) fn run(args: &SpeedtestArgs, context: &Context) -> Result<(), ClientE
                 .await;
         if let Err(error) = until_signal(test.clean_up()).await {
             let path = format!("{}/{}", args.alias, test.board.bucket);
-            context.out.warning(&format!("the clean-up failed ({error}): run `lakeport share remove {path}` and `lakeport rb --force {path}`"));
+            context.out.warn(Advice::CleanUpFailed, format!("the clean-up failed ({error}): run `lakeport share remove {path}` and `lakeport rb --force {path}`"));
         }
         let report = measured?;
         context.out.result("Speedtest", &report, || report.text())?;

@@ -6,6 +6,7 @@ use crate::store::{Ask, Store};
 use crate::{ClientError, Context};
 use futures::future::join_all;
 use lakeport_admin_api::{Drive, GET_INFO, Info, NodeState};
+use lakeport_diagnostics::Advice;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,9 +70,10 @@ impl Nodes {
         for node in listed {
             if !node.witness && !matches!(node.state, NodeState::Ok | NodeState::Removed) {
                 let id = node.id;
-                context.out.warning(&format!(
-                    "node {id} is not up, so it and its drives are not measured"
-                ));
+                context.out.warn(
+                    Advice::PartialResult,
+                    format!("node {id} is not up, so it and its drives are not measured"),
+                );
             }
         }
         let at = |url: &str| {
@@ -86,7 +88,7 @@ impl Nodes {
             }
             let id = node.id;
             let url = direct.url();
-            context.out.warning(&format!("can't read the metrics of node {id} at {url}: it is used through the alias, and its CPU and drives are not measured"));
+            context.out.warn(Advice::PartialResult, format!("can't read the metrics of node {id} at {url}: it is used through the alias, and its CPU and drives are not measured"));
             Ok(Node { id, store: at(&own.alias().url)?, is_direct: false })
         });
         let all = join_all(nodes).await.into_iter().collect::<Result<Vec<_>, ClientError>>()?;
