@@ -24,7 +24,9 @@ async function run(command, { table, version }, options) {
   throw new ApiError(worded(error.message), { remedy: error.code === "Changed" ? "reload the page to see the table as it is now" : worded(error.remedy ?? "") });
 }
 
-export const sharedNotice = (shares, text) => shares.length > 0 && notice("warn", `This table is shared in ${shares.join(", ")}. ${text}`);
+export const sharedNotice = (shares, text) => (may(sharing("ListShares"))
+  ? shares.length > 0 && notice("warn", `This table is shared in ${shares.join(", ")}. ${text}`)
+  : notice("warn", `You may not list shares, so this table may be shared. ${text}`));
 export const warningNotices = ({ warnings, diagnostics }) => warnings.map((text) => notice("warn", inClicks(text[0].toUpperCase() + text.slice(1), diagnostics)));
 
 /** Opens a page, after the user has read the warnings of `result`. */
@@ -73,17 +75,15 @@ export function editDescriptions(shown) {
 
 export async function dropTable(shown) {
   const { table } = shown;
-  const purge = [["purge", "on"], ["force", "on"]];
-  const [plan, undrop] = await Promise.all([run("remove", shown, [...purge, ["dry-run", "on"]]), undropNotice(table)]);
+  const purge = ["purge", "on"];
+  const [plan, undrop] = await Promise.all([run("remove", shown, [purge, ["dry-run", "on"]]), undropNotice(table)]);
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
     h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted." : "It is removed from the catalog."),
     undrop,
-    sharedNotice(plan.shares, `Recipients will no longer be able to read it${plan.warnings.length ? ", with the exception below" : ""}.`),
-    !may(sharing("ListShares")) && notice("warn", "You may not list shares, so this table may be shared. Its recipients would no longer be able to read it."),
-    warningNotices(plan),
+    plan.consequences.map((text) => notice("warn", text)),
     !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "Otherwise they stay in the warehouse and take space." }),
   ], "Drop table", async (data) => {
-    const { filesKept, otherObjectsKept, undropUntil } = await run("remove", shown, isDelta(table) || data.has("purge") ? purge : []).finally(forgetInventory);
+    const { filesKept, otherObjectsKept, undropUntil } = await run("remove", shown, [["yes", "on"], ...(isDelta(table) || data.has("purge") ? [purge] : [])]).finally(forgetInventory);
     toast(`Dropped ${table.name}.${undropUntil ? ` It can be restored until ${localTime(undropUntil)}.` : ""}${filesKept ? ` Its files stay: ${filesKept}.` : otherObjectsKept ? " Other objects in its folder are kept." : ""}`);
     go(route(["tables"]));
   }, { isDangerous: true });

@@ -36,7 +36,7 @@ const OPTIONS: [&str; 17] = [
 ];
 
 /// Those of `table update` and `table remove`. Each command refuses what it does not take.
-const CORRECTION_SWITCHES: [&str; 3] = ["undo-import", "purge", "force"];
+const CORRECTION_SWITCHES: [&str; 4] = ["undo-import", "purge", "force", "yes"];
 const CORRECTION_OPTIONS: [&str; 3] = ["if-version", "description", "column-description"];
 
 fn invalid(message: String) -> Refusal {
