@@ -24,7 +24,7 @@ OWN_SERVER = None
 if "LAKEPORT_ENDPOINT" not in os.environ:
     home = Path(tempfile.mkdtemp(prefix="lakeport-interop-"))
     # With a domain, so that hosts below it name buckets.
-    OWN_SERVER = Store(home, n_drives=int(os.environ.get("LAKEPORT_DRIVES", "4")), args=["--domain", "lake.test"])
+    OWN_SERVER = Store(home, n_drives=int(os.environ.get("LAKEPORT_DRIVES", "4")), args=["--domain", "lake.localhost"])
     os.environ |= {"LAKEPORT_ENDPOINT": OWN_SERVER.endpoint, "XDG_CONFIG_HOME": f"{home}/config"}
 
 ENDPOINT = os.environ["LAKEPORT_ENDPOINT"]

@@ -119,7 +119,7 @@ def test_objects_pass_unchanged(balancer):
         assert found["Metadata"] == {"with_underscore": "kept"}
     part = s3.get_object(Bucket=BUCKET, Key="large", Range="bytes=20000000-30000000")["Body"].read()
     assert part == large[20_000_000:30_000_001]
-    assert balancer.get("/_lakeport/metrics")[0] == 404
+    assert balancer.get("/_lakeport/metrics")[0] == 401
 
 
 def test_headers_and_pages_pass_unchanged(balancer):

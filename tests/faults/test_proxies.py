@@ -71,7 +71,7 @@ def test_a_balancer_may_name_the_client_before_the_first_byte(store):
     """Metrics are open to this machine alone, and nobody is on it whom the balancer brings from elsewhere."""
     def ask(header):
         with socket.create_connection(("127.0.0.1", store.port), timeout=30) as connection:
-            connection.sendall(header + b"GET /_lakeport/metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+            connection.sendall(header + b"GET /_lakeport/metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             try:
                 return connection.recv(12).decode()
             except ConnectionResetError:

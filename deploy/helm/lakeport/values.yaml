@@ -50,6 +50,7 @@ ingress:
 public:
   enabled: false
   # A Secret of the type kubernetes.io/tls for this listener. Empty: as tls.existingSecret.
+  # With neither, it serves only the proxies of LAKEPORT_TRUSTED_PROXIES, which extraEnv must then set.
   tlsSecret: ""
   service: {type: ClusterIP, port: 443, annotations: {}}
   # With a host, an Ingress publishes this listener alone.

@@ -321,10 +321,10 @@ def test_virtual_hosts(bucket, monkeypatch):
     """Buckets as the first label of a host, below the domain the server was started with."""
     resolve = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **others: resolve(
-        "127.0.0.1" if host.endswith("lake.test") else host, *more, **others))
+        "127.0.0.1" if host.endswith("lake.localhost") else host, *more, **others))
     port = urllib.parse.urlsplit(ENDPOINT).port
     virtual = boto3.client(
-        "s3", endpoint_url=f"http://lake.test:{port}", aws_access_key_id=ACCESS_KEY, aws_secret_access_key=SECRET_KEY,
+        "s3", endpoint_url=f"http://lake.localhost:{port}", aws_access_key_id=ACCESS_KEY, aws_secret_access_key=SECRET_KEY,
         region_name="us-east-1", config=Config(signature_version="s3v4", s3={"addressing_style": "virtual"}))
     # Below a bucket's host every path is a key, also one that is reserved elsewhere.
     for key in ("a/b c", "_delta_log/00000000000000000000.json", "minio/health/live", "delta-sharing/x"):
@@ -333,7 +333,7 @@ def test_virtual_hosts(bucket, monkeypatch):
         assert make_client().get_object(Bucket=bucket, Key=key)["Body"].read() == key.encode()
     assert virtual.list_objects_v2(Bucket=bucket, Prefix="_")["KeyCount"] == 1
     url = virtual.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": "a/b c"}, ExpiresIn=60)
-    assert url.startswith(f"http://{bucket}.lake.test:{port}/") and requests.get(url).content == b"a/b c"
+    assert url.startswith(f"http://{bucket}.lake.localhost:{port}/") and requests.get(url).content == b"a/b c"
     assert bucket in [b["Name"] for b in virtual.list_buckets()["Buckets"]]
     with pytest.raises(ClientError) as e:
         virtual.head_bucket(Bucket="no-such-bucket-here")

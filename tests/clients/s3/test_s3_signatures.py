@@ -80,7 +80,7 @@ def test_default_presigned_urls_of_boto3(s3, bucket):
 def test_v2_with_a_bucket_in_the_host(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     query = urlsplit(s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"})).query
-    assert requests.get(f"{ENDPOINT}/k?{query}", headers={"Host": f"{bucket}.lake.test"}).content == b"x"
+    assert requests.get(f"{ENDPOINT}/k?{query}", headers={"Host": f"{bucket}.lake.localhost"}).content == b"x"
 
 
 @pytest.mark.ci

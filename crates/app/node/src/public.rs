@@ -3,15 +3,17 @@
 use crate::address;
 use crate::args::ServerArgs;
 use crate::listener::{ApiListener, load_tls};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use futures::FutureExt;
 use http::HeaderValue;
 use lakeport_admin_api::PUBLIC_LISTENER_HEADER;
 use lakeport_env::{Clock, Randomness};
 use lakeport_gateway::{Dispatch, ListenerKind, ListenerSettings, TlsReloader};
+use lakeport_http::is_plaintext_off_loopback;
 use lakeport_jobs::{JobSet, Runner};
 use reqwest::Url;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use std::sync::Arc;
 #[command(next_help_heading = "Public listener")]
 pub(crate) struct PublicArgs {
     /// Listen address for recipients of shares, such as :9443. It accepts no other credentials, so it is the one port to
-    /// open to partners (default: off)
+    /// open to partners. Off loopback it needs a certificate, or serves only --trusted-proxies (default: off)
     #[arg(long, env = "LAKEPORT_PUBLIC_ADDRESS", value_name = "HOST:PORT")]
     public_address: Option<String>,
     /// Directory with public.crt and private.key for that listener (default: those of --certs-dir)
@@ -63,19 +65,23 @@ impl PublicListener {
         let kind = ListenerKind::Public;
         let own_tls = load_tls(args.public.public_certs_dir.as_deref(), kind, clock)?;
         let tls = own_tls.as_ref().or(api_tls);
-        let connections_max = args.budgets().public_connections;
-        let settings = ListenerSettings { connections_max, kind, ..settings.clone() };
-        let listener = ApiListener::bind(address, &settings, tls, random)?;
-        let listener = ApiListener::open(listener, None, runner)?;
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let url: Url = format!("{scheme}://{}", listener.address).parse()?;
-        tracing::info!(%url, max_connections = connections_max, "listening for recipients");
-        if tls.is_none() && args.trusted_proxies.is_empty() && !address.ip().is_loopback() {
-            tracing::warn!(
-                "the public listener has no TLS: pass --public-certs-dir, or terminate TLS at a load balancer and name \
-                 that in --trusted-proxies"
+        let url_of = |address: SocketAddr| Url::parse(&format!("{scheme}://{address}"));
+        let serves_only_proxies = is_plaintext_off_loopback(&url_of(address)?);
+        if serves_only_proxies && args.trusted_proxies.is_empty() {
+            bail!(
+                "the public listener on {address} has no TLS, so recipients' tokens and data would cross the network in \
+                 plaintext\n  fix: pass --public-certs-dir, or terminate TLS at a load balancer and name it in \
+                 --trusted-proxies, or listen on a loopback address"
             );
         }
+        let connections_max = args.budgets().public_connections;
+        let settings =
+            ListenerSettings { connections_max, kind, serves_only_proxies, ..settings.clone() };
+        let listener = ApiListener::bind(address, &settings, tls, random)?;
+        let listener = ApiListener::open(listener, None, runner)?;
+        let url = url_of(listener.address)?;
+        tracing::info!(%url, max_connections = connections_max, serves_only_proxies, "listening for recipients");
         Ok(Some(Self { url, listener, tls: own_tls }))
     }
 

@@ -35,7 +35,33 @@ pub(crate) const REFUSED: &str =
 
 /// Whether the URL's host is `localhost` or a loopback address.
 pub fn is_loopback(url: &Url) -> bool {
-    ip_of(url).map_or(url.host_str() == Some(LOCALHOST), |address| address.is_loopback())
+    ip_of(url).map_or(url.host_str() == Some(LOCALHOST), is_loopback_address)
+}
+
+/// Whether requests to the URL would cross a network without TLS.
+pub fn is_plaintext_off_loopback(url: &Url) -> bool {
+    url.scheme() != "https" && !is_loopback(url)
+}
+
+/// Whether the `HOST[:PORT]` of a request that was received names this machine: a loopback address, `localhost`, or a
+/// name below it, such as a bucket's (RFC 6761).
+pub fn is_loopback_authority(authority: &str) -> bool {
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => authority,
+    };
+    let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    if let Ok(address) = bare.unwrap_or(host).parse() {
+        return is_loopback_address(address);
+    }
+    let name = host.strip_suffix('.').unwrap_or(host);
+    let last_label = name.rsplit_once('.').map_or(name, |(_, label)| label);
+    last_label.eq_ignore_ascii_case(LOCALHOST)
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}
+
+fn is_loopback_address(address: IpAddr) -> bool {
+    address.to_canonical().is_loopback()
 }
 
 /// Whether the URL's host is an allowed address, or a name. Names are checked at each connection.
@@ -115,6 +141,31 @@ impl Resolve for Resolver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_tls_may_leave_the_machine() {
+        let is_exposed = |url: &str| is_plaintext_off_loopback(&url.parse().unwrap());
+        for url in ["https://lake", "http://localhost:1", "http://127.0.0.2", "http://[::1]:1"] {
+            assert!(!is_exposed(url), "{url}");
+        }
+        for url in ["http://lake", "http://0.0.0.0:1", "http://[::]:1", "http://127.example.net"] {
+            assert!(is_exposed(url), "{url}");
+        }
+    }
+
+    #[test]
+    fn authorities_of_this_machine() {
+        let names = ["localhost", "LocalHost.:9000", "my.bucket.localhost:1"];
+        let addresses = ["127.0.0.1", "127.1.2.3:1", "[::1]", "[::1]:1", "[::ffff:127.0.0.1]:1"];
+        for authority in names.into_iter().chain(addresses) {
+            assert!(is_loopback_authority(authority), "{authority}");
+        }
+        let names = ["", "lake", "notlocalhost", "localhost.example.net", "127.0.0.1.example.net"];
+        let others = ["0.0.0.0:1", "[::]:1", "localhost:1@lake", "lake/a.localhost", "localhost:x"];
+        for authority in names.into_iter().chain(others) {
+            assert!(!is_loopback_authority(authority), "{authority}");
+        }
+    }
 
     #[test]
     fn inside_and_outside_but_not_the_cloud_itself() {

@@ -14,7 +14,7 @@ mod s3;
 mod stream_probe;
 mod tcp;
 
-pub use address::{is_allowed_host, is_loopback};
+pub use address::{is_allowed_host, is_loopback, is_loopback_authority, is_plaintext_off_loopback};
 pub use certificate_end::certificate_ends_at;
 pub use client::{ClientBuilder, Error, read_authorities};
 pub use endpoint::{authorization, check_new_s3_endpoint, validate_endpoint};

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::node::Replication;
 use lakeport_admin_api::ReplicaAddress;
 use lakeport_backup::{Location, S3Options};
-use lakeport_http::{is_loopback, validate_endpoint};
+use lakeport_http::{is_plaintext_off_loopback, validate_endpoint};
 use lakeport_metadata::control::{ControlView, SealedSecret};
 use lakeport_proto::control::{Basis, PutSealedSecret, command};
 use lakeport_types::{BucketName, parse_size};
@@ -85,7 +85,7 @@ pub(crate) fn endpoint(text: &str, allow_http: bool) -> Result<String> {
     if url.as_str() != format!("{origin}/") {
         return Err(Error::invalid("the endpoint must be http(s)://HOST[:PORT]"));
     }
-    if url.scheme() == "http" && !is_loopback(&url) && !allow_http {
+    if is_plaintext_off_loopback(&url) && !allow_http {
         return Err(Error::new(
             "InvalidArgument",
             format!("{origin} has no TLS, so objects would cross the network in plaintext"),

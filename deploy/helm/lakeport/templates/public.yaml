@@ -4,6 +4,15 @@
 {{- $ingress := $public.ingress | default dict }}
 {{- $labels := include "lakeport.labels" . }}
 {{- if $public.enabled }}
+{{- $isProtected := or $public.tlsSecret .Values.tls.existingSecret }}
+{{- range .Values.extraEnv }}
+{{- if and (eq (toString .name) "LAKEPORT_TRUSTED_PROXIES") (or .value .valueFrom) }}
+{{- $isProtected = true }}
+{{- end }}
+{{- end }}
+{{- if not $isProtected }}
+{{- fail "the public listener has no TLS, so recipients' tokens and data would cross the network in plaintext. Set public.tlsSecret; or, if an Ingress or a load balancer terminates TLS, put its addresses into LAKEPORT_TRUSTED_PROXIES in extraEnv" }}
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata: {name: {{ .Release.Name }}-public, labels: {{ $labels }}, annotations: {{ toJson $service.annotations }}}

@@ -49,7 +49,7 @@ def test_recipients_read_below_a_path(store, tmp_path, request, kind, options):
 
     findings = {one["check"]: one["result"] for one in store.cli_json("share", "doctor", f"{tmp_path}/p.share")}
     assert (findings["iceberg"], findings["exposure"]) == ("ok", "ok" if "--public" in options else "warning")
-    assert [proxy.get(f"{path}/_lakeport/metrics")[0] for path in ("", "/lake")] == [404, 404]
+    assert [proxy.get(f"{path}/_lakeport/metrics")[0] for path in ("", "/lake")] == [403 if "--public" in options else 401] * 2
     stranger = HTTPConnection("127.0.0.1", proxy.port, source_address=("127.0.0.2", 0))
     forged = {"Authorization": f"Bearer {profile['bearerToken']}", "X-Forwarded-For": "127.0.0.1"}
     stranger.request("GET", "/lake/_delta-sharing/v1/shares", headers=forged)

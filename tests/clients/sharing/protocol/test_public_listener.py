@@ -15,7 +15,7 @@ from harness import delta_fixture, duck, staff
 from harness.balancer import Authority, Balancer
 from harness.browser import chromium
 from harness.recipient_tools import bearer, call, file_url, saved
-from harness.store import ROOT, Store, free_port, wait_for
+from harness.store import EXPLICIT_ROOT, ROOT, Store, free_port, wait_for
 from pyiceberg.catalog import load_catalog
 
 ROWS = pa.table({"id": [1, 2], "card": ["1234", "5678"]})
@@ -166,7 +166,7 @@ def test_engines_keep_their_address_and_a_pasted_endpoint_works(store):
 
 
 def test_an_engine_behind_an_untrusted_tls_proxy_keeps_https(own_store):
-    store, host = own_store(n_drives=1), f"localhost:{free_port()}"
+    store, host = own_store(n_drives=1, env=EXPLICIT_ROOT), f"localhost:{free_port()}"
     store.cli("table", "warehouse", "create", "it/lake")
     store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", f"https://{host}")
     token = staff.credentials(store.endpoint, ROOT, ROOT)["token"]

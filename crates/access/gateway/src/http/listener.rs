@@ -8,13 +8,16 @@ use crate::http::drain::Traffic;
 use crate::http::header_timer::{HeaderTimer, within};
 use crate::http::lingering::Lingering;
 use crate::http::proxy_header;
+use crate::http::public::BypassedProxy;
 use crate::http::request::{Ingress, RequestInfo};
 use crate::http::request_span::{BodyInSpan, request_span};
 use crate::http::slow_start::{PacedSocket, SlowStart};
 use crate::http::stalled_streams::StreamExecutor;
 use crate::http::timeouts::Timeouts;
 use crate::http::tls::TlsReloader;
-use crate::http::trusted_proxies::{Origin, TrustedProxies, is_forwarded, told_by};
+use crate::http::trusted_proxies::{
+    Origin, TrustedProxies, is_addressed_to_loopback, is_forwarded, told_by,
+};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT};
@@ -95,6 +98,8 @@ pub struct ListenerSettings {
     pub drain_idle: Duration,
     /// Who is believed about where a request comes from.
     pub trusted_proxies: TrustedProxies,
+    /// Whether others than those proxies get only the health check. For a public listener whose TLS ends at them.
+    pub serves_only_proxies: bool,
     pub kind: ListenerKind,
 }
 
@@ -107,6 +112,7 @@ impl Default for ListenerSettings {
             drain: Duration::from_secs(300),
             drain_idle: Duration::from_secs(30),
             trusted_proxies: TrustedProxies::default(),
+            serves_only_proxies: false,
             kind: ListenerKind::Api,
         }
     }
@@ -180,10 +186,13 @@ impl Listener {
                 "--max-connections"
             };
             let stop = shutdown.clone();
+            let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+            let is_bound_to_loopback = self.address().is_ok_and(is_loopback);
             let start = |stream, remote, slot: OwnedSemaphorePermit| {
                 let large_buffer = Arc::clone(&large_buffers).try_acquire_owned().ok();
                 let connection = Connection {
                     remote,
+                    is_over_loopback: is_bound_to_loopback || is_loopback(remote),
                     has_proxy_header: false,
                     buffer_bytes: match large_buffer {
                         Some(_) => LARGE_BUFFER_BYTES,
@@ -265,6 +274,7 @@ fn close(socket: TcpListener) -> Vec<(TcpStream, SocketAddr)> {
 
 struct Connection {
     remote: SocketAddr,
+    is_over_loopback: bool,
     has_proxy_header: bool,
     buffer_bytes: u32,
     settings: ListenerSettings,
@@ -339,10 +349,13 @@ impl Connection {
         }
     }
 
-    fn ingress(&self, headers: &http::HeaderMap) -> Ingress {
+    fn ingress<B>(&self, request: &Request<B>) -> Ingress {
         if self.settings.kind == ListenerKind::Public {
             Ingress::Public
-        } else if self.has_proxy_header || is_forwarded(headers) {
+        } else if self.has_proxy_header
+            || is_forwarded(request.headers())
+            || (self.is_over_loopback && !is_addressed_to_loopback(request))
+        {
             Ingress::Forwarded
         } else {
             Ingress::Direct
@@ -379,6 +392,8 @@ impl Connection {
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(u32::try_from(self.settings.header_bytes_max).unwrap_or(u32::MAX))
             .keep_alive_interval(Duration::from_secs(30));
+        let has_bypassed_proxy = self.settings.serves_only_proxies
+            && !self.settings.trusted_proxies.trust(self.remote.ip().to_canonical());
         let requested = SetOnce::new();
         let service = service_fn(|mut request: Request<Incoming>| {
             let _ = requested.set(());
@@ -388,9 +403,12 @@ impl Connection {
                 id: RequestId(self.random.next_u64()),
                 remote: origin.address,
                 secure: origin.secure,
-                ingress: self.ingress(request.headers()),
+                ingress: self.ingress(&request),
             };
             request.extensions_mut().insert(info);
+            if has_bypassed_proxy {
+                request.extensions_mut().insert(BypassedProxy);
+            }
             if let Some(prefix) = proxies.prefix(peer, request.headers()) {
                 request.extensions_mut().insert(prefix);
             }
@@ -486,6 +504,7 @@ mod tests {
         let (running, shutdown) = Shutdown::new();
         let connection = Connection {
             remote: ([127, 0, 0, 1], 5).into(),
+            is_over_loopback: true,
             has_proxy_header: false,
             buffer_bytes: BUFFER_BYTES,
             settings: ListenerSettings::default(),

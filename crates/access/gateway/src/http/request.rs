@@ -23,7 +23,8 @@ pub enum Ingress {
     /// On an internal listener without any sign of a proxy, or from the server itself.
     #[default]
     Direct,
-    /// On an internal listener through a proxy, whether that is trusted or not.
+    /// On an internal listener through a proxy, whether that is trusted or not. That includes a request which arrives over
+    /// loopback, but was addressed to another host.
     Forwarded,
     /// On the public listener, which serves only recipients of shares.
     Public,

@@ -1,4 +1,5 @@
-//! Decides who may read the metrics: anyone on this machine, and from elsewhere those with `admin:Prometheus`.
+//! Decides who may read the metrics: anyone on this machine, and from elsewhere or through a proxy those with
+//! `admin:Prometheus`.
 //! Also decides who gets the reasons and notices of the health routes.
 
 use crate::authn::bearer::bearer_token;
@@ -25,7 +26,7 @@ pub(crate) async fn refusal(
     parts: &Parts,
     info: &RequestInfo,
 ) -> Option<Response> {
-    if info.remote.is_loopback() {
+    if info.ingress == Ingress::Direct && info.remote.is_loopback() {
         return None;
     }
     let principal = match authenticate(gateway, parts, info).await {

@@ -5,7 +5,9 @@
 //! the operator trusts, and only as far as one trusted proxy speaks for the next.
 
 use crate::http::request::PathPrefix;
-use http::HeaderMap;
+use http::header::HOST;
+use http::{HeaderMap, Request, Version};
+use lakeport_http::is_loopback_authority;
 use lakeport_iam::Network;
 use lakeport_settings::parse::is_path_prefix;
 use std::net::{IpAddr, SocketAddr};
@@ -16,13 +18,32 @@ const FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 /// Longest path prefix in bytes: it is repeated in every file URL.
 const PREFIX_MAX: usize = 256;
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
+/// How the names of other headers end in which proxies and CDNs name their client, such as `X-Real-IP`.
+const CLIENT_ADDRESS_SUFFIXES: [&str; 4] =
+    ["real-ip", "client-ip", "connecting-ip", "external-address"];
 
 /// Whether a request has a header that proxies add. A client that sends one itself only loses access.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     let mut names = headers.keys().map(http::HeaderName::as_str);
     names.any(|name| {
-        name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(&name)
+        // The names of an object's metadata are the client's choice.
+        !name.starts_with("x-amz-")
+            && (name.contains("forwarded")
+                || CLIENT_ADDRESS_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+                || ["via", "cdn-loop"].contains(&name))
     })
+}
+
+/// Whether a request that arrived over loopback was also addressed to it. A proxy that adds no header still passes on the
+/// host that its client named, or, as nginx does before it is configured, names its own in HTTP/1.0.
+pub(crate) fn is_addressed_to_loopback<B>(request: &Request<B>) -> bool {
+    let headers = request.headers().get_all(HOST).iter();
+    let headers = headers.map(|value| value.to_str().unwrap_or_default());
+    let target = request.uri().authority().map(|authority| authority.as_str());
+    let mut hosts = headers.chain(target).peekable();
+    request.version() >= Version::HTTP_11
+        && hosts.peek().is_some()
+        && hosts.all(is_loopback_authority)
 }
 
 /// Networks of balancers and proxies.

@@ -16,6 +16,7 @@ use crate::target::parse_alias;
 use crate::{ClientError, Context, alias_of};
 use clap::{Args, ValueEnum};
 use lakeport_admin_api::{self as api, NodeState};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_settings::{SHARING_ENDPOINT, parse};
 use reqwest::Url;
 use serde_json::json;
@@ -35,8 +36,9 @@ pub(crate) struct LbConfigArgs {
     balancer: Balancer,
     /// Alias of the store
     alias: String,
-    /// Publish only the nodes' public listeners (server option --public-address), for partners. Without it, S3, STS, the
-    /// catalog and the admin API are published too
+    /// Publish only the nodes' public listeners (server option --public-address), for partners. It needs
+    /// --certificate, --behind-proxy or a loopback --address. Without it, S3, STS, the catalog and the admin API are
+    /// published too
     #[arg(long)]
     public: bool,
     /// Listen address of the load balancer: `:80` for IPv4, `[::]:80` for IPv4 and IPv6
@@ -51,7 +53,8 @@ pub(crate) struct LbConfigArgs {
     /// Path that is removed from the start of requests, or / for none (default: that of delta_sharing.endpoint)
     #[arg(long, value_name = "PATH", value_parser = parse_prefix)]
     path_prefix: Option<String>,
-    /// With --public, keep the X-Forwarded-For of a proxy in front, which must be in the nodes' --trusted-proxies too
+    /// With --public, keep the X-Forwarded-For of a proxy in front, which must be in the nodes' --trusted-proxies too.
+    /// Without --certificate, only requests that it marks with X-Forwarded-Proto: https are served
     #[arg(long, requires = "public")]
     behind_proxy: bool,
     /// Host name in the TLS certificates of all nodes (default: each node's listed name; for nginx, the first
@@ -86,8 +89,11 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         let all = api.get(&api::GET_INFO, []).await?.nodes.unwrap_or_default();
         public_listeners(all, |warning| context.out.warning(&warning))?
     } else {
-        context.out.warning("this publishes S3, STS, the catalog and the admin API, so keep it on the internal network. For \
-             partners, pass --public");
+        context.out.warn(
+            Advice::BalancerSetUp,
+            "this balancer leads to S3, STS, the catalog and the admin API. For one that serves only recipients, pass \
+             --public",
+        );
         super::node::list(&api).await?
     };
     let nodes = nodes.iter().filter(|node| stays(node)).map(|node| Node::read(node, tls_name));
@@ -98,12 +104,16 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
             node.id, node.host
         ));
     }
-    let endpoint = sharing_endpoint(&api).await.unwrap_or_else(|error| {
-        context.out.warning(&format!(
-            "delta_sharing.endpoint can't be read; if it has a path, pass --path-prefix: {error}"
-        ));
-        None
-    });
+    let endpoint = match sharing_endpoint(&api).await {
+        Ok(endpoint) => endpoint,
+        Err(_) if args.path_prefix.is_some() => None,
+        Err(error) => {
+            return Err(ClientError::usage(
+                format!("delta_sharing.endpoint can't be read, so its path is unknown: {error}"),
+                "pass the path as --path-prefix, or --path-prefix / if it has none",
+            ));
+        }
+    };
     let ca_file = context.trust.ca_file.clone().or(alias_of(&parse_alias(&args.alias)?)?.ca_file);
     let ca_file = ca_file.filter(|_| nodes.iter().any(|node| node.tls_name.is_some()));
     let mut front = Front {
@@ -111,6 +121,7 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         authorities: ca_file.as_deref().map(file_name).transpose()?,
         is_public: args.public,
         is_outermost: args.public && !args.behind_proxy,
+        is_behind_tls_proxy: args.behind_proxy && args.certificate.is_none(),
         prefix: prefix(&args, endpoint.as_ref()),
         ..Front::default()
     };
@@ -119,6 +130,7 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
     {
         context.out.warning(&warning);
     }
+    front.check_tls()?;
     if let Some(both) = front.plain.iter().find(|address| front.secure.contains(address)) {
         return Err(ClientError::usage(
             format!("{both} can't serve both HTTP and HTTPS"),
@@ -167,7 +179,7 @@ fn parse_prefix(text: &str) -> Result<String, &'static str> {
 /// The nodes that have a public listener, with its endpoint as their address.
 fn public_listeners(
     mut nodes: Vec<api::Node>,
-    warn: impl Fn(String),
+    warn: impl Fn(Warning),
 ) -> Result<Vec<api::Node>, ClientError> {
     nodes.retain(stays);
     let bound = BTreeSet::from_iter(nodes.iter().filter_map(|node| node.public_listener.clone()));
@@ -183,10 +195,11 @@ fn public_listeners(
         let bound = node.public_listener.as_ref().or(common.filter(|_| node.version.is_none()));
         let endpoint = bound.and_then(|bound| parse::listener_endpoint(bound, &node.api_address));
         if endpoint.is_none() {
-            warn(format!(
+            let text = format!(
                 "node {} is left out, because it is down or has no --public-address",
                 node.id
-            ));
+            );
+            warn(Warning::new(Advice::PartialResult, text));
         }
         Some(api::Node { api_address: endpoint?, ..node })
     });
@@ -268,6 +281,6 @@ impl Node {
     }
 
     fn is_loopback(&self) -> bool {
-        matches!(self.host.as_str(), "localhost" | "[::1]") || self.host.starts_with("127.")
+        lakeport_http::is_loopback_authority(&self.host)
     }
 }

@@ -1,17 +1,12 @@
 //! The URLs that an identity provider may have.
 
-use lakeport_http::{is_allowed_host, is_loopback};
+use lakeport_http::{is_allowed_host, is_plaintext_off_loopback};
 use url::Url;
 
 /// Checks a URL before anything is sent to it. Over plain HTTP anybody on the way could answer with keys
 /// of their own, so it is taken on this machine only.
 pub(super) fn check_url(url: &Url) -> Result<(), &'static str> {
-    let is_safe = match url.scheme() {
-        "https" => true,
-        "http" => is_loopback(url),
-        _ => false,
-    };
-    if !is_safe {
+    if !matches!(url.scheme(), "http" | "https") || is_plaintext_off_loopback(url) {
         return Err("use https://; http is allowed only for localhost");
     }
     if !is_allowed_host(url) {

@@ -7,8 +7,8 @@ use crate::http::request::Ingress;
 
 pub(crate) const RECIPIENTS_ONLY: &str = "this address serves only recipients of shares: use the store's internal address \
                                           for S3, STS, the Iceberg catalog and the admin API";
-const DEFAULT_ROOT: &str = "the default root credentials are not accepted through a proxy: set LAKEPORT_ROOT_USER and \
-                            LAKEPORT_ROOT_PASSWORD, and restart the server";
+const DEFAULT_ROOT: &str = "the default root credentials are accepted only at localhost, and not through a proxy: set \
+                            LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD, and restart the server";
 
 impl Gateway {
     /// The first rule of every authorisation decision. Authentication applies it too, so that a refused identity

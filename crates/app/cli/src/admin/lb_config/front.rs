@@ -1,5 +1,8 @@
 //! The side of a load balancer that faces its clients.
 
+use crate::ClientError;
+use lakeport_diagnostics::{Advice, Warning};
+use lakeport_http::is_plaintext_off_loopback;
 use reqwest::Url;
 
 #[derive(Default)]
@@ -18,6 +21,8 @@ pub(super) struct Front {
     pub(super) is_public: bool,
     /// Whether it discards the `X-Forwarded-` headers that it receives. Otherwise the nodes decide which to believe.
     pub(super) is_outermost: bool,
+    /// Whether a proxy in front terminates TLS. Requests for which it does not report that are refused.
+    pub(super) is_behind_tls_proxy: bool,
     pub(super) prefix: Option<Prefix>,
 }
 
@@ -36,12 +41,10 @@ impl Front {
         address: &str,
         http_address: Option<&str>,
         endpoint: Option<&Url>,
-    ) -> Option<String> {
+    ) -> Option<Warning> {
         if self.certificate.is_none() {
             self.plain.push(address.to_owned());
-            return self.is_public.then(|| {
-                "recipients' tokens and data are not encrypted: pass --certificate".to_owned()
-            });
+            return None;
         }
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let is_default_port = matches!(port, "80" | "443");
@@ -60,8 +63,30 @@ impl Front {
         self.redirects = port == "80";
         self.plain.extend(self.redirects.then(|| address.to_owned()));
         let what = if self.redirects { "only redirects to" } else { "serves only" };
-        Some(format!(
+        let text = format!(
             "port {port} {what} HTTPS. For plain HTTP there and TLS on port 443, pass --address {host}:443 --http-address {address}"
-        ))
+        );
+        Some(Warning::new(Advice::BalancerSetUp, text))
+    }
+
+    /// Refuses to serve recipients over plain HTTP, except on loopback or behind a proxy that terminates TLS.
+    pub(super) fn check_tls(&self) -> Result<(), ClientError> {
+        if !self.is_public || self.is_behind_tls_proxy {
+            return Ok(());
+        }
+        // An address without a host is no URL, and stands for all interfaces.
+        let is_exposed = |address: &&String| {
+            let url = Url::parse(&format!("http://{address}")).ok();
+            url.is_none_or(|url| is_plaintext_off_loopback(&url))
+        };
+        match self.plain.iter().find(is_exposed) {
+            None => Ok(()),
+            Some(address) => Err(ClientError::usage(
+                format!(
+                    "{address} would have no TLS, so recipients' tokens and data would cross the network in plaintext"
+                ),
+                "pass --certificate FILE, or --behind-proxy if a proxy in front terminates TLS, or a loopback --address",
+            )),
+        }
     }
 }

@@ -21,6 +21,12 @@ const NGINX_TLS: &str = "
     proxy_ssl_trusted_certificate {{AUTHORITIES}};
 ";
 
+/// The one path that a balancer behind a proxy with TLS also serves to others.
+const READY: &str = "/_lakeport/health/ready";
+/// Its response to their other requests.
+const NEEDS_TLS: &str =
+    "use HTTPS: this port serves only a proxy that sends X-Forwarded-Proto: https";
+
 fn audience(front: &Front) -> &'static str {
     if front.is_public {
         "It forwards to the nodes' public listeners, which serve only recipients of shares."
@@ -34,6 +40,12 @@ fn haproxy_rules(front: &Front) -> Vec<String> {
     let mut rules = Vec::new();
     if front.redirects {
         rules.push("redirect scheme https code 308 unless { ssl_fc }".to_owned());
+    }
+    if front.is_behind_tls_proxy {
+        rules.push(format!(
+            "deny content-type text/plain string \"{NEEDS_TLS}\" \
+             unless {{ req.hdr(x-forwarded-proto) -i https }} or {{ path {READY} }}"
+        ));
     }
     if front.is_outermost {
         rules.push("del-header x-forwarded- -m beg".to_owned());
@@ -73,6 +85,10 @@ pub(super) fn haproxy(front: &Front, nodes: &[Node]) -> String {
     let placeholders: [(&str, &str); _] = [
         ("AUDIENCE", audience(front)),
         ("LISTEN", &listen.join("\n")),
+        (
+            "FORWARDED_PROTO",
+            if front.is_behind_tls_proxy { "https" } else { "%[ssl_fc,iif(https,http)]" },
+        ),
         ("SERVERS", &lines(nodes, |node| server(node, "tcp-ut 2s"))),
         ("FILES", &lines(nodes, file)),
         ("UPLOADS", &lines(nodes, upload)),
@@ -112,6 +128,13 @@ pub(super) fn nginx(front: &Front, nodes: &[Node]) -> String {
     if front.redirects {
         listen.push("    if ($scheme = http) { return 308 https://$host$request_uri; }".to_owned());
     }
+    if front.is_behind_tls_proxy {
+        // nginx has no operator that joins two conditions.
+        listen.push(format!(
+            "    set $lakeport_arrival \"$uri $http_x_forwarded_proto\";
+    if ($lakeport_arrival !~* \"^{READY} [a-z]*$|[ ,]https$\") {{ return 403 \"{NEEDS_TLS}\"; }}"
+        ));
+    }
     let (forwarded_for, forwarded_prefix) = if front.is_outermost {
         ("$remote_addr", "\"\"")
     } else {
@@ -123,6 +146,7 @@ pub(super) fn nginx(front: &Front, nodes: &[Node]) -> String {
     let placeholders: [(&str, &str); _] = [
         ("AUDIENCE", audience(front)),
         ("FORWARDED_FOR", forwarded_for),
+        ("FORWARDED_PROTO", if front.is_behind_tls_proxy { "https" } else { "$scheme" }),
         ("FORWARDED_PREFIX", prefix.map_or(forwarded_prefix, |_| "$lakeport_prefix")),
         (
             "PREFIX_MAPS",

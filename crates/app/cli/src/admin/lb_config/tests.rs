@@ -120,6 +120,19 @@ fn a_certificate_means_tls_on_the_named_port() {
 }
 
 #[test]
+fn recipients_get_plain_http_only_on_loopback_or_behind_a_proxy() {
+    let public = |address| Front { is_public: true, ..at(address) };
+    for address in [":80", "0.0.0.0:80", "[::]:80", "10.0.0.1:80", "127.example.net:80"] {
+        assert!(public(address).check_tls().is_err(), "{address}");
+        assert!(Front { is_behind_tls_proxy: true, ..public(address) }.check_tls().is_ok());
+        assert!(at(address).check_tls().is_ok());
+    }
+    for address in ["127.0.0.1:80", "[::1]:80", "localhost:80"] {
+        assert!(public(address).check_tls().is_ok(), "{address}");
+    }
+}
+
+#[test]
 fn a_public_balancer_never_names_an_internal_listener() {
     let node = |id, is_up: bool, bound: Option<&str>| api::Node {
         id,
