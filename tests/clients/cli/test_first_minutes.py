@@ -104,12 +104,23 @@ def test_buckets_are_made_and_removed(cli, s3, bucket):
     assert f"{bucket}-2" not in cli("ls", "it")
 
 
+@pytest.mark.parametrize("name, value", [
+    pytest.param("MINIO_KMS_SECRET_KEY", "key:MARKER", marks=pytest.mark.ci), ("MINIO_SECRET_KEY", "MARKER"), ("MINIO_API_ROOT_ACCESS", "off"),
+    ("MINIO_OPTS", "--certs-dir /MARKER"), ("MINIO_AUDIT_WEBHOOK_ENDPOINT_logs", "http://localhost/MARKER")])
+def test_a_variable_of_minio_that_asks_for_a_protection_stops_the_start(tmp_path, request, name, value):
+    store = Store(tmp_path, n_drives=1, env={name: value})
+    request.addfinalizer(store.close)
+    store.spawn()
+    assert store.exit_code() != 0 and f"fix: unset {name}, and " in store.log()
+    assert "MARKER" not in store.log() and not store.drives[0].exists()
+
+
 def test_the_environment_of_minio(tmp_path):
     for name, text in {"user": "myadmin\n", "password": "\ufeffmy secret 123\r\n", "empty": "\n"}.items():
         (tmp_path / name).write_text(text)
     store = Store(tmp_path, n_drives=0, env={
         "MINIO_VOLUMES": f"{tmp_path}/d{{1...3}} {tmp_path}/d4", "MINIO_ROOT_USER_FILE": f"{tmp_path}/user",
-        "MINIO_ROOT_PASSWORD_FILE": f"{tmp_path}/password", "MINIO_KMS_SECRET_KEY": "key:MARKER", "MINIO_UNHEARD_OF": "on",
+        "MINIO_ROOT_PASSWORD_FILE": f"{tmp_path}/password", "MINIO_SECRET_KEY": "MARKER", "MINIO_UNHEARD_OF": "on",
         "MINIO_DELTA_SHARING_ENDPOINT": "http://old.example.net"})
     store.user, store.password = "myadmin", "my secret 123"
     try:
@@ -117,7 +128,7 @@ def test_the_environment_of_minio(tmp_path):
         assert len(store.drive_rows()) == 4
         assert store.cli("alias", "set", "x", store.endpoint, "minioadmin", "minioadmin", check=False).returncode
         ignored = [line.split(": ")[1].split()[0] for line in store.log().splitlines() if " is ignored" in line]
-        assert sorted(ignored) == ["MINIO_KMS_SECRET_KEY", "MINIO_UNHEARD_OF"] and "MARKER" not in store.log()
+        assert sorted(ignored) == ["MINIO_SECRET_KEY", "MINIO_UNHEARD_OF"] and "MARKER" not in store.log()
         done = store.cli("admin", "config", "set", "it", "delta_sharing.endpoint", "https://new.example.net")
         assert "not in effect" in done.stdout and "MINIO_DELTA_SHARING_ENDPOINT=http://old.example.net" in done.stderr
     finally:

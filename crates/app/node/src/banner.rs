@@ -1,5 +1,6 @@
 //! What a person sees when the server is up: its endpoints, and the next step.
 
+use lakeport_diagnostics::Warning;
 use std::io::Write;
 
 /// The part of the banner that is known before the server listens.
@@ -14,7 +15,7 @@ impl Banner {
         endpoint: &str,
         public: Option<&str>,
         console: Option<&str>,
-        warning: Option<String>,
+        warning: Option<Warning>,
     ) {
         let text = self.text(endpoint, public, console, warning);
         // The log goes to the same stream, so a failure could not be reported.
@@ -26,9 +27,9 @@ impl Banner {
         endpoint: &str,
         public: Option<&str>,
         console: Option<&str>,
-        warning: Option<String>,
+        warning: Option<Warning>,
     ) -> String {
-        let warning = warning.map_or(String::new(), |text| format!("Warning: {text}.\n\n"));
+        let warning = warning.map_or(String::new(), |text| format!("Warning: {text}\n\n"));
         let build = crate::version::local();
         let sharing = public.unwrap_or(endpoint);
         let console = console.unwrap_or("off");

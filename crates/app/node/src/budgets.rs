@@ -3,6 +3,7 @@
 use crate::args::ServerArgs;
 use crate::machine::Machine;
 use clap::{Args, value_parser};
+use lakeport_diagnostics::{Advice, Warning};
 
 const MIB: usize = 1 << 20;
 /// The smallest budget. The widest stripe has this size.
@@ -178,10 +179,11 @@ impl Budgets {
             "resource limits"
         );
         if budgets_mib > memory_mib {
-            tracing::warn!(
+            let text = format!(
                 "buffers and caches may grow to {budgets_mib} MiB, but only {memory_mib} MiB are available; \
                  lower them (see `lakeport server --help`) or add memory"
             );
+            tracing::warn!("{}", Warning::new(Advice::SlowHardware, text));
         }
     }
 

@@ -5,6 +5,7 @@ use crate::args::ServerArgs;
 use clap::Args;
 use futures::future::BoxFuture;
 use lakeport_console::{Console, ConsoleSettings};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::Randomness;
 use lakeport_gateway::{
     BucketHosts, Dispatch, Listener, ListenerKind, ListenerSettings, Shutdown, TlsReloader,
@@ -85,9 +86,8 @@ impl ConsolePort {
                 return Ok(None);
             };
             if has_default_credentials && api.ip().is_loopback() && !address.ip().is_loopback() {
-                tracing::warn!(
-                    "the console listens only on loopback, because the root credentials are the default ones"
-                );
+                let text = "the console listens only on loopback, because the root credentials are the default ones";
+                tracing::warn!("{}", Warning::new(Advice::OptionIgnored, text));
                 address.set_ip(api.ip());
             }
             let settings = ListenerSettings {

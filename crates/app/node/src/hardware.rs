@@ -1,6 +1,7 @@
 //! Which disks and which file system a directory is on. Reads only `/proc`, `/sys` and `/dev`, so a drive that hangs does
 //! not block it.
 
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_drive::Hardware;
 use lakeport_metadata::control::ClusterMap;
 use lakeport_shard::DriveStatus;
@@ -36,8 +37,8 @@ pub(crate) fn disks_of(dirs: &[std::path::PathBuf]) -> Vec<String> {
     first.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// A sentence for people, if some of these drives share a disk.
-pub(crate) fn sharing_warning(drives: &[DriveStatus]) -> Option<String> {
+/// A warning if some of these drives share a disk.
+pub(crate) fn sharing_warning(drives: &[DriveStatus]) -> Option<Warning> {
     let known: Vec<_> = drives.iter().filter_map(|d| d.hardware.as_ref()).collect();
     let disks: Vec<&String> = known.iter().flat_map(|drive| &drive.disks).collect();
     let n_distinct = disks.iter().collect::<BTreeSet<_>>().len();
@@ -45,14 +46,15 @@ pub(crate) fn sharing_warning(drives: &[DriveStatus]) -> Option<String> {
     if n_distinct == disks.len() {
         return None;
     }
-    Some(match n_distinct {
+    let text = match n_distinct {
         1 => format!("{n} drives are on the same disk, so they survive no disk failure"),
         _ => format!("{n} drives are on {n_distinct} disks; drives on one disk fail together"),
-    })
+    };
+    Some(Warning::new(Advice::SharedDisk, text))
 }
 
 /// A notice if new stripes span flash and hard disks.
-pub(crate) fn mixed_media_notice(drives: &[DriveStatus], map: &ClusterMap) -> Option<String> {
+pub(crate) fn mixed_media_notice(drives: &[DriveStatus], map: &ClusterMap) -> Option<Warning> {
     let medium =
         |status: &DriveStatus| Some((status.drive, status.hardware.as_ref()?.is_rotational?));
     let media: BTreeMap<_, _> = drives.iter().filter_map(medium).collect();
@@ -62,11 +64,12 @@ pub(crate) fn mixed_media_notice(drives: &[DriveStatus], map: &ClusterMap) -> Op
             let drive = map.drives.get(&found?.drive)?;
             Some(format!("{} of node {}", drive.label, drive.node))
         });
-        Some(format!(
+        let text = format!(
             "flash ({}) and hard disks ({}) share stripes, so the disks are bypassed as slow and objects lack shards until \
              they are healed: drain the flash drives, and use them for --meta-dir and --local-copies-dir",
             flash?, disk?
-        ))
+        );
+        Some(Warning::new(Advice::SlowHardware, text))
     })
 }
 

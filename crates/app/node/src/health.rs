@@ -12,6 +12,7 @@ use lakeport_admin::{
     against_stopping, against_stopping_zone,
 };
 use lakeport_cluster::{ClusterNode, Readiness};
+use lakeport_diagnostics::Warning;
 use lakeport_drive::DriveState;
 use lakeport_gateway::{Health, HealthReport};
 use lakeport_jobs::{Failure, Job, JobSet, Runner};
@@ -58,7 +59,7 @@ pub(crate) struct NodeHealth {
     pub(crate) rebuilds: crate::auto_rebuild::Notices,
     pub(crate) backup_notices: Arc<RwLock<Vec<String>>>,
     pub(crate) layout_notices: Arc<RwLock<Vec<String>>>,
-    suggestions: RwLock<Vec<String>>,
+    suggestions: RwLock<Vec<Warning>>,
     pub(crate) window_notices: RwLock<Vec<String>>,
     pub(crate) space_notice: RwLock<Option<String>>,
     pub(crate) replication_notices: RwLock<Vec<String>>,
@@ -150,7 +151,7 @@ impl NodeHealth {
             Vec::from_iter(self.space_notice.read().clone()),
             self.window_notices.read().clone(),
             self.replication_notices.read().clone(),
-            self.suggestions.read().clone(),
+            self.suggestions.read().iter().map(Warning::to_string).collect(),
         ]
         .concat()
     }
@@ -251,8 +252,8 @@ impl NodeHealth {
         self.health_cache.of(map, known)
     }
 
-    /// A sentence for people, if drives share a disk.
-    pub(crate) fn disk_warning(&self) -> Option<String> {
+    /// A warning if drives share a disk.
+    pub(crate) fn disk_warning(&self) -> Option<Warning> {
         crate::hardware::sharing_warning(&self.shards.drives())
     }
 

@@ -5,6 +5,7 @@ use crate::health::NodeHealth;
 use async_trait::async_trait;
 use lakeport_audit::Audit;
 use lakeport_catalog::extension::{Borrowed, CatalogApi};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::Priority;
 use lakeport_gateway::Health;
 use lakeport_lifecycle::{
@@ -22,7 +23,8 @@ const SLICE_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub(crate) fn lifecycle(catalog: Arc<CatalogApi>, audit: Audit, day: Duration) -> Arc<Lifecycle> {
     if day != DAY {
-        tracing::warn!(?day, "--lifecycle-day is set: lifecycle rules expire objects early");
+        let text = "--lifecycle-day is set: lifecycle rules count in days of that length";
+        tracing::warn!(?day, "{}", Warning::new(Advice::ExplicitChoice, text));
     }
     Arc::new(Lifecycle {
         engine: catalog.engine().clone(),

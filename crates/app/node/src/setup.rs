@@ -21,6 +21,7 @@ use lakeport_cluster::{
     ClusterNode, NoPeers, NodeIdentity, PeerService, PeerTransport, RpcTransport, StartRecord,
     Stored,
 };
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::{Clock, Randomness, has_hung_drive};
 use lakeport_gateway::{RootCredentials, access_key_purpose};
 use lakeport_jobs::Runner;
@@ -340,10 +341,8 @@ impl Setup<'_> {
             return Ok(());
         };
         for node in links.look_for_members(nodes).await?.other_root {
-            tracing::warn!(
-                node,
-                "that node has different root credentials: one of the two will refuse root's requests"
-            );
+            let text = "that node has different root credentials: one of the two will refuse root's requests";
+            tracing::warn!(node, "{}", Warning::new(Advice::NodesDiffer, text));
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use crate::layout::{Layout, Occupancy, on_drives};
 use crate::leave::{BROKEN, leave};
 use crate::listener::{ApiListener, load_tls};
 use crate::meta::{MetaReconciler, MetadataLost};
+use crate::minio_environment::{self, Configured};
 use crate::new_store::offers;
 use crate::public::PublicListener;
 use crate::secrets::{root_from_environment, root_mark, secret_from_environment};
@@ -24,6 +25,7 @@ use crate::watchdog::Watchdog;
 use anyhow::{Context, Result};
 use futures::future::{Either, LocalBoxFuture};
 use lakeport_cluster::NodeIdentity;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::{Clock, Mutant, Randomness, SystemClock, SystemRandom};
 use lakeport_gateway::{ListenerKind, ListenerSettings, TrustedProxies};
 use lakeport_jobs::{JobSet, Runner};
@@ -59,7 +61,6 @@ pub fn run(args: &ServerArgs, commit: &'static str) -> Result<()> {
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
-    crate::minio_environment::warn_about_ignored();
     raise_file_limit();
     let runtime = runtime_builder(args).event_interval(POLLS_PER_LOOK).build()?;
     // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
@@ -167,19 +168,25 @@ impl Choices {
         let is_loopback = address.ip().is_loopback();
         let has_others = |nodes: &Others| nodes.nodes.iter().any(|node| !node.is_loopback());
         if is_loopback && nodes.is_some_and(has_others) {
-            tracing::warn!(
+            let text = format!(
                 "{address} is a loopback address, which other nodes can't reach: set another --address"
             );
+            tracing::warn!("{}", Warning::new(Advice::NodesDiffer, text));
         }
         let given = root_from_environment()?;
+        minio_environment::check(Configured {
+            has_root: given.is_some(),
+            has_tls: args.certs_dir.is_some(),
+        })?;
         let has_implicit_root = given.is_none() && is_loopback;
         let root = match given {
             Some((user, password)) => {
                 if !is_loopback && user == QUICKSTART && password.expose() == QUICKSTART {
-                    tracing::warn!(
-                        "WELL-KNOWN ROOT CREDENTIALS on {address}: anyone can log in. Change \
+                    let text = format!(
+                        "the environment sets WELL-KNOWN ROOT CREDENTIALS for {address}: change or unset \
                          LAKEPORT_ROOT_USER and LAKEPORT_ROOT_PASSWORD"
                     );
+                    tracing::warn!("{}", Warning::new(Advice::ExplicitChoice, text));
                 }
                 Some((user, password))
             }
@@ -307,12 +314,13 @@ fn watch_peers(setup: &Setup<'_>, store: &Store) -> JobSet {
 
 fn runner(args: &ServerArgs) -> Runner {
     if args.timer_speedup > 1 {
-        tracing::warn!(
-            "LAKEPORT_TIMER_SPEEDUP is set: deleted objects are freed before their grace ends"
-        );
+        let text =
+            "LAKEPORT_TIMER_SPEEDUP is set: deleted objects are freed before their grace ends";
+        tracing::warn!("{}", Warning::new(Advice::ExplicitChoice, text));
     }
     if !args.panic_jobs.is_empty() {
-        tracing::warn!(jobs = ?args.panic_jobs, "LAKEPORT_PANIC_JOBS is set: background jobs will panic");
+        let text = "LAKEPORT_PANIC_JOBS is set: background jobs will panic";
+        tracing::warn!(jobs = ?args.panic_jobs, "{}", Warning::new(Advice::ExplicitChoice, text));
     }
     Runner::new(|| leave(BROKEN), args.panic_jobs.clone())
 }

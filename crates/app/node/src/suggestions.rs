@@ -4,6 +4,7 @@
 //! Health needs no authentication, so nothing here mentions auditing, encryption or access control.
 
 use crate::layout::Layout;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::{ClusterMap, ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
 use lakeport_settings::{
@@ -11,7 +12,7 @@ use lakeport_settings::{
     SCRUB_EVERY,
 };
 
-pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> {
+pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<Warning>, ReadError> {
     let Some(map) = view.map()? else {
         return Ok(Vec::new());
     };
@@ -23,7 +24,7 @@ pub(crate) fn suggestions(view: &ControlView) -> Result<Vec<String>, ReadError> 
 }
 
 /// Settings that are on by default, and that were turned off.
-fn disabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, ReadError> {
+fn disabled(view: &ControlView, is_cluster: bool) -> Result<Vec<Warning>, ReadError> {
     let rebuilds = REBUILD_AFTER.try_get(view)?.is_some();
     let settings = [
         (
@@ -54,14 +55,15 @@ fn disabled(view: &ControlView, is_cluster: bool) -> Result<Vec<String>, ReadErr
     ];
     let off = settings.into_iter().filter(|(is_off, ..)| *is_off);
     let notices = off.map(|(_, name, effect)| {
-        format!("{effect}: run `lakeport admin config reset ALIAS {name}`")
+        let text = format!("{effect}: run `lakeport admin config reset ALIAS {name}`");
+        Warning::new(Advice::ExplicitChoice, text)
     });
     Ok(notices.collect())
 }
 
 /// The flags are those for one node, because nodes restart one at a time. They name a live copy, from which the empty
 /// directories are filled: without it the node would find no metadata.
-fn metadata_on_data_drives(map: &ClusterMap, nodes: &[&Node]) -> Option<String> {
+fn metadata_on_data_drives(map: &ClusterMap, nodes: &[&Node]) -> Option<Warning> {
     let mut affected = nodes.iter().filter(|node| node.may_take()).filter_map(|node| {
         let copies = node.metadata_copies.as_ref().filter(|copies| !copies.is_fixed)?;
         Some((map.drives.get(copies.drives.first()?)?, copies.drives.len()))
@@ -75,10 +77,11 @@ fn metadata_on_data_drives(map: &ClusterMap, nodes: &[&Node]) -> Option<String> 
     let n_others = affected.count();
     let others = if n_others > 0 { format!(" and {n_others} more") } else { String::new() };
     let copy = Layout::new(&drive.label).meta().display().to_string();
-    Some(format!(
+    let text = format!(
         "the metadata of node {node}{others} is on the data drives, which slows down a large store on hard disks: restart \
          node {node} with `--meta-dir '{}' {flash}`, and again without the first when \
          lakeport_kv_mirror_live_copies is {n_live} (see docs/operations/cluster.md)",
         copy.replace('\'', r"'\''")
-    ))
+    );
+    Some(Warning::new(Advice::SlowHardware, text))
 }

@@ -10,6 +10,7 @@ use crate::bootstrap::Bootstrap;
 use crate::bootstrapped::BootstrapRecord;
 use crate::layout::{Layout, Occupancy};
 use anyhow::{Result, anyhow, bail};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::{DriveCall, wait_for_drives};
 use std::collections::BTreeMap;
 use std::io;
@@ -141,11 +142,12 @@ fn check_bootstrap(looked: &[(Layout, Occupancy)], caution: &Caution<'_>) -> Res
     if !caution.allow_folders
         && let Some((one, other)) = on_one_drive(&paths)?
     {
-        tracing::warn!(
-            "{} and {} ARE ON THE SAME DEVICE: they count as two drives but fail together",
+        let text = format!(
+            "{} and {} are on the same device, and fail together",
             one.display(),
             other.display()
         );
+        tracing::warn!("{}", Warning::new(Advice::SharedDisk, text));
     }
     Ok(())
 }
@@ -168,7 +170,7 @@ fn check_minio(layout: &Layout, occupancy: Occupancy, is_forced: bool) -> Result
              empty directories and copy the objects over S3, for example with `mc mirror` or `rclone`{or_force}"
         );
     }
-    tracing::warn!(
+    tracing::info!(
         "{path} contains .minio.sys: creating an empty store beside it; MinIO's data is not imported"
     );
     Ok(())

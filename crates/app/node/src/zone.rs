@@ -2,6 +2,7 @@
 
 use crate::setup::Store;
 use clap::Args;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_jobs::{Failure, JobSet, Runner};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{SetNodeZone, command, outcome};
@@ -81,9 +82,9 @@ impl Label {
             tracing::info!(%zone, previous = %stored, "stored the zone of this node");
         }
         if self.args.witness && !map.is_witness(self.node) {
-            tracing::warn!(
-                "--witness has no effect on a node with data drives: drain it, and start it again with an empty directory"
-            );
+            let text = "--witness has no effect on a node with data drives: drain it, and start it again with an empty \
+                        directory";
+            tracing::warn!("{}", Warning::new(Advice::OptionIgnored, text));
         }
         self.is_stored.store(true, Ordering::Relaxed);
         Ok(())

@@ -3,6 +3,7 @@
 use super::transport::{Failure, Transport};
 use crate::Error;
 use http::Method;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_types::Secret;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -164,10 +165,8 @@ impl Auth {
                 (Some(_), Some(role)) => drop(self.log_in(transport, role, &mut state).await?),
                 (Some(why), None) if !lease.has_warned => {
                     lease.has_warned = true;
-                    tracing::warn!(
-                        why,
-                        "the Vault token can't be renewed: if it expires, use a periodic token or AppRole"
-                    );
+                    let text = "the Vault token can't be renewed: if it expires, use a periodic token or AppRole";
+                    tracing::warn!(why, "{}", Warning::new(Advice::CredentialExpires, text));
                 }
                 _ => {}
             }

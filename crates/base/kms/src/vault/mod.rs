@@ -10,6 +10,7 @@ use auth::Auth;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_types::Secret;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -68,10 +69,9 @@ impl Vault {
                 metrics::gauge!("lakeport_kms_token_ttl_seconds").set(ttl.unwrap_or(f64::INFINITY));
                 let has_parent = found["data"]["orphan"] == false;
                 if !self.has_parent.swap(has_parent, Ordering::Relaxed) && has_parent {
-                    tracing::warn!(
-                        "the Vault token ends with the login that created it, and encrypted objects then can't be read: \
-                         replace it with one from `vault token create -orphan`"
-                    );
+                    let text = "the Vault token ends with the login that created it, and requests for encrypted objects \
+                                then fail until it is replaced: use one from `vault token create -orphan`";
+                    tracing::warn!("{}", Warning::new(Advice::CredentialExpires, text));
                 }
             }
             // It may be valid, and lack Vault's default policy.

@@ -1,6 +1,7 @@
 //! Warnings about tokens that expire soon: a log line a day for each, and gauges.
 
 use crate::gateway::Gateway;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_jobs::{Job, JobSet, Round};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, ReadError, Token};
@@ -107,7 +108,8 @@ fn warn(view: &ControlView, token: &Token, now: TimestampMs) -> Result<(), ReadE
         recipient,
         share,
         hours_left = token.expires.map(|end| end.secs().saturating_sub(now.secs()) / 3_600),
-        "a recipient's token expires soon: rotate or replace it"
+        "{}",
+        Warning::new(Advice::CredentialExpires, "a recipient's token expires soon: rotate or replace it")
     );
     Ok(())
 }
