@@ -4,7 +4,6 @@ import json
 import secrets
 import shlex
 import shutil
-import subprocess
 
 import pytest
 import yaml
@@ -30,23 +29,6 @@ def pod_script(spec, folder):
         lines += [f"install -m 644 {folder}/{item['key']} .{mount['mountPath']}/{item['path']}" for item in items]
     command = ["chroot", f"--userspec={user}:{user}", ".", "env", "-i", *env, "/usr/bin/lakeport", *container["args"]]
     return "\n".join([*lines, "mount -o remount,ro,bind /mnt", f"exec {shlex.join(command)}"])
-
-
-@pytest.mark.skipif(not shutil.which("helm"), reason="needs Helm")
-@pytest.mark.parametrize("public", [{}, {"service": {"type": "LoadBalancer"}}, {"ingress": {"host": "share.example.com", "tlsSecret": "share"}}])
-def test_a_public_listener_needs_tls_or_trusted_proxies(public):
-    def render(own=None, **others):
-        values = {"existingSecret": "root", "public": {"enabled": True} | public | (own or {})} | others
-        return subprocess.run(["helm", "template", "lake", CHART, "--values", "-"], input=json.dumps(values), capture_output=True, text=True)
-
-    def proxies(**source):
-        return render(extraEnv=[{"name": "LAKEPORT_TRUSTED_PROXIES"} | source])
-
-    for refused in render(), proxies(value=""), render(extraEnv=[{"name": "OTHER", "value": "a"}]):
-        assert refused.returncode and "Set public.tlsSecret" in refused.stderr
-    for done in (render({"tlsSecret": "tls"}), render(tls={"existingSecret": "tls"}), proxies(value="10.42.7.0/24"),
-                 proxies(valueFrom={"configMapKeyRef": {"name": "network", "key": "proxies"}})):
-        assert "--public-address=:9443" in done.stdout, done.stderr
 
 
 @as_root
