@@ -203,6 +203,7 @@ impl DriveSet {
     async fn open_apart(&self, layout: &Layout) -> Result<Unserved> {
         let path = layout.mount.display();
         let folder = FolderId::of(&layout.data()).with_context(|| format!("drive {path}"))?;
+        crate::private::restrict(&layout.home())?;
         Ok(Unserved {
             drive: self.opener.drive(layout, self.cluster).await?,
             layout: layout.clone(),

@@ -37,6 +37,7 @@ mod metrics;
 mod minio_environment;
 mod new_store;
 mod notify;
+mod private;
 mod public;
 mod ranges;
 mod recover;

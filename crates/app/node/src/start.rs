@@ -62,6 +62,8 @@ pub fn run(args: &ServerArgs, commit: &'static str) -> Result<()> {
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
     raise_file_limit();
+    crate::private::restrict_new_files();
+    crate::private::restrict_directories(&args.meta_dir, &args.local_copies_dir)?;
     let runtime = runtime_builder(args).event_interval(POLLS_PER_LOOK).build()?;
     // Threads of their own for Raft, and for what nodes ask each other: both are little work that somebody waits
     // for, and would stand in line behind the bodies of all requests.

@@ -29,6 +29,7 @@ impl OpenNode {
     /// Empty and missing paths are skipped, as by a server.
     pub(super) async fn open(node: &StoppedNode) -> Result<Self, Error> {
         crate::start::raise_file_limit();
+        crate::private::restrict_new_files();
         let paths =
             expand_all(&node.drives).map_err(|error| Error::Invalid(format!("{error:#}")))?;
         let mut layouts = Vec::new();

@@ -44,6 +44,7 @@ pub(super) async fn format(request: &Request, node: Option<u64>) -> Result<NewDr
     }
     if request.apply && !empty.is_empty() {
         crate::start::raise_file_limit();
+        crate::private::restrict_new_files();
         for (layout, drive) in empty {
             let made = async {
                 layout.begin_making()?;
