@@ -23,6 +23,7 @@ def compare(context: Context, n_nodes: int, rounds: int, seconds: float) -> list
             store.start(context.options.binary.resolve(), home)
             store.wait_ready()
         encrypted.cli(context, "alias", "set", "it", encrypted.url(), peers.ROOT, peers.ROOT)
+        encrypted.cli(context, "admin", "kms", "create", "it", "lakeport")
         encrypted.cli(context, "admin", "config", "set", "it", "encryption.default", "sse-s3")
         for store in encrypted, plain:
             store.load(context, "bucket")

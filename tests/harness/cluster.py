@@ -8,6 +8,8 @@ from harness.store import Store, free_port, wait_all_ready, wait_for
 class Node(Store):
     """One of them; to clients it is a store like any other."""
 
+    names_key_file = False
+
     def __init__(self, home, cluster, n_drives):
         super().__init__(home, n_drives=n_drives, env={"LAKEPORT_JOIN_SECRET": cluster.secret} | cluster.env)
         self.cluster, self.cluster_port = cluster, free_port()

@@ -46,6 +46,8 @@ def free_port():
 
 
 class Store:
+    names_key_file = True
+
     def __init__(self, home: Path, n_drives=4, args=(), scheme="http", address="127.0.0.1", env=None):
         self.home, self.port, self.scheme, self.args = home, free_port(), scheme, list(args)
         self.drives = [home / f"d{n}" for n in range(1, n_drives + 1)]
@@ -68,7 +70,14 @@ class Store:
         self.log_from = self.log_file.stat().st_size if self.log_file.exists() else 0
         with open(self.log_file, "ab") as log:
             self.process = subprocess.Popen(
-                command, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                command, env=self.key_file_option() | self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def key_file_option(self):
+        """Names a key file, so that a single node accepts SSE. A recorded store keeps the one that it has."""
+        folder = self.home / "state/lakeport/keys"
+        if not self.names_key_file or any(folder.glob("*-*.keys")):
+            return {}
+        return {"LAKEPORT_KMS_KEY_FILE": str(folder / "master.keys")}
 
     def command(self):
         return ["server", *map(str, self.drives), "--address", f"{self.address}:{self.port}", *self.args]
