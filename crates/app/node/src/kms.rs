@@ -42,6 +42,13 @@ pub(crate) struct KmsArgs {
     /// state directory)
     #[arg(long = "kms-key-file", env = "LAKEPORT_KMS_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// For packages: another default of --kms-key-file. A single node creates a key there only on `admin kms create`
+    #[arg(
+        long = "kms-default-key-file",
+        env = "LAKEPORT_KMS_DEFAULT_KEY_FILE",
+        value_name = "FILE"
+    )]
+    default_key_file: Option<PathBuf>,
     /// Keep the master keys in Vault or OpenBao at this URL. Set LAKEPORT_KMS_VAULT_TOKEN, or for AppRole
     /// LAKEPORT_KMS_VAULT_ROLE_ID and LAKEPORT_KMS_VAULT_SECRET_ID; with the suffix _FILE, each names a file
     #[arg(long = "kms-vault-url", env = "LAKEPORT_KMS_VAULT_URL", value_name = "URL")]
@@ -72,7 +79,8 @@ pub(crate) struct KmsArgs {
 pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> Result<Arc<Kms>> {
     let args = &setup.args.kms;
     let default = || Some(state_dir()?.join(format!("keys/{}.keys", store.cluster)));
-    let path = match args.key_file.clone().or_else(default) {
+    let named = args.key_file.as_ref().or(args.default_key_file.as_ref());
+    let path = match named.cloned().or_else(default) {
         Some(path) if is_on_a_drive(&path, store) => Err(format!(
             "the key file {} is on a data drive, where it protects nothing: set --kms-key-file to another place",
             path.display()
@@ -82,7 +90,7 @@ pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> R
             Err("this node has no state directory for a key file: set --kms-key-file".to_owned())
         }
     };
-    if let (Some(_), Err(why)) = (&args.key_file, &path) {
+    if let (Some(_), Err(why)) = (named, &path) {
         bail!("{why}");
     }
     let others = links.map(|links| {
@@ -92,6 +100,7 @@ pub(crate) fn open(setup: &Setup<'_>, store: &Store, links: Option<&Links>) -> R
             as Arc<dyn lakeport_kms::Peers>
     });
     let file = KeyFile::open(path, others).map_err(|why| anyhow!(why))?;
+    let file = file.chosen(named != args.default_key_file.as_ref());
     let vault = args.vault_url.clone().map(|url| vault(setup, url)).transpose()?;
     let kms = Arc::new(Kms::new(file, vault, args.cache_ttl));
     if let Some(links) = links {

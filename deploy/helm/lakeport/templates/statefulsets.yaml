@@ -92,6 +92,7 @@ spec:
             {{- end }}
           env:
             - {name: LAKEPORT_STATE_DIR, value: /var/lib/lakeport}
+            - {name: LAKEPORT_KMS_DEFAULT_KEY_FILE, value: /var/lib/lakeport/keys/master.keys}
             {{- range $name, $key := dict "ROOT_USER" "rootUser" "ROOT_PASSWORD" "rootPassword" "JOIN_SECRET" "joinSecret" }}
             - {name: LAKEPORT_{{ $name }}, valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: {{ $key }}}}}
             {{- end }}
