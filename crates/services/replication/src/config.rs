@@ -35,9 +35,6 @@ pub(crate) struct ReplicaConfig {
     pub(crate) buckets: Vec<String>,
     pub(crate) bandwidth: u64,
     pub(crate) is_paused: bool,
-    /// An off-site backup encrypts all its objects.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) encrypts: bool,
     /// When it was added, or last asked to start over.
     pub(crate) since_ms: u64,
     /// When a comparison of all bytes was last requested.

@@ -128,7 +128,7 @@ impl Replication {
             return Err(Error::invalid(format!("a store has at most {REPLICAS_MAX} replicas")));
         }
         check_buckets(view, &spec.buckets)?;
-        config.encrypt_if(spec.encrypt)?;
+        check_encrypted(&config, spec.encrypt)?;
         config.buckets.clone_from(&spec.buckets);
         config.bandwidth = spec.bandwidth.as_deref().map_or(Ok(0), config::bandwidth)?;
         config.since_ms = self.now_ms();
@@ -235,7 +235,7 @@ impl Replication {
             config.is_paused = change.paused.unwrap_or(config.is_paused);
             config.bandwidth =
                 change.bandwidth.as_deref().map_or(Ok(config.bandwidth), config::bandwidth)?;
-            config.encrypt_if(change.encrypt)?;
+            check_encrypted(config, change.encrypt)?;
             widen(&view, config, &change)?;
             Box::pin(self.change_address(&view, config, &change)).await?;
             if change.resync {
@@ -411,6 +411,18 @@ fn standby_spec(
         discard_changes: spec.discard_changes,
         ..api::StandbySpec::default()
     })
+}
+
+/// Refuses a standby if the request requires encryption.
+fn check_encrypted(config: &ReplicaConfig, is_required: bool) -> Result<()> {
+    if is_required && config.location.is_none() {
+        return Err(Error::new(
+            "InvalidArgument",
+            "--encrypt is for an off-site backup",
+            "a standby stores objects as its primary does, so encrypt the buckets",
+        ));
+    }
+    Ok(())
 }
 
 fn check_size(put: &PutSealedSecret) -> Result<()> {

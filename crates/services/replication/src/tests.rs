@@ -117,8 +117,10 @@ fn the_additions_of_protocol_2_are_encoded_as_recorded() {
         Conversion { after: "a".into(), is_done: true }.encode_to_vec(),
         DeletedBucket { bucket: Bucket::default(), deleted_ms: 3 }.encode_to_vec(),
     ];
-    let config = ReplicaConfig { encrypts: true, ..ReplicaConfig::default() };
-    let config = serde_json::to_string(&config).unwrap();
+    // Releases up to 0.3.0 stored whether a copy is encrypted.
+    let config = serde_json::to_string(&ReplicaConfig::default()).unwrap();
+    let config = config.replace(r#""sinceMs""#, r#""encrypts":true,"sinceMs""#);
+    serde_json::from_str::<ReplicaConfig>(&config).unwrap();
     let text = format!("{}\n{config}\n", lines.map(hex::encode).join("\n"));
     let path = "tests/data/v2/copy.txt";
     if std::env::var_os("LAKEPORT_WRITE_GOLDEN").is_some() {

@@ -415,7 +415,7 @@ pub struct CopyWindow {
     #[prost(uint64, tag = "2")]
     pub gave_way_ms: u64,
 }
-/// The object `encryption`: how far the chunks from before `--encrypt` are converted.
+/// The object `encryption`: how far the chunks that earlier releases wrote in plaintext are converted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Conversion {
     /// The name of the last chunk that is done.
@@ -446,9 +446,7 @@ pub struct Event {
     pub stamp_ms: u64,
     /// Of an object, with the one rule that it is sent for.
     #[prost(message, optional, boxed, tag = "5")]
-    pub change: ::core::option::Option<
-        ::prost::alloc::boxed::Box<::lakeport_proto::index::Change>,
-    >,
+    pub change: ::core::option::Option<::prost::alloc::boxed::Box<::lakeport_proto::index::Change>>,
     #[prost(string, tag = "6")]
     pub bucket_owner: ::prost::alloc::string::String,
     /// Of a table or share.
@@ -744,8 +742,7 @@ pub struct Withheld {
     pub n_unlisted: u64,
 }
 /// A user, table or the like that permits less than on the primary.
-#[derive(PartialOrd, Ord)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(PartialOrd, Ord, Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subject {
     /// The first key byte of its kind of row.
     #[prost(uint32, tag = "1")]

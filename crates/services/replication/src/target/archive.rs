@@ -1,7 +1,6 @@
 //! A copy in any S3 service, laid out as in `docs/internals/formats/replication.md`.
 //!
-//! A version is a sealed record, written after its chunks. Chunks hold the stored bytes, so an encrypted object stays
-//! encrypted.
+//! A version is a sealed record, written after its chunks. Chunks hold the stored bytes, sealed with the copy's key.
 
 mod chunks;
 mod maintenance;
@@ -35,10 +34,8 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 /// The protocol in which a copy is written. One of protocol 1 is read as it is, and raised before its first change.
 const PROTOCOL: u64 = 2;
@@ -46,8 +43,6 @@ const PROTOCOL: u64 = 2;
 const UPLOADS_MAX: usize = 32;
 /// Names of one listing.
 const PAGE: usize = 500;
-/// How long a transfer goes on without noticing that the copy is to be encrypted.
-const MODE_VALID_FOR: Duration = Duration::from_secs(2);
 pub(crate) const HEAD: &str = "site";
 const CHECKPOINT: &str = "checkpoint";
 /// The code of an error about one object of the copy, which no retry helps.
@@ -61,14 +56,6 @@ pub(super) fn damaged(message: impl Display) -> Error {
     )
 }
 
-/// How the copy is written.
-#[derive(Clone, Copy, Default)]
-struct Mode {
-    encrypts: bool,
-    window_ms: u64,
-    read_at: Option<Instant>,
-}
-
 #[derive(Clone)]
 pub(crate) struct Archive {
     store: Arc<dyn ObjectStore>,
@@ -78,7 +65,8 @@ pub(crate) struct Archive {
     epoch: u64,
     bandwidth: u64,
     uploads: Arc<Semaphore>,
-    mode: Arc<Mutex<Mode>>,
+    /// The recovery window, as of the last [`Self::begin_change`].
+    window_ms: Arc<AtomicU64>,
     maintenance: Arc<tokio::sync::Mutex<maintenance::Maintenance>>,
     /// Since the last maintenance.
     has_changed: Arc<AtomicBool>,
@@ -102,21 +90,6 @@ fn window_of(view: &ControlView) -> Result<u64> {
     Ok(window.as_secs() * 1_000)
 }
 
-impl ReplicaConfig {
-    /// Nothing turns it off again.
-    pub(crate) fn encrypt_if(&mut self, is_wanted: bool) -> Result<()> {
-        if is_wanted && self.location.is_none() {
-            return Err(Error::new(
-                "InvalidArgument",
-                "--encrypt is for an off-site backup",
-                "a standby stores objects as its primary does, so encrypt the buckets",
-            ));
-        }
-        self.encrypts |= is_wanted;
-        Ok(())
-    }
-}
-
 impl Archive {
     pub(crate) fn new(node: &Replication, config: &ReplicaConfig, epoch: u64) -> Result<Self> {
         let location = config
@@ -135,7 +108,7 @@ impl Archive {
             epoch,
             bandwidth: config.bandwidth,
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
-            mode: Arc::new(Mutex::new(Mode { encrypts: config.encrypts, ..Mode::default() })),
+            window_ms: Arc::default(),
             maintenance: Arc::default(),
             has_changed: Arc::default(),
             releasing: Arc::default(),
@@ -154,19 +127,11 @@ impl Archive {
         self.gateway.clock().wall().0
     }
 
-    fn mode(&self) -> Mode {
-        *self.mode.lock()
-    }
-
-    async fn recent_mode(&self) -> Result<Mode> {
-        if self.mode().read_at.is_none_or(|at| at.elapsed() >= MODE_VALID_FOR) {
-            self.check_epoch().await?;
-        }
-        Ok(self.mode())
+    fn window_ms(&self) -> u64 {
+        self.window_ms.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn head(&self) -> Result<Option<CopyHead>> {
-        let began = Instant::now();
         let head = match self.read::<CopyHead>(HEAD).boxed().await {
             Ok(Some(head)) => head,
             Err(error) if error.code == DAMAGED => {
@@ -181,9 +146,6 @@ impl Archive {
         if !(1..=PROTOCOL).contains(&head.protocol) {
             return Err(Error::malformed("the copy"));
         }
-        let mut mode = self.mode.lock();
-        mode.encrypts |= head.encrypts;
-        mode.read_at = Some(began);
         Ok(Some(head))
     }
 
@@ -198,9 +160,9 @@ impl Archive {
         })
     }
 
-    /// Writes the head with the current protocol. An encrypted copy stays so.
+    /// Writes the head with the current protocol. Its mark `encrypts` makes nodes of earlier releases seal their chunks too.
     pub(crate) async fn write_head(&self, head: CopyHead) -> Result<()> {
-        let head = CopyHead { protocol: PROTOCOL, encrypts: self.mode().encrypts, ..head };
+        let head = CopyHead { protocol: PROTOCOL, encrypts: true, ..head };
         self.write(HEAD, &head).await
     }
 
@@ -220,10 +182,10 @@ impl Archive {
     async fn begin_change(&self) -> Result<()> {
         let head = self.check_epoch().await?;
         let window_ms = window_of(&self.view().await?)?;
-        if head.protocol != PROTOCOL || head.encrypts != self.mode().encrypts {
+        if head.protocol != PROTOCOL || !head.encrypts {
             self.write_head(head).boxed().await?;
         }
-        self.mode.lock().window_ms = window_ms;
+        self.window_ms.store(window_ms, Ordering::Relaxed);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! The bytes of versions: cut into chunks, each with an authentication tag, and sealed if the copy is encrypted.
+//! The bytes of versions: cut into chunks, each with an authentication tag, and sealed. Unsealed ones of earlier
+//! releases are read too.
 
 use super::service::if_intact;
 use super::{Archive, DAMAGED, damaged};
@@ -147,14 +148,6 @@ impl Archive {
         if chunk.has_tag {
             let tag = self.codec().tag(chunk, &bytes);
             bytes.extend_from_slice(&tag);
-        }
-        let bytes = bytes.freeze();
-        if !self.mode().encrypts {
-            self.put(&chunk.name, bytes.clone()).await?;
-            // The conversion may have passed this name while the request was on its way.
-            if !self.recent_mode().await?.encrypts {
-                return Ok(());
-            }
         }
         let sealed = self.codec().sealer_of(&chunk.name).seal(&chunk.name, &bytes);
         drop(bytes);

@@ -1,8 +1,9 @@
-//! What the control leader does in a copy between rounds: it releases expired versions, and encrypts older chunks.
+//! What the control leader does in a copy between rounds: it releases expired versions, and seals the chunks that an
+//! earlier release wrote in plaintext.
 
 use super::chunks::CHUNK_BYTES;
 use super::service::if_intact;
-use super::{Archive, CHECKPOINT, MODE_VALID_FOR};
+use super::{Archive, CHECKPOINT};
 use crate::error::Result;
 use crate::node::run_all;
 use crate::versions::ITEMS_AT_ONCE;
@@ -19,6 +20,8 @@ use tokio::time::Instant;
 const CONVERSION: &str = "encryption";
 /// How often a copy that changes is examined, and a failed step is repeated. An idle one costs no requests.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
+/// How long a node of 0.3.0 goes on writing plaintext after the head is marked as encrypted.
+const PLAINTEXT_WRITES_END: Duration = Duration::from_secs(2);
 /// A step may take as long as the round before it, so that it keeps up with the deletes, but no longer than this.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// The conversion passes this many chunks that fail, and retries them with each page. More are a fault of the service.
@@ -78,7 +81,7 @@ impl Archive {
         let time = |ms| print_time(TimestampMs(ms));
         let window = state.window.filter(|window| window.complete_from_ms != u64::MAX);
         Ok(CopyStatus {
-            encrypts: self.mode().encrypts,
+            encrypts: true,
             has_plaintext: !state.conversion.is_done,
             window_seconds: window_ms / 1_000,
             kept_since: window.map(|window| time(window.complete_from_ms.max(through_ms))),
@@ -116,14 +119,14 @@ impl Archive {
     }
 
     async fn convert(&self, state: &mut Maintenance, allowed: Duration) -> Result<()> {
-        if !self.mode().encrypts || state.conversion.is_done {
+        if state.conversion.is_done {
             return Ok(());
         }
         if state.convert_at.is_none() {
             state.conversion = if_intact(self.read(CONVERSION).await)?.unwrap_or_default();
             // By then every transfer in progress knows of the change. A new copy has none.
             let is_new = if_intact(self.get(CHECKPOINT).await)?.is_none();
-            let pause = if is_new { Duration::ZERO } else { MODE_VALID_FOR };
+            let pause = if is_new { Duration::ZERO } else { PLAINTEXT_WRITES_END };
             state.convert_at = (!state.conversion.is_done).then(|| Instant::now() + pause);
         }
         let began = Instant::now();

@@ -197,7 +197,7 @@ impl Archive {
 
     /// Without room the record is not kept, so a removal works also when the service is full.
     async fn enter(&self, entry: Entry, name: &str, record: &impl Message) -> Result<()> {
-        if self.mode().window_ms == 0 {
+        if self.window_ms() == 0 {
             return Ok(());
         }
         let written = async {
