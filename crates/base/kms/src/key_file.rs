@@ -40,6 +40,8 @@ pub trait Peers: Send + Sync {
 pub struct KeyFile {
     /// Or why there is none.
     path: Result<PathBuf, String>,
+    /// Whether an administrator has named the path.
+    is_chosen: bool,
     keys: Mutex<Keys>,
     peers: Option<Arc<dyn Peers>>,
 }
@@ -56,7 +58,18 @@ impl KeyFile {
             }
             Err(_) => Keys::new(),
         };
-        Ok(Self { path, keys: Mutex::new(keys), peers })
+        Ok(Self { path, is_chosen: false, keys: Mutex::new(keys), peers })
+    }
+
+    /// Sets whether an administrator has named the file's path.
+    #[must_use]
+    pub fn chosen(self, is_chosen: bool) -> Self {
+        Self { is_chosen, ..self }
+    }
+
+    /// Whether an administrator knows of the file, or other nodes keep copies of it.
+    pub(crate) async fn is_set_up(&self) -> Result<bool, Error> {
+        Ok(self.is_chosen || self.exchange().await? > 1 || !self.is_empty())
     }
 
     pub fn path(&self) -> Option<&Path> {
@@ -97,9 +110,14 @@ impl KeyFile {
     /// Rereads the file and exchanges keys with the other nodes. Fails unless a majority of the
     /// nodes have stored the keys that this one had before.
     pub async fn synchronize(&self) -> Result<(), Error> {
+        self.exchange().await.map(drop)
+    }
+
+    /// As [`Self::synchronize`]. Returns the number of nodes.
+    async fn exchange(&self) -> Result<usize, Error> {
         self.store(Keys::new()).await?;
         let Some(peers) = &self.peers else {
-            return Ok(());
+            return Ok(1);
         };
         let responses = peers.exchange(&self.encode()).await.map_err(Error::Unavailable)?;
         let n_nodes = responses.len() + 1;
@@ -113,7 +131,7 @@ impl KeyFile {
         }
         self.store(theirs).await?;
         if 2 * failures.len() < n_nodes {
-            Ok(())
+            Ok(n_nodes)
         } else {
             Err(Error::Unavailable(format!(
                 "a majority of the nodes must store the master keys: {}",
@@ -153,12 +171,7 @@ impl KeyFile {
         let id = (name.to_owned(), version, fingerprint(&key));
         self.store(Keys::from([(id, Secret::new(key))])).await?;
         let file = self.path().map(|path| path.display().to_string());
-        tracing::warn!(
-            name,
-            version,
-            file,
-            "created a master key: back up the key file, or encrypted objects are lost with it"
-        );
+        tracing::info!(name, version, file, "created a master key");
         self.synchronize().await
     }
 
@@ -347,6 +360,14 @@ mod tests {
         let wrapped = a.wrap("k", &key).await.expect("wrapped");
         let late = open(dir.path(), "c", vec![None, Some(b)]);
         assert_eq!(late.unwrap("k", &wrapped).await, Ok(key));
+    }
+
+    #[tokio::test]
+    async fn a_cluster_is_set_up_until_it_has_shrunk_to_one_node() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let other = open(dir.path(), "b", Vec::new());
+        assert_eq!(other.is_set_up().await, Ok(false));
+        assert_eq!(open(dir.path(), "a", vec![Some(other)]).is_set_up().await, Ok(true));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!
 //! **Invariants:** a version of a master key wraps nothing before it is durable, and none is ever removed here. While
 //! a version that the store needs is missing, no other is created or taken into use, so that restoring the key file or
-//! Vault from a backup loses nothing.
+//! Vault from a backup loses nothing. A client's request never creates the first key of a single node.
 
 mod derived;
 mod error;
@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The master key of SSE-S3. It is created when it is first needed.
+/// The master key of SSE-S3. It is created with the first other key, or when it is first needed: see [`Kms::check_set_up`].
 pub const DEFAULT_KEY: &str = "lakeport";
 
 const CACHED_KEYS: usize = 10_000;
@@ -122,9 +122,19 @@ impl Kms {
         self.vault.is_some() || !self.file.is_empty()
     }
 
+    /// Fails on a single node whose administrator has set up no key. A key that was created there would be on its
+    /// system disk alone, and nobody would know to back it up.
+    pub async fn check_set_up(&self) -> Result<(), Error> {
+        if self.vault.is_some() || Box::pin(self.file.is_set_up()).await? {
+            Ok(())
+        } else {
+            Err(Error::NoSuchKey(DEFAULT_KEY.to_owned()))
+        }
+    }
+
     /// Encrypts a key with the newest version of a master key. [`DEFAULT_KEY`] is created if the
-    /// store never had it. Fails if there is no such master key, or one that the store needs is
-    /// missing.
+    /// store never had it and [is set up](Self::check_set_up). Fails if there is no such master
+    /// key, or one that the store needs is missing.
     pub async fn wrap(&self, ledger: &dyn Ledger, name: &str, key: &Key) -> Result<String, Error> {
         check_name(name)?;
         counted("wrap", Box::pin(self.wrap_guarded(ledger, name, key)).await)
@@ -139,10 +149,9 @@ impl Kms {
         let wrapped = match self.wrap_now(name, key).await {
             Err(Error::NoSuchKey(_)) if name == DEFAULT_KEY => {
                 self.refuse_if_known_missing(None)?;
-                match self.create(ledger, name).await {
-                    Ok(()) | Err(Error::Exists(_)) => self.wrap_now(name, key).await?,
-                    Err(error) => return Err(error),
-                }
+                self.check_set_up().await?;
+                self.create_default(ledger).await?;
+                self.wrap_now(name, key).await?
             }
             Err(error @ Error::NoSuchKey(_)) => {
                 self.refuse_if_known_missing(Some(name))?;
@@ -193,9 +202,23 @@ impl Kms {
         }
     }
 
-    /// Creates a master key.
+    /// Creates a master key. A key file also gets [`DEFAULT_KEY`], so that a copy which is made now has every key that
+    /// a client can use. Creating that one again is therefore no error.
     pub async fn create(&self, ledger: &dyn Ledger, name: &str) -> Result<(), Error> {
-        Box::pin(self.add_version(ledger, name, true)).await
+        if name != DEFAULT_KEY {
+            Box::pin(self.add_version(ledger, name, true)).await?;
+        }
+        if name == DEFAULT_KEY || self.vault.is_none() {
+            self.create_default(ledger).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_default(&self, ledger: &dyn Ledger) -> Result<(), Error> {
+        match Box::pin(self.add_version(ledger, DEFAULT_KEY, true)).await {
+            Err(Error::Exists(_)) => Ok(()),
+            created => created,
+        }
     }
 
     /// Adds a version to a master key. Earlier versions still unwrap.

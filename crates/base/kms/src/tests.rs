@@ -60,7 +60,7 @@ impl Store {
     fn start(&self, file: &str) -> Kms {
         std::fs::write(self.path(), file).unwrap();
         let file = KeyFile::open(Ok(self.path()), None).unwrap();
-        Kms::new(file, None, Duration::ZERO)
+        Kms::new(file.chosen(true), None, Duration::ZERO)
     }
 
     async fn add_bucket(&self, kms: &Kms, name: &str) -> Result<(), Error> {
@@ -124,6 +124,20 @@ async fn a_version_in_use_still_wraps_while_another_key_is_missing() {
     store.add_bucket(&kms, "kept").await.unwrap();
     assert!(is_missing(store.add_bucket(&kms, "lost").await));
     assert!(is_missing(store.add_bucket(&kms, DEFAULT_KEY).await));
+}
+
+#[tokio::test]
+async fn only_an_administrator_creates_the_keys_of_a_single_node() {
+    let store = Store::new();
+    let kms = Kms::new(store.start("").file.chosen(false), None, Duration::ZERO);
+    let refusal = Err(Error::NoSuchKey(DEFAULT_KEY.to_owned()));
+    assert_eq!(store.add_bucket(&kms, DEFAULT_KEY).await, refusal);
+    assert_eq!(store.file(), "");
+    kms.create(&store, "finance").await.unwrap();
+    let saved = store.file();
+    store.add_bucket(&kms, DEFAULT_KEY).await.unwrap();
+    kms.create(&store, DEFAULT_KEY).await.unwrap();
+    assert_eq!(store.file(), saved);
 }
 
 #[tokio::test]

@@ -22,6 +22,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
 use lakeport_env::Backoff;
+use lakeport_object::KmsError;
 use lakeport_proto::control::{Counters, Lane, ReplicatedRow, SiteRow};
 use losses::Losses;
 use prost::Message;
@@ -57,6 +58,15 @@ impl Replication {
                     "the copy is incomplete, so tables may lack files",
                     "wait for its primary, or pass --force if that is gone",
                 ));
+            }
+            if archive.buckets().await?.iter().any(|bucket| !bucket.keys.is_empty()) {
+                self.deps.engine.kms()?.check_set_up().await.map_err(|error| match error {
+                    KmsError::NoSuchKey(_) => Error::conflict(
+                        "the copy has encrypted objects, and this store has no master key for them",
+                        "run `lakeport admin kms create ALIAS lakeport`, and back up the key file after the rebuild",
+                    ),
+                    error => error.into(),
+                })?;
             }
             let site = SiteRow {
                 family: head.family,
