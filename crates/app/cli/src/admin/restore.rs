@@ -78,7 +78,7 @@ struct RunArgs {
     /// Delete the keys that were created after the time, except in tables
     #[arg(long)]
     delete_newer: bool,
-    /// Give a bucket that is created again its lifecycle rules, even if they expire objects
+    /// Accept lifecycle rules that expire restored objects, and give them to a bucket that is created again
     #[arg(long)]
     with_lifecycle: bool,
     /// Restore rows and files even if they were deleted before a share gave access to them

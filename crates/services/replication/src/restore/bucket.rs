@@ -3,7 +3,7 @@
 //! A replica closes a deleted bucket by replacing its policy. So the primary keeps a copy of each policy among the bucket's
 //! documents, which replicas retain with the bucket.
 
-use super::{Run, of_engine};
+use super::{Run, of_engine, time};
 use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::versions::buckets_of;
@@ -116,9 +116,20 @@ fn denials(policy: &str, from: &str, to: &str) -> Result<(String, bool)> {
     Ok((text, !grants.is_empty()))
 }
 
+fn expiring_rules(xml: &str) -> impl Iterator<Item = &str> {
+    xml.split("<Rule>").filter(|rule| rule.contains("<Expiration>") && rule.contains(">Enabled<"))
+}
+
 fn expires_objects(lifecycle: &Bytes) -> bool {
+    expiring_rules(&String::from_utf8_lossy(lifecycle)).next().is_some()
+}
+
+/// Whether a rule expires objects from a date that has come. Such a date is a midnight in UTC, and `now` is in RFC 3339.
+fn has_past_date(lifecycle: &Bytes, now: &str) -> bool {
     let xml = String::from_utf8_lossy(lifecycle);
-    xml.split("<Rule>").any(|rule| rule.contains("<Expiration>") && rule.contains(">Enabled<"))
+    let mut days =
+        expiring_rules(&xml).filter_map(|rule| rule.split_once("<Date>")?.1.split_once('T'));
+    days.any(|(day, _)| day <= now)
 }
 
 impl Run {
@@ -137,7 +148,7 @@ impl Run {
         if let Some(bucket) = &found {
             let settings = engine.bucket_settings(bucket).await?;
             if settings.tags.iter().all(|(key, _)| key != UNFINISHED) {
-                self.announce_lifecycle(&name, settings.documents.get(LIFECYCLE));
+                self.check_lifecycle(&name, settings.documents.get(LIFECYCLE))?;
                 return Ok(found);
             }
         }
@@ -175,12 +186,27 @@ impl Run {
         Ok(Some(engine.bucket(&name).await?))
     }
 
-    fn announce_lifecycle(&self, name: &BucketName, lifecycle: Option<&Bytes>) {
-        if lifecycle.is_some_and(expires_objects) {
-            self.note(format!(
-                "Lifecycle rules of bucket '{name}' expire objects, including restored ones. Days count from the restore, and a rule with a past date deletes at once. Check them with `lakeport admin lifecycle dry-run`."
+    /// Refuses to restore objects that a rule would delete at once. Rules spare the files of tables.
+    fn check_lifecycle(&self, name: &BucketName, lifecycle: Option<&Bytes>) -> Result<()> {
+        let Some(lifecycle) = lifecycle.filter(|rules| expires_objects(rules)) else {
+            return Ok(());
+        };
+        let is_table = self.spec.table.is_some() || self.undrop.is_some();
+        if !is_table
+            && !self.spec.with_lifecycle
+            && has_past_date(lifecycle, &time(self.started_ms))
+        {
+            return Err(Error::conflict(
+                format!(
+                    "a lifecycle rule of bucket '{name}' has a date in the past, and would delete restored objects at once"
+                ),
+                "remove the rule, restore to another bucket with --to, or pass --with-lifecycle if the rule does not match them",
             ));
         }
+        self.note(format!(
+            "Lifecycle rules of bucket '{name}' expire objects. For restored ones, their days count from the restore."
+        ));
+        Ok(())
     }
 
     fn access_of(
@@ -238,7 +264,7 @@ impl Run {
                 self.report(|report| report.withheld.insert(LIFECYCLE.to_owned(), rules));
             }
             rules => {
-                self.announce_lifecycle(name, rules.as_ref());
+                self.check_lifecycle(name, rules.as_ref())?;
                 changes.push(document(LIFECYCLE, rules));
             }
         }

@@ -36,6 +36,13 @@ pub(super) struct Widening {
     what: String,
 }
 
+impl Widening {
+    /// Whether it may have come after the restored state. A replica's latest state can be of any age.
+    pub(super) fn follows(&self, run: &Run) -> bool {
+        run.at_ms == LATEST || self.at_ms > run.at_ms
+    }
+}
+
 /// The last widenings of one share.
 #[derive(Default)]
 pub(super) struct Widenings {
@@ -44,19 +51,27 @@ pub(super) struct Widenings {
     rules: BTreeMap<String, u64>,
 }
 
-fn relaxed(view: &ControlView, object: &Object) -> Result<BTreeMap<String, u64>> {
+/// When each rule of an object was last relaxed. Edits without a record, as before a promotion, may have relaxed all of
+/// them, at the latest at `updated_ms`.
+fn relaxed(view: &ControlView, object: &Object, updated_ms: u64) -> Result<BTreeMap<String, u64>> {
     let mut last = BTreeMap::new();
-    for edit in view.edits_since(object, 0)?.recorded {
+    let edits = view.edits_since(object, 0)?;
+    for edit in &edits.recorded {
         for name in edit.changes.iter().filter_map(|line| line.strip_prefix(Replication::WIDENED)) {
             last.entry(name.to_owned()).or_insert(edit.edited_ms);
         }
+    }
+    if !edits.is_complete {
+        let gap_ms = edits.recorded.last().map_or(updated_ms, |oldest| oldest.edited_ms);
+        last.entry(String::new()).or_insert(gap_ms);
     }
     Ok(last)
 }
 
 impl Widenings {
     pub(super) fn of(view: &ControlView, share: &Share) -> Result<Self> {
-        let mut all = Self { rules: relaxed(view, &Object::Share(share.id))?, ..Self::default() };
+        let rules = relaxed(view, &Object::Share(share.id), share.updated.0)?;
+        let mut all = Self { rules, ..Self::default() };
         for id in view.recipients_of_share(share.id, None, usize::MAX)? {
             let key = [&[tag::GRANT][..], id.as_bytes(), share.id.as_bytes()].concat();
             let Some((row, recipient)) = view.raw_row(&key)?.zip(view.recipient(id)?) else {
@@ -65,8 +80,11 @@ impl Widenings {
             let what = recipient
                 .name
                 .map_or("one of its tokens".to_owned(), |n| format!("recipient '{n}'"));
+            // A recipient has no time of its last change. Its edits at another site precede this site's role.
             if recipient.properties_epoch > 0
-                && let Some(at_ms) = relaxed(view, &Object::Recipient(id))?.into_values().max()
+                && let Some(at_ms) = relaxed(view, &Object::Recipient(id), view.site()?.since_ms)?
+                    .into_values()
+                    .max()
             {
                 let what = format!("the present properties of {what}");
                 all.properties = all.properties.max(Widening { at_ms, what });
@@ -99,8 +117,11 @@ impl Widenings {
     }
 }
 
-/// Whether the source knows exactly what the restored bucket held at another time.
+/// Whether the source knows exactly what the restored bucket held at a time after the restored one.
 pub(super) async fn is_known(run: &Run, area: &Area, at_ms: u64) -> Result<bool> {
+    if run.at_ms == LATEST {
+        return Ok(false);
+    }
     match retrying(|| run.source.bucket(&area.from.bucket, at_ms)).await {
         Err(error) if is_transient(error.class()) => Err(error),
         found => Ok(found.is_ok_and(|bucket| BucketRef::from(&bucket).id == area.source.id)),

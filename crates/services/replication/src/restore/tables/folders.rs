@@ -36,7 +36,7 @@ type Openings = BTreeMap<String, Vec<Opening>>;
 pub(crate) struct SharedFolders(OnceCell<Openings>);
 
 fn add<T>(all: &mut Openings, run: &Run, path: &str, shared: &Shared<T>, kind: Kind) {
-    if shared.since.at_ms > run.at_ms {
+    if shared.since.follows(run) {
         let share = shared.share.name.clone();
         let since = shared.since.clone();
         all.entry(folder(path)).or_default().push(Opening { share, kind, since, is_known: false });
@@ -60,11 +60,10 @@ async fn openings(run: &Run, area: &Area) -> Result<Openings> {
     for one in shares.sources.iter().filter(|one| one.item.1.namespace.is_empty()) {
         add(&mut all, run, &one.item.1.prefix, one, table(one.item.1.history));
     }
-    let times = shares.tables.iter().map(|one| one.since.at_ms);
-    let last_ms = times.chain(shares.sources.iter().map(|one| one.since.at_ms)).max();
-    if last_ms > Some(run.at_ms)
-        && let Some(warehouse) = iceberg::warehouse(run, &area.from.bucket).await?
-    {
+    let tables = shares.tables.iter().map(|one| &one.since);
+    let mut widenings = tables.chain(shares.sources.iter().map(|one| &one.since));
+    let is_widened = widenings.any(|since| since.follows(run));
+    if is_widened && let Some(warehouse) = iceberg::warehouse(run, &area.from.bucket).await? {
         for entry in warehouse.entries {
             let past = &PastTable { row: entry.row, until_ms: entry.until_ms };
             let restored = Restored::Iceberg { past, later: past };

@@ -3,6 +3,7 @@
 use super::access::{Widening, Widenings};
 use super::{Area, Run, Tables, folder};
 use crate::error::Result;
+use crate::restore::LATEST;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::{
     ControlMachine, Publishing, SchemaSource, Share, SharedTable, TableSource, Volume,
@@ -202,17 +203,21 @@ impl Tables<'_> {
                 return Err(format!("share '{share}' would serve the copy as '{name}'; restore it to a folder that is not shared").into());
             }
             if !is_pinned
-                && since.at_ms > self.run.at_ms
+                && since.follows(self.run)
                 && !self.had_rows(restored, since.at_ms).await?
             {
                 let why = format!(
                     "'{share}' has had {since}, and could show rows of '{name}' that were deleted before"
                 );
                 if !self.run.spec.widen_shares {
-                    return Err(format!(
-                        "share {why}; choose a later time, or pass --widen-shares"
-                    )
-                    .into());
+                    let time = if self.run.at_ms == LATEST {
+                        "a time in place of 'latest'"
+                    } else {
+                        "a later time"
+                    };
+                    return Err(
+                        format!("share {why}; choose {time}, or pass --widen-shares").into()
+                    );
                 }
                 self.run.note(format!("Share {why}."));
             }
@@ -371,12 +376,6 @@ impl Tables<'_> {
                 self.resume(share, &table.schema, &table.name, true, restored.last_kept()).await?;
             }
             if *is_detached || step != Step::Nothing || self.run.spec.table.is_some() {
-                if share.updated.0 > self.run.at_ms {
-                    self.run.note(format!(
-                        "Share '{}' has changed since that time: check that its rules suit the restored rows.",
-                        share.name
-                    ));
-                }
                 let share = &share.name;
                 let schema = &table.schema;
                 let name = &table.name;
@@ -420,7 +419,7 @@ impl Tables<'_> {
             if !own.starts_with(&area.to.prefix) && !area.to.prefix.starts_with(&own) {
                 continue;
             }
-            if *is_detached && (!area.is_new || since.at_ms > run.at_ms && !run.spec.widen_shares) {
+            if *is_detached && (!area.is_new || since.follows(run) && !run.spec.widen_shares) {
                 run.note(format!(
                     "Volume '{name}' of share '{}' stays closed until you reattach it.",
                     share.name
