@@ -80,6 +80,9 @@ async fn forget(
     Path(name): Path<String>,
 ) -> Result<Json<api::MasterKeyForgotten>, AdminError> {
     caller.authorize(&Resource::Server).await?;
+    crate::request::confirm(format!(
+        "This gives up the missing versions of master key '{name}', and the objects that they encrypt."
+    ))?;
     let buckets = admin.engine.forget_master_key(&name).await?.ok_or_else(|| {
         let message = format!("no version of master key '{name}' is missing");
         AdminError::new(ErrorClass::PreconditionFailed, "KeyNotMissing", message)

@@ -3,6 +3,7 @@
 use crate::condition::required_basis;
 use crate::error::AdminError;
 use crate::json::Body;
+use crate::request::confirm;
 use crate::router::Admin;
 use crate::routes::Routes;
 use axum::Json;
@@ -102,7 +103,9 @@ async fn switch_over(
     body: Body<api::SwitchoverSpec>,
 ) -> Result<Json<api::RoleChanged>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    Ok(Json(admin.replication.switch_over(&name, body.parse()?).await?))
+    let spec = body.parse()?;
+    confirm(admin.replication.switchover_consequences(&name, &spec).await?.join(" "))?;
+    Ok(Json(admin.replication.switch_over(&name, spec).await?))
 }
 
 async fn promote(
@@ -111,7 +114,9 @@ async fn promote(
     body: Body<api::PromoteSpec>,
 ) -> Result<Json<api::RoleChanged>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    Ok(Json(admin.replication.promote(body.parse()?).await?))
+    let promotion = admin.replication.plan_promotion(body.parse()?).await?;
+    confirm(format!("This store is promoted. {}", promotion.consequences.join(" ")))?;
+    Ok(Json(admin.replication.promote(promotion).await?))
 }
 
 async fn rebuild(

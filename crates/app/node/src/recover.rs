@@ -51,9 +51,6 @@ enum Command {
         /// Output of `show` from every surviving node, including this one
         #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
         from: Vec<PathBuf>,
-        /// Apply the plan
-        #[arg(long)]
-        yes: bool,
         /// Go on although the objects that were written since the last expansion will be unreadable
         #[arg(long)]
         forget_layout: bool,
@@ -71,13 +68,15 @@ struct Store {
     meta_dir: Vec<PathBuf>,
 }
 
-pub fn recover(args: &RecoverArgs) -> Result<()> {
+/// Without `yes`, `apply` only shows its plan.
+pub fn recover(args: &RecoverArgs, yes: bool) -> Result<()> {
+    crate::private::restrict_new_files();
     match &args.command {
         Command::Show(store) => {
             let copies = read(&store.open()?)?;
             say(&serde_json::to_string(&copies)?)
         }
-        Command::Apply { store, from, yes, forget_layout } => {
+        Command::Apply { store, from, forget_layout } => {
             let kv = store.open()?;
             let plan = plan(from, &read(&kv)?)?;
             show(&plan)?;
@@ -87,7 +86,7 @@ pub fn recover(args: &RecoverArgs) -> Result<()> {
                      unreadable\n  fix: bring back another node and add its `show` output, or pass --forget-layout to give them up"
                 );
             }
-            if *yes {
+            if yes {
                 if !plan.steps.is_empty() {
                     RecoveryMark(Some(SystemClock::new().wall().0)).write(&*kv)?;
                 }
@@ -193,6 +192,11 @@ fn show(plan: &RecoveryPlan) -> Result<()> {
         let node = step.node;
         let lost = lost.join(", ");
         say(&format!("{group}: nodes {lost} are lost, node {node} has the newest copy"))?;
+    }
+    if !plan.steps.is_empty() {
+        say(
+            "Acknowledged writes that only the lost nodes had are lost, including deletes and revocations.",
+        )?;
     }
     for group in &plan.lost_index_groups {
         say(&format!("index group {group}: NO COPY IS LEFT, the objects of its buckets are lost"))?;

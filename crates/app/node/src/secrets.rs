@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use aws_lc_rs::pbkdf2;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::Randomness;
 use lakeport_types::Secret;
 use std::num::NonZeroU32;
@@ -56,7 +57,7 @@ pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> 
     match (value.filter(|value| !value.is_empty()), file) {
         (value, None) => Ok(value),
         (Some(value), Some((_, name))) => {
-            tracing::warn!("{name} is ignored, because the value itself is set too");
+            warn_ignored(&name, "the value itself is set too");
             Ok(Some(value))
         }
         (None, Some((path, name))) => {
@@ -66,7 +67,7 @@ pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> 
             });
             // MinIO's container image sets such names whether or not the secrets exist.
             if text.is_err() && name.starts_with("MINIO_") && !path.contains('/') {
-                tracing::warn!("{name} is ignored: there is no file or Docker secret '{path}'");
+                warn_ignored(&name, &format!("there is no file or Docker secret '{path}'"));
                 return Ok(None);
             }
             let text = text.with_context(|| format!("{name}: can't read {path}"))?;
@@ -77,6 +78,10 @@ pub(crate) fn secret_from_environment(names: &[&str]) -> Result<Option<String>> 
             }
         }
     }
+}
+
+fn warn_ignored(name: &str, why: &str) {
+    tracing::warn!("{}", Warning::new(Advice::OptionIgnored, format!("{name} is ignored: {why}")));
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Backups of the metadata, the steps after a restore, and the sealing key.
 
+use lakeport_diagnostics::Warning;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -123,7 +124,7 @@ pub struct BackupCoverage {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards_until: Option<String>,
     /// Why a restore may lack objects, each with a remedy.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// One attempt at a backup.

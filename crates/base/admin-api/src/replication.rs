@@ -4,6 +4,7 @@ mod copy;
 
 pub use copy::{CopyStatus, RebuildLoss, RebuildReport};
 
+use lakeport_diagnostics::Warning;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -46,7 +47,7 @@ pub struct ReplicaAddress {
     /// The S3 region. The default is `us-east-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// For S3: 64 hexadecimal digits that encrypt the copy's metadata and keys.
+    /// For S3: 64 hexadecimal digits that encrypt the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Allows an endpoint without TLS that is not on this machine.
@@ -69,7 +70,7 @@ pub struct ReplicaSpec {
     /// Allows a former primary or replica to lose what this store lacks.
     #[serde(default)]
     pub discard_changes: bool,
-    /// For an off-site backup: encrypts all its objects with its key, also those that it has already.
+    /// Requires an encrypted replica. Every off-site backup is one, and a standby is refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypt: bool,
 }
@@ -161,7 +162,7 @@ pub struct ReplicaChange {
     /// Replicates all buckets from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_buckets: bool,
-    /// For an off-site backup: encrypts all its objects with its key, also those that it has already.
+    /// Requires an encrypted replica. Every off-site backup is one, and a standby is refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypt: bool,
 }
@@ -219,8 +220,11 @@ pub struct PromoteSpec {
 pub struct RoleChanged {
     /// The epoch of the new primary.
     pub epoch: u64,
-    /// What the operator should check.
-    pub warnings: Vec<String>,
+    /// What the request has confirmed, such as the time after which writes are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
+    /// The grants that were not applied.
+    pub warnings: Vec<Warning>,
 }
 
 /// The copy to rebuild from.

@@ -96,7 +96,7 @@ pub(crate) fn shares_ahead_of_data(view: &ControlView) -> Result<Vec<String>> {
         let tables = view.tables(share.id, None, usize::MAX)?;
         if tables.iter().any(|table| view.is_ahead_of_data(table.data_revision())) {
             lines.push(format!(
-                "The share '{}' was changed after that: check that its tables have no rows that were deleted first.",
+                "The share '{}' was changed after the last data arrived, so it can show rows that were deleted before that change.",
                 share.name
             ));
         }

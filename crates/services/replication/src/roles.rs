@@ -1,4 +1,4 @@
-//! Changes of a store's role: becoming a standby, promotion, fencing and switchover.
+//! Changes of a store's role: becoming a standby or a primary, fencing and switchover.
 
 use crate::config::{self, REBUILD, REPLICA, ReplicaConfig, SOURCE_KEY, removal};
 use crate::error::{Error, Result};
@@ -6,13 +6,12 @@ use crate::manage::{as_bad_address, check_selection};
 use crate::node::{Replication, map_of};
 use crate::rows::SiteRows;
 use crate::sender::{HEARTBEAT_EVERY, Link, source_of};
-use crate::standby::{Standby, checkpoint_of};
+use crate::standby::checkpoint_of;
 use crate::target::{Remote, Target};
-use crate::timeline::{INSPECTION_KEY, LANES, Timelines, inherited_from, timeline_of};
+use crate::timeline::{INSPECTION_KEY, LANES, Timelines, timeline_of};
 use crate::wire::{Call, Checkpoint, Rows, TakeOver, Timeline};
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
-use lakeport_backup::print_time;
 use lakeport_change_log::Heads;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::PROMOTION_GAP;
@@ -22,7 +21,7 @@ use lakeport_proto::control::{
     Lane, LaneState, PutSealedSecret, SetSite, SiteRole, SiteRow, site_command,
 };
 use lakeport_proto::index::{GroupRole, command};
-use lakeport_types::{IndexGroupId, TimestampMs};
+use lakeport_types::IndexGroupId;
 use prost::Message;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,8 +31,6 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_mins(1);
 /// The sender passes a mark on with its next round.
 const MARKS_WAIT_MAX: Duration = Duration::from_secs(20);
 const MARKS_POLL_EVERY: Duration = Duration::from_millis(50);
-/// A heartbeat may still arrive this long after `replication remove` has returned.
-const LAST_HEARTBEAT_MS: u64 = 1_000;
 const TAKE_OVER_ATTEMPTS: usize = 3;
 /// More commit orders than clients use while a change of role reaches the index groups.
 const ORDERS_IN_FLIGHT: u64 = 1 << 20;
@@ -274,107 +271,6 @@ impl Replication {
         .await
     }
 
-    /// Makes this standby the primary. Unless forced, it fails if the standby is incomplete or its
-    /// primary is alive.
-    pub fn promote(&self, spec: api::PromoteSpec) -> BoxFuture<'_, Result<api::RoleChanged>> {
-        Box::pin(async move {
-            let view = self.view().await?;
-            let site = view.site()?;
-            if spec.drill {
-                check_drill(&view, &site)?;
-            } else if site.is_drill && !view.is_read_only() {
-                return self.promote_drill(site, spec.force).await;
-            }
-            let Some(standby) = view.counters().standby.filter(|standby| !standby.is_draining)
-            else {
-                return Err(Error::conflict("this store is a primary already", ""));
-            };
-            let own = Standby { node: self, site: site.clone() };
-            let is_complete = standby.is_consistent
-                && standby.heard_ms > 0
-                && !own.has_lost(&checkpoint_of(&site)).await?;
-            if !spec.force {
-                if site.has_own_writes {
-                    return Err(Error::conflict(
-                        "this store was fenced, because another was promoted",
-                        "make it a standby of that one; pass --force only if that one is gone",
-                    ));
-                }
-                if !is_complete {
-                    return Err(Error::conflict(
-                        "this standby is incomplete, so tables may lack files",
-                        "wait for the primary, or pass --force if it is gone",
-                    ));
-                }
-                if !spec.drill {
-                    self.check_silence(standby.heard_ms).await?;
-                }
-            }
-            let mut warnings = if is_complete {
-                vec![losses(&site, standby.heard_ms)]
-            } else if site.has_own_writes {
-                Vec::new()
-            } else {
-                vec!["The standby was incomplete: check its tables.".to_owned()]
-            };
-            if view.counters().n_shared_tables > 0 && !spec.drill {
-                warnings.push(
-                    "Recipients may have read commits that this store lacks, so they must start their streams again with new checkpoints."
-                        .to_owned(),
-                );
-            }
-            if is_complete {
-                warnings.extend(crate::access::shares_ahead_of_data(&view)?);
-            }
-            let lacking = checkpoint_of(&site).set_aside();
-            warnings.extend(lacking.iter().map(|item| format!("This was not replicated: {item}")));
-            let timelines = if site.has_own_writes {
-                [timeline_of(&site, Lane::Access)?, timeline_of(&site, Lane::Catalog)?]
-            } else {
-                inherited_from(&own).await
-            };
-            let site = SiteRow { is_drill: spec.drill, ..site };
-            let epoch = Box::pin(self.become_primary(site, false, timelines)).await?;
-            warnings.extend(crate::access::warnings(&self.view().await?)?);
-            Ok(api::RoleChanged { epoch, warnings })
-        })
-    }
-
-    /// Fails if the primary, which was last heard at this time, keeps sending.
-    async fn check_silence(&self, mut heard_ms: u64) -> Result<()> {
-        let last_ms = self.now_ms() + LAST_HEARTBEAT_MS;
-        loop {
-            let silence = Duration::from_millis(self.now_ms().saturating_sub(heard_ms));
-            tokio::time::sleep((2 * HEARTBEAT_EVERY).saturating_sub(silence)).await;
-            match self.view().await?.counters().standby {
-                Some(now) if now.heard_ms != heard_ms => heard_ms = now.heard_ms,
-                _ => return Ok(()),
-            }
-            if !(1..=last_ms).contains(&heard_ms) {
-                return Err(Error::conflict(
-                    "the primary is alive",
-                    "use `lakeport admin replication switchover`, which loses nothing; pass --drill for a drill, or --force to fence the primary",
-                ));
-            }
-        }
-    }
-
-    /// For the loss of the primary during a drill.
-    async fn promote_drill(&self, site: SiteRow, is_forced: bool) -> Result<api::RoleChanged> {
-        if !is_forced {
-            let error = Error::in_drill("REPLICA");
-            let remedy = format!("{}; pass --force only if the primary is gone", error.remedy);
-            return Err(Error { remedy, ..error });
-        }
-        let epoch = site.epoch + 1;
-        let began = print_time(TimestampMs(site.since_ms));
-        self.set_site(SiteRow { epoch, is_drill: false, ..site }, true, Vec::new()).await?;
-        let warning = format!(
-            "This store keeps the changes of the drill, and has received nothing since {began}."
-        );
-        Ok(api::RoleChanged { epoch, warnings: vec![warning] })
-    }
-
     /// Returns the new epoch. `is_current` says that the store has all that its primary had.
     pub(crate) async fn become_primary(
         &self,
@@ -418,6 +314,35 @@ impl Replication {
         Ok(epoch)
     }
 
+    /// Validates a switchover, and returns what the operator must confirm.
+    pub async fn switchover_consequences(
+        &self,
+        name: &str,
+        spec: &api::SwitchoverSpec,
+    ) -> Result<Vec<String>> {
+        let view = self.view().await?;
+        let config = self.replica(&view, name)?.value;
+        if view.is_read_only() {
+            return Err(Error::conflict(
+                "this store is no primary, or a switchover is in progress",
+                "",
+            ));
+        }
+        if config.location.is_some() || !config.buckets.is_empty() {
+            return Err(Error::invalid("a switchover needs a standby with all buckets"));
+        }
+        config::check_name(&spec.name)?;
+        config::endpoint(&spec.endpoint, config.allow_http)?;
+        let mut all = vec![format!("'{}' becomes read-only, and '{name}' the primary.", spec.name)];
+        for other in self.replicas(&view)?.iter().filter(|other| other.name() != name) {
+            all.push(format!(
+                "The replica '{}' gets no changes until you add it to the new primary.",
+                other.name()
+            ));
+        }
+        Ok(all)
+    }
+
     /// Swaps roles with a standby, once that has everything. Fails if the standby does not catch
     /// up, or can't reach this store. Unless the error says otherwise, the roles are then as
     /// before.
@@ -431,16 +356,7 @@ impl Replication {
             let link = self.link(&view, name)?;
             let site = view.site()?;
             let config = &link.config.value;
-            if view.is_read_only() {
-                return Err(Error::conflict(
-                    "this store is no primary, or a switchover is in progress",
-                    "",
-                ));
-            }
-            if config.location.is_some() || !config.buckets.is_empty() {
-                return Err(Error::invalid("a switchover needs a standby with all buckets"));
-            }
-            config::check_name(&spec.name)?;
+            let consequences = self.switchover_consequences(name, &spec).await?;
             let back = ReplicaConfig {
                 endpoint: config::endpoint(&spec.endpoint, config.allow_http)?,
                 key: hex::encode(self.random::<32>()),
@@ -461,17 +377,9 @@ impl Replication {
 
             let standby = Box::pin(self.drain(&link, site)).await?;
             let epoch = standby.epoch;
-            let others = self.replicas(&view)?;
             self.set_site(standby, true, self.without_replicas(&view)?).await?;
             hand_over(&link, request, epoch).await?;
-            let others = others.iter().filter(|other| other.name() != name);
-            let warnings = others.map(|other| {
-                format!(
-                    "The replica '{}' gets no changes until you add it to the new primary.",
-                    other.name()
-                )
-            });
-            Ok(api::RoleChanged { epoch, warnings: warnings.collect() })
+            Ok(api::RoleChanged { epoch, consequences, warnings: Vec::new() })
         })
     }
 
@@ -598,24 +506,6 @@ async fn hand_over(link: &Link, request: TakeOver, epoch: u64) -> Result<()> {
         ),
         "if `lakeport admin replication status` shows two standbys, promote the other and add this one to it",
     ))
-}
-
-/// What a promoted standby may lack.
-fn losses(site: &SiteRow, heard_ms: u64) -> String {
-    let [writes, revocations] =
-        [checkpoint_of(site).as_of_ms, heard_ms].map(|ms| print_time(TimestampMs(ms)));
-    format!("Writes after {writes} and revocations after {revocations} may be missing.")
-}
-
-fn check_drill(view: &ControlView, site: &SiteRow) -> Result<()> {
-    if crate::status::is_diverged(site) {
-        return Err(Error::diverged("REPLICA", false));
-    }
-    if has_own_writes(site) || view.sealed_secret(REBUILD)?.is_some() {
-        Err(Error::conflict("only a standby can be promoted for a drill", ""))
-    } else {
-        Ok(())
-    }
 }
 
 /// Why a store that has taken writes does not follow a primary of this epoch unasked.

@@ -43,9 +43,6 @@ export async function setUpBackups(old, basis) {
   ], "Save", async (data) => {
     const { key, location, every, keep, ...s3 } = Object.fromEntries([...data].filter(([, value]) => value));
     const spec = { location, every, keep: Number(keep), recipient: await recipientOf(key), ...(!ofS3.hidden && s3) };
-    if (spec.keep < old?.keep) {
-      await ask("Delete data?", notice("warn", `The number of backups to keep goes from ${old.keep} to ${spec.keep}. The next backup deletes the older ones of its key for good.`), "Change and delete", { isDangerous: true });
-    }
     await change("PUT", "/backup", spec, basis).catch(async (error) => {
       if (error.code !== "BackupKeyDiffers") throw error;
       await ask("Change the backup key?", [

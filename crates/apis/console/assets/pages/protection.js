@@ -1,6 +1,6 @@
 // Replication and backups. Restores of backups, off-site backups and changes of a site's role stay on the command line.
 
-import { admin, path } from "../api.js";
+import { CONFIRMED, admin, path } from "../api.js";
 import { basisOf, change } from "../changes.js";
 import { button, checkbox, confirm, fields, form, input } from "../dialog.js";
 import { badge, card, empty, facts, go, h, heading, later, muted, notice, tabs, toast } from "../dom.js";
@@ -67,7 +67,7 @@ async function backups() {
   const earlierKey = ([keyId, some]) => notice("", h("div.row.toolbar", null,
     `The earlier key ${keyId} is still needed for ${plural(some.length, "backup")}. Keep its file until you delete them.`,
     button("Delete backups", () => confirm(`Delete the backups of key ${keyId}?`, `This deletes ${plural(some.length, "backup")} for good. First check that you have the file of the current key ${config.keyId}.`,
-      "Delete", () => act("DELETE", path`/backup/keys/${keyId}`)), { style: "danger", subject: `of key ${keyId}` })));
+      "Delete", () => act("DELETE", path`/backup/keys/${keyId}`, undefined, CONFIRMED)), { style: "danger", subject: `of key ${keyId}` })));
   const list = (all) => [[...Map.groupBy(all.filter(({ keyId }) => keyId && keyId !== config.keyId), ({ keyId }) => keyId)].map(earlierKey), grid("backups", [
     { title: "Created", value: (one) => one.createdAt, cell: (one) => time(one.createdAt, "–") },
     { title: "ID", value: (one) => one.id, cell: (one) => [h("code", null, one.id), one.error && notice("bad", one.error)] },

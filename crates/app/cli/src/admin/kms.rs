@@ -1,10 +1,10 @@
 //! `lakeport admin kms`: the master keys of encryption at rest.
 
-use crate::confirm::confirm;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use serde_json::json;
 
 /// Master keys
@@ -32,11 +32,11 @@ enum Verb {
         name: String,
     },
     #[command(before_help = "Examples:\n  lakeport admin kms create here/finance")]
-    /// Create a master key for SSE-KMS
+    /// Create a master key. A single node needs one before it accepts SSE-S3 or SSE-KMS
     Create {
         /// Alias of the store
         alias: String,
-        /// Key name, which clients use as the key ID
+        /// Key name, which clients use as the key ID; `lakeport` is the key of SSE-S3
         name: String,
     },
     #[command(
@@ -64,9 +64,6 @@ enum Verb {
         alias: String,
         /// Key name
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
     #[command(
         before_help = "Examples:\n  lakeport admin kms recover here --from standby",
@@ -98,14 +95,8 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
             Some(&name),
             context,
         ),
-        Verb::Forget { alias, name, yes } => {
+        Verb::Forget { alias, name } => {
             let api = context.api_for(&alias, "master key", &name)?;
-            if !yes {
-                let question = format!(
-                    "Give up the missing versions of '{name}', and the objects that they encrypt?"
-                );
-                confirm(&question, "--yes").await?;
-            }
             let done = api.call(&api::FORGET_MASTER_KEY, [&name], &()).await?;
             let text = format!(
                 "Missing versions of '{name}' forgotten. Buckets with objects that may be unreadable: {}. `lakeport \
@@ -120,8 +111,9 @@ pub(super) async fn run(args: KmsArgs, context: &Context) -> Result<(), ClientEr
         Verb::Create { alias, name } => {
             let api = context.api_for(&alias, "master key", &name)?;
             api.call(&api::CREATE_MASTER_KEY, [&name], &()).await?;
-            let text =
-                format!("Master key '{name}' created. If it is in a key file, back that up again.");
+            let text = format!(
+                "Master key '{name}' created. If it is in a key file, back that up now: `lakeport admin kms list {alias}` shows where it is."
+            );
             context.out.done("MasterKey", &json!({ "name": name }), &text)
         }
         Verb::Rotate { alias, name, rewrap_only } => {
@@ -177,11 +169,11 @@ fn print_keys(
     for needed in list.keys.iter().flat_map(|key| &key.needed) {
         if let Some(error) = &needed.error {
             let print = needed.fingerprint.as_ref().map(|print| format!(" (fingerprint {print})"));
-            context.out.warning(&format!("{error}{}", print.unwrap_or_default()));
+            context.out.warn(Advice::Unreadable, format!("{error}{}", print.unwrap_or_default()));
         }
     }
     if let Some(why) = &list.warning {
-        context.out.warning(&format!("not all buckets were checked: {why}"));
+        context.out.warn(Advice::PartialResult, format!("not all buckets were checked: {why}"));
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use super::Backups;
 use super::check_tables::TABLES_CURSOR;
+use super::coverage::HOLD_MAX;
 use super::runs::due;
 use super::state::{Config, Run, internal};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use lakeport_admin::{AdminError, BackupService};
+use lakeport_admin::{AdminError, BackupService, confirm};
 use lakeport_admin_api as api;
 use lakeport_backup::restore::latest_restore;
 use lakeport_backup::{BackupId, Error, Files, Location, Recipient, S3Options, print_time};
@@ -73,7 +74,7 @@ impl BackupService for Backups {
             key_in_location =
                 repository.latest_key_id(self.node.cluster()).await.map_err(refusal)?;
         }
-        self.update(|view| {
+        let validated = |view: &ControlView| {
             if required.is_some() && required != Some(super::state::config_revision(view)?) {
                 return Err(AdminError::stale("the backup configuration"));
             }
@@ -82,8 +83,15 @@ impl BackupService for Backups {
                 Some((old, new)) if old != new && !replaces_key => Err(key_differs(&old, &new)),
                 _ => Ok(config.clone()),
             }
-        })
-        .await
+        };
+        validated(&self.view().await?)?;
+        if let Some(config) = &config {
+            let losses = self.losses_by(config).await?;
+            if !losses.is_empty() {
+                confirm(losses.join(" "))?;
+            }
+        }
+        self.update(validated).await
     }
 
     async fn create(&self) -> Result<api::BackupStarted, AdminError> {
@@ -111,6 +119,7 @@ impl BackupService for Backups {
             let message = format!("the newest backup does not have the current key {current}");
             return Err(refusal(Error::refused(message, "make a backup first")));
         }
+        confirm(format!("This deletes all backups of the key {earlier} for good."))?;
         let removed = repository.remove_of_key(cluster, earlier).await.map_err(refusal)?;
         Ok(api::BackupList { backups: removed.iter().map(api::Backup::from).collect() })
     }
@@ -138,6 +147,7 @@ impl BackupService for Backups {
                 "no restore is waiting for confirmation".into(),
             ));
         }
+        confirm("Data that was written between the backup and the restore is deleted for good.")?;
         let unset = command::Kind::SetSetting(SetSetting {
             key: RESTORE_SETTING.to_owned(),
             unset: true,
@@ -153,6 +163,41 @@ impl BackupService for Backups {
 }
 
 impl Backups {
+    /// What a new configuration gives up, one sentence each.
+    async fn losses_by(&self, new: &Config) -> Result<Vec<String>, AdminError> {
+        let old = self.read::<Option<Config>>(&self.view().await?).ok().flatten();
+        let keep = new.keep;
+        let mut losses = Vec::new();
+        let deletes = "The next backup deletes the older ones for good.";
+        if let Some(old) = old.as_ref().filter(|old| old.keep > keep) {
+            losses.push(format!(
+                "The number of backups to keep goes from {} to {keep}. {deletes}",
+                old.keep
+            ));
+        } else if old.as_ref().is_none_or(|old| {
+            old.location.to_string() != new.location.to_string() || key_id(old) != key_id(new)
+        }) {
+            let repository = self.open(&new.location).await.map_err(refusal)?;
+            let listed = repository.list().await.map_err(refusal)?;
+            let key = key_id(new);
+            let own = listed.iter().filter(|backup| backup.id.is_of(self.node.cluster()));
+            let n = own
+                .filter(|backup| backup.summary.as_ref().is_ok_and(|one| one.key_id == key))
+                .count();
+            if n > keep as usize {
+                losses.push(format!("The location has {n} backups of this store, and the number to keep is {keep}. {deletes}"));
+            }
+        }
+        let every = new.every.as_deref().and_then(|every| parse_duration(every).ok());
+        if every > Some(HOLD_MAX) && old.is_none_or(|old| old.every != new.every) {
+            losses.push(
+                "Deleted objects keep their shards for at most 7 days, so with a longer interval even the newest backup can lack large objects."
+                    .to_owned(),
+            );
+        }
+        Ok(losses)
+    }
+
     /// A configuration that can't be read counts as none, so that it can be replaced.
     fn configured_key_id(&self, view: &ControlView) -> Option<String> {
         self.read::<Option<Config>>(view).ok()?.as_ref().map(key_id)

@@ -5,6 +5,7 @@ use super::state::{Config, Run, Status};
 use lakeport_admin::AdminError;
 use lakeport_admin_api::BackupCoverage;
 use lakeport_backup::print_time;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::ControlView;
 use lakeport_settings::GARBAGE_GRACE;
 use lakeport_types::{TimestampMs, parse_duration};
@@ -13,7 +14,7 @@ use std::time::Duration;
 /// Garbage waits for the next scheduled backup for this many intervals, so that one may fail or be slow.
 const HOLD_INTERVALS: u32 = 2;
 /// And at most as long as the highest `garbage.grace`.
-const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
+pub(super) const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
 /// Garbage is stamped by another node's clock than the backup.
 const CLOCK_MARGIN_MS: u64 = 60_000;
 
@@ -49,7 +50,7 @@ impl Retention {
             .map(|started| TimestampMs(started.0.saturating_sub(CLOCK_MARGIN_MS)))
     }
 
-    fn warnings(&self, newest: Option<&Run>, now: TimestampMs) -> Vec<String> {
+    fn warnings(&self, newest: Option<&Run>, now: TimestampMs) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let grace = print(self.grace);
         if let Some(shortened) = self.shortened {
@@ -60,32 +61,12 @@ impl Retention {
                 print(shortened)
             ));
         }
-        let Some(every) = self.every else {
-            return warnings;
-        };
-        if every > self.grace {
-            let effect = if self.hold() > every {
-                "only the newest backup keeps the shards of deleted objects, and only while it is on schedule"
-            } else {
-                "a restore may lack large objects that were deleted after the backup"
-            };
-            let remedy = if every <= HOLD_MAX {
-                format!(
-                    "run `lakeport admin config set ALIAS garbage.grace {}`, or shorten --every",
-                    print(every)
-                )
-            } else {
-                format!("shorten --every to {grace}")
-            };
-            warnings.push(format!(
-                "the backup interval ({}) exceeds garbage.grace ({grace}), so {effect}: {remedy}",
-                print(every)
-            ));
-        }
         // Not while the next one is merely due.
         let is_overdue = |run: &&Run| {
-            let due = TimestampMs(run.started_ms).plus(every.saturating_mul(HOLD_INTERVALS));
-            now > due.max(self.shards_until(run))
+            self.every.is_some_and(|every| {
+                let due = TimestampMs(run.started_ms).plus(every.saturating_mul(HOLD_INTERVALS));
+                now > due.max(self.shards_until(run))
+            })
         };
         warnings.extend(newest.filter(is_overdue).map(|run| {
             format!(
@@ -94,27 +75,31 @@ impl Retention {
                 print_time(self.shards_until(run))
             )
         }));
-        warnings
+        warnings.into_iter().map(|text| Warning::new(Advice::BackupAged, text)).collect()
     }
 }
 
 pub(super) fn notices(config: Option<&Config>, coverage: Option<BackupCoverage>) -> Vec<String> {
     let configure =
         "`lakeport admin backup configure ALIAS LOCATION --key-file backup.key --every 1h`";
-    let Some((config, mut coverage)) = config.zip(coverage) else {
-        return vec![format!(
+    let Some((config, coverage)) = config.zip(coverage) else {
+        let text = format!(
             "the metadata is not backed up: create a key with `openssl rand -hex 32 > backup.key` unless you have one, and \
              run {configure}"
-        )];
+        );
+        return vec![Warning::new(Advice::NoBackup, text).to_string()];
     };
-    if config.every.is_none() {
-        coverage.warnings.push(format!("backups have no schedule: run {configure}"));
-    }
     let mut covers = format!("backups cover {}", coverage.contents);
     if let Some(until) = coverage.shards_until {
         covers = format!("{covers}; the newest has all its shards until {until}");
     }
-    [vec![covers], coverage.warnings].concat()
+    let mut notices = vec![covers];
+    notices.extend(coverage.warnings.iter().map(ToString::to_string));
+    if config.every.is_none() {
+        let text = format!("backups have no schedule: run {configure}");
+        notices.push(Warning::new(Advice::NoBackup, text).to_string());
+    }
+    notices
 }
 
 /// In the largest unit that divides it, and otherwise rounded up to seconds.
@@ -250,8 +235,7 @@ mod tests {
         };
         assert!(at(&every(Some(1)), 2).is_empty() && at(&every(None), 99).is_empty());
         assert!(at(&every(Some(1)), 3)[0].contains("backup create"));
-        assert!(at(&every(Some(24)), 0)[0].contains("garbage.grace 1d`"));
-        assert!(at(&every(Some(720)), 0)[0].contains("shorten --every to 1h"));
+        assert!(at(&every(Some(24)), 0).is_empty());
         let mut full = every(None);
         full.shortened = Some(Duration::from_mins(5));
         assert!(at(&full, 0)[0].contains("only 5m"));

@@ -8,6 +8,7 @@ use crate::layout::Layout;
 use crate::setup::Store;
 use anyhow::{Result, anyhow};
 use lakeport_backup::restore::latest_restore;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_drive::Drive;
 use lakeport_jobs::{Job, JobSet};
 use lakeport_metadata::{Freshness, MetadataClient};
@@ -31,10 +32,9 @@ async fn watch(metadata: Arc<dyn MetadataClient>, drives: Arc<DriveSet>, job: Jo
         job.round_after(LOOK_EVERY, async {
             let view = metadata.control(Freshness::Confirmed).await?;
             if view.is_restore_pending() && !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(
-                    "this store was restored from a backup: no space is reclaimed and no backup is scheduled until \
-                     `lakeport admin backup confirm`"
-                );
+                let text = "this store was restored from a backup: no space is reclaimed and no backup is scheduled until \
+                            `lakeport admin backup confirm`";
+                tracing::warn!("{}", Warning::new(Advice::RestoreUnconfirmed, text));
             }
             let confirmed = latest_restore(&view).filter(|_| !view.is_restore_pending());
             let Some(restore) = confirmed else {

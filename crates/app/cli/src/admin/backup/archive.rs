@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use lakeport_admin_api as api;
 use lakeport_backup::{BackupId, Error, Files, Listed, Location, Repository};
+use lakeport_diagnostics::Advice;
 use parking_lot::Mutex;
 
 #[derive(Args)]
@@ -114,7 +115,7 @@ pub(super) async fn list(source: Source, context: &Context) -> Result<(), Client
         warn(&status, context);
     }
     for error in backups.iter().filter_map(|backup| backup.error.as_ref()) {
-        context.out.warning(error);
+        context.out.warn(Advice::PartialResult, error);
     }
     let headings = ["ID", "CREATED", "OBJECTS", "SIZE", "KEY ID"];
     context.out.list("Backup", &backups, &headings, |backup| match backup.error {

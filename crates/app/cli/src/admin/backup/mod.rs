@@ -62,13 +62,7 @@ enum Verb {
     Check(AliasArg),
     /// Accept a restore, so that the data written after its backup is deleted
     #[command(before_help = "Examples:\n  lakeport admin backup confirm here --yes")]
-    Confirm {
-        #[command(flatten)]
-        alias: AliasArg,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
+    Confirm(AliasArg),
 }
 
 #[derive(Args)]
@@ -111,7 +105,7 @@ pub(super) async fn run(
         Verb::Survey(node) => restore::survey(node, context, restorer).await,
         Verb::Restore(args) => restore::restore(args, context, restorer).await,
         Verb::Check(alias) => online::check(&open(alias)?, context).await,
-        Verb::Confirm { alias, yes } => online::confirm_restore(&open(alias)?, yes, context).await,
+        Verb::Confirm(alias) => online::confirm_restore(&open(alias)?, context).await,
     }
 }
 

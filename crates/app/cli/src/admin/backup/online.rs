@@ -2,11 +2,11 @@
 
 use super::{KeyArgs, S3Args};
 use crate::api::Api;
-use crate::confirm::{can_ask, confirm};
 use crate::local_time::local;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use lakeport_diagnostics::counted;
 use serde_json::json;
 use std::time::Duration;
@@ -37,9 +37,6 @@ pub(super) struct ConfigureArgs {
     /// Number of backups to keep (default: 24)
     #[arg(long, value_name = "N")]
     keep: Option<u32>,
-    /// Do not ask before keeping fewer backups. Scripts are never asked
-    #[arg(long)]
-    yes: bool,
     #[command(flatten)]
     s3: S3Args,
 }
@@ -59,17 +56,6 @@ pub(super) async fn configure(args: ConfigureArgs, context: &Context) -> Result<
         access_key: s3.access_key,
         secret_key: s3.secret_key,
     };
-    let keep = spec.keep.unwrap_or(api::BackupSpec::DEFAULT_KEEP);
-    let before = api.get(&api::GET_BACKUP_STATUS, []).await.unwrap_or_default().config;
-    if let Some(before) = before.filter(|before| (1..before.keep).contains(&keep)) {
-        context.out.warning(&format!(
-            "the number of backups to keep goes from {} to {keep}: the next backup deletes those beyond that for good",
-            before.keep
-        ));
-        if !args.yes && can_ask(context) {
-            confirm("Change it?", "--yes").await?;
-        }
-    }
     let status = api.call(&api::CONFIGURE_BACKUP, [], &spec).await?;
     warn(&status, context);
     context.out.done("BackupStatus", &status, &status_text(&status))
@@ -83,17 +69,11 @@ pub(super) struct DeleteArgs {
     /// ID of the earlier key, as `backup list` shows it
     #[arg(long, value_name = "ID")]
     key_id: String,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
 }
 
 pub(super) async fn delete(args: DeleteArgs, context: &Context) -> Result<(), ClientError> {
     let key_id = &args.key_id;
     let api = context.api_for(&args.alias, "key", key_id)?;
-    if !args.yes {
-        confirm(&format!("Delete all backups of the key {key_id} for good?"), "--yes").await?;
-    }
     let deleted = api.get(&api::DELETE_BACKUPS_OF_KEY, [key_id]).await?;
     let backups = counted(deleted.backups.len() as u64, "backup");
     context.out.done("BackupsDeleted", &deleted, &format!("Deleted {backups} of the key {key_id}."))
@@ -190,8 +170,8 @@ pub(super) async fn create(api: &Api, context: &Context) -> Result<(), ClientErr
     // A later one has all that this one has.
     let run = status.last_success.filter(|run| run.id >= id);
     let run = run.ok_or_else(|| failed("see `lakeport admin backup status`".to_owned()))?;
-    if let Some(warning) = &run.error {
-        context.out.warning(warning);
+    if let Some(error) = &run.error {
+        context.out.warn(Advice::CleanUpFailed, error);
     }
     lines.insert(0, format!("Backup {} created.", run.id));
     context.out.done("Backup", &run, &lines.join("\n"))
@@ -229,7 +209,10 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
         for object in &page.unreadable_retained {
             let bucket = &object.bucket;
             let key = object.key.escape_debug();
-            context.out.warning(&format!("a retained version of {bucket}/{key} can't be read"));
+            context.out.warn(
+                Advice::Unreadable,
+                format!("a retained version of {bucket}/{key} can't be read"),
+            );
         }
         tables += page.tables;
         invalid += page.invalid_tables.len();
@@ -240,7 +223,10 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             })?;
         }
         for table in &page.unchecked_tables {
-            context.out.warning(&format!("table not checked: {}", table_problem(table)));
+            context.out.warn(
+                Advice::PartialResult,
+                format!("table not checked: {}", table_problem(table)),
+            );
         }
         request.cursor = page.cursor;
         if request.cursor.is_none() {
@@ -254,7 +240,13 @@ pub(super) async fn check(api: &Api, context: &Context) -> Result<(), ClientErro
             {tables} tables: {invalid} invalid, {unchecked} not checked.")
     })?;
     match lost + unavailable + without_key {
-        0 if invalid == 0 => Ok(()),
+        0 if invalid + unchecked == 0 => Ok(()),
+        0 if invalid == 0 => Err(ClientError::JobFailed {
+            job: "the check".to_owned(),
+            message: format!(
+                "{unchecked} tables could not be checked: remove the causes and repeat the command, or read those tables with an engine"
+            ),
+        }),
         0 => Err(ClientError::JobFailed {
             job: "the check".to_owned(),
             message: format!(
@@ -275,15 +267,7 @@ fn table_problem(table: &api::TableProblem) -> String {
     format!("{} ({}): {}", table.table, table.format, table.problem).replace(char::is_control, "?")
 }
 
-pub(super) async fn confirm_restore(
-    api: &Api,
-    yes: bool,
-    context: &Context,
-) -> Result<(), ClientError> {
-    if !yes {
-        let question = "Data written between the backup and the restore is deleted for good. Confirm the restore?";
-        confirm(question, "--yes").await?;
-    }
+pub(super) async fn confirm_restore(api: &Api, context: &Context) -> Result<(), ClientError> {
     api.get(&api::CONFIRM_RESTORE, []).await?;
     let text =
         "Restore confirmed. Garbage collection, table maintenance and scheduled backups run again.";

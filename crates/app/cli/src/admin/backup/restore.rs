@@ -5,13 +5,15 @@ use super::{KeyArgs, S3Args};
 use crate::admin::list_text;
 use crate::{ClientError, Context, Output};
 use clap::Args;
-use lakeport_backup::restore::{
-    Findings, NewDrives, Replayed, Report, Request, Restorer, StoppedNode, Survey,
-};
+use lakeport_backup::restore::{NewDrives, Report, Request, Restorer, StoppedNode, Survey};
 use lakeport_backup::{BackupId, print_time};
 use lakeport_types::TimestampMs;
+use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+
+const NEW_DRIVES: &str = "new drives have no shards and no audit log: objects above 16 KiB are lost, and locks and erasures \
+                          since the backup are undone";
 
 #[derive(Args)]
 pub(super) struct NodeArgs {
@@ -61,9 +63,6 @@ pub(super) struct RestoreArgs {
     /// With --new-drives in a cluster: the node of the backup that this machine replaces
     #[arg(long = "node", value_name = "ID", requires = "new_drives")]
     replaces: Option<u64>,
-    /// Apply the plan
-    #[arg(long)]
-    yes: bool,
     #[command(flatten)]
     s3: S3Args,
 }
@@ -80,6 +79,11 @@ pub(super) async fn survey(
     restorer: &dyn Restorer,
 ) -> Result<(), ClientError> {
     let survey = restorer.survey(&node.into()).await?;
+    // The survey has audit records. Only the owner of the file can change its mode.
+    let stdout = std::io::stdout();
+    if fstat(&stdout).is_ok_and(|found| FileType::from_raw_mode(found.st_mode).is_file()) {
+        let _ = fchmod(&stdout, Mode::RUSR | Mode::WUSR);
+    }
     let out = Output { json: true, ..context.out };
     out.result("Survey", &survey, String::new)
 }
@@ -89,6 +93,7 @@ pub(super) async fn restore(
     context: &Context,
     restorer: &dyn Restorer,
 ) -> Result<(), ClientError> {
+    let is_applied = context.change.yes;
     let mut request = Request {
         key: args.key.read()?,
         id: args.id.as_deref().map(BackupId::parse).transpose()?,
@@ -98,23 +103,22 @@ pub(super) async fn restore(
         overwrite_metadata: args.overwrite_metadata,
         allow_missing_nodes: args.allow_missing_nodes,
         replay: !args.no_replay,
-        apply: args.yes,
+        apply: is_applied,
     };
     if args.new_drives {
         let new = restorer.format(&request, args.replaces).await?;
-        context.out.warning(
-            "new drives have no shards and no audit log: objects above 16 KiB are lost, and revocations and locks since \
-             the backup are undone",
-        );
-        if !args.yes || new.nodes.len() > 1 {
-            return context.out.result("NewDrives", &new, || new_drives_text(&new, args.yes));
+        if !is_applied || new.nodes.len() > 1 {
+            return context.out.result("NewDrives", &new, || new_drives_text(&new, is_applied));
         }
         request.id = Some(new.backup);
     }
     let is_cluster = request.surveys.len() > 1;
     let report = restorer.restore(request).await?;
+    let mut consequences = consequences(&report, !args.no_replay);
+    consequences.extend(args.new_drives.then(|| NEW_DRIVES.to_owned()));
     let object = json!({
-        "applied": args.yes,
+        "consequences": consequences,
+        "applied": is_applied,
         "backup": report.backup,
         "plan": report.plan,
         "node": report.node,
@@ -124,13 +128,8 @@ pub(super) async fn restore(
         "auditGaps": report.replayed.gaps,
     });
     context.out.result("Restore", &object, || {
-        report_text(&report, args.yes, is_cluster, !args.no_replay)
-    })?;
-    let undone = replay_warnings(&report.replayed, !args.no_replay);
-    for warning in undone.into_iter().chain(warnings(&report.findings)) {
-        context.out.warning(&warning);
-    }
-    Ok(())
+        report_text(&report, &consequences, is_applied, is_cluster, !args.no_replay)
+    })
 }
 
 fn new_drives_text(new: &NewDrives, is_applied: bool) -> String {
@@ -140,6 +139,7 @@ fn new_drives_text(new: &NewDrives, is_applied: bool) -> String {
     ];
     let drives = new.drives.iter();
     lines.extend(drives.map(|(path, id)| format!("New drive: {} as {id}", path.display())));
+    lines.push(format!("Consequence: {NEW_DRIVES}"));
     lines.push(if is_applied {
 "Formatted. Do the same on the other nodes. Then run `survey` on each, and `restore` with --survey in place \
                  of --new-drives and --node."
@@ -159,7 +159,13 @@ fn read_survey(path: &Path) -> Result<Survey, ClientError> {
     })
 }
 
-fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: bool) -> String {
+fn report_text(
+    report: &Report,
+    consequences: &[String],
+    is_applied: bool,
+    is_cluster: bool,
+    replays: bool,
+) -> String {
     let backup = &report.backup;
     let found = &report.findings;
     let mut lines = vec![
@@ -192,6 +198,7 @@ fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: boo
         let line = format!("{label}: {} {}: {}", one.object, one.name, one.change);
         lines.push(line.replace(char::is_control, "?"));
     }
+    lines.extend(consequences.iter().map(|line| format!("Consequence: {line}")));
     let next = "run `lakeport admin backup check ALIAS` and `lakeport admin backup confirm ALIAS`";
     lines.push(match (is_applied, is_cluster) {
         (false, _) => "Nothing was changed. Add --yes to restore.".to_owned(),
@@ -203,10 +210,13 @@ fn report_text(report: &Report, is_applied: bool, is_cluster: bool, replays: boo
     lines.join("\n")
 }
 
-fn replay_warnings(replayed: &Replayed, replays: bool) -> Vec<String> {
+/// What `--yes` accepts.
+fn consequences(report: &Report, replays: bool) -> Vec<String> {
+    let replayed = &report.replayed;
+    let found = &report.findings;
     let all = replayed.restrictions.iter();
     let n_undone = all.filter(|one| !(one.repeatable && replays)).count();
-    let mut warnings = vec![match (n_undone, replays) {
+    let mut lines = vec![match (n_undone, replays) {
         (0, true) => "all later writes and deletes are undone. Revocations, legal holds and retention are repeated as far as \
                       the audit log has them"
             .to_owned(),
@@ -216,27 +226,22 @@ fn replay_warnings(replayed: &Replayed, replays: bool) -> Vec<String> {
         ),
     }];
     let gaps = replayed.gaps.iter();
-    warnings.extend(
+    lines.extend(
         gaps.map(|gap| format!("revocations or locks may be missing from the list: {gap}")),
     );
-    warnings
-}
-
-fn warnings(found: &Findings) -> Vec<String> {
-    let mut warnings = Vec::new();
     if !found.missing_nodes.is_empty() {
         let nodes = list_text(&found.missing_nodes);
-        warnings.push(format!("nodes without a survey stay down: {nodes}. Give them up with `lakeport admin node lost`"));
+        lines.push(format!("nodes without a survey stay down: {nodes}. Give them up with `lakeport admin node lost`"));
     }
     if !found.missing_drives.is_empty() {
         let drives = found.missing_drives.join(", ");
-        warnings.push(format!(
+        lines.push(format!(
             "drives of the backup were not found: {drives}. Mount them, or later run `lakeport admin drive replace` or `lost`"
         ));
     }
     if !found.unknown_placement_groups.is_empty() {
         let text = "the cluster was expanded after the backup: objects that were re-encoded since are lost. Prefer a newer backup";
-        warnings.push(text.to_owned());
+        lines.push(text.to_owned());
     }
-    warnings
+    lines
 }

@@ -83,9 +83,6 @@ pub(super) enum Verb {
         /// How the standby's nodes reach the primary (default: the URL of its alias)
         #[arg(long, value_name = "URL")]
         endpoint: Option<String>,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
     /// Make a standby the primary after the loss of the other site
     #[command(before_help = "Examples:
@@ -99,9 +96,6 @@ pub(super) enum Verb {
         /// Also if the primary is alive, or the standby is incomplete
         #[arg(long)]
         force: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
     /// Fill a new, empty store from an off-site backup
     #[command(before_help = "Examples:
@@ -144,7 +138,7 @@ pub(super) struct AddArgs {
     pub(super) bandwidth: Option<String>,
     #[command(flatten)]
     pub(super) address: AddressArgs,
-    /// For an off-site backup: encrypt all its objects with its key, also those that it has already
+    /// Require an encrypted replica, which every off-site backup is
     #[arg(long)]
     pub(super) encrypt: bool,
     #[command(flatten)]
@@ -185,7 +179,7 @@ pub(super) struct UpdateArgs {
     /// Replicate all buckets, also later ones
     #[arg(long, conflicts_with = "add_buckets")]
     pub(super) all_buckets: bool,
-    /// For an off-site backup: encrypt all its objects with its key, also those that it has already
+    /// Require an encrypted replica, which every off-site backup is
     #[arg(long)]
     pub(super) encrypt: bool,
 }

@@ -5,21 +5,10 @@ use crate::api::Api;
 use crate::local_time::local;
 use crate::{ClientError, Context};
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
-
-pub(super) fn note_key(spec: &api::ReplicaSpec, context: &Context) {
-    if spec.address.key.is_none() {
-        return;
-    }
-    context.out.note("Keep the key file outside this site: nothing can be recovered without it.");
-    if !spec.encrypt {
-        context.out.note(
-            "Unless the copy is encrypted, unencrypted objects can be read there without the key. `lakeport admin replication update --encrypt` encrypts it.",
-        );
-    }
-}
 
 pub(super) fn status(status: &api::ReplicationStatus) -> Vec<String> {
     let mut lines = Vec::new();
@@ -27,10 +16,10 @@ pub(super) fn status(status: &api::ReplicationStatus) -> Vec<String> {
         let (name, Some(copy)) = (&replica.name, &replica.copy) else {
             continue;
         };
-        let encryption = match (copy.encrypts, copy.has_plaintext) {
-            (_, false) => "everything is encrypted",
-            (true, _) => "older objects are being encrypted, and plaintext remains",
-            (false, _) => "unencrypted objects are in plaintext",
+        let encryption = if copy.has_plaintext {
+            "older objects are being encrypted, and plaintext remains"
+        } else {
+            "everything is encrypted"
         };
         let window = copy.kept_since.as_deref().map_or("no recovery window".to_owned(), |since| {
             format!("it keeps what was deleted after {}", local(since))
@@ -91,7 +80,7 @@ pub(super) async fn rebuild(
     context.out.note("The store is rebuilding, and goes on if this command is interrupted.");
     let status = follow(&client, context).await?;
     let Some(standby) = &status.standby else {
-        status.withheld.iter().for_each(|warning| context.out.warning(warning));
+        status.withheld.iter().for_each(|line| context.out.warn(Advice::GrantsWithheld, line));
         let done = format!("The store is rebuilt, and the primary of epoch {}.", status.epoch);
         return context.out.done("ReplicationStatus", &status, &done);
     };
@@ -103,9 +92,9 @@ pub(super) async fn rebuild(
     };
     context.out.result("RebuildReport", report, || losses(report))?;
     let remedy = if spec.force {
-        let changed =
-            client.call(&api::PROMOTE, [], &api::PromoteSpec { force: true, drill: false }).await?;
-        changed.warnings.iter().for_each(|warning| context.out.warning(warning));
+        let spec = api::PromoteSpec { force: true, drill: false };
+        let changed = client.confirmed().call(&api::PROMOTE, [], &spec).await?;
+        super::print_effects(&changed, context);
         "the store is a primary now: write again what was left out".to_owned()
     } else {
         format!(

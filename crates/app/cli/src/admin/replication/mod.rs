@@ -8,7 +8,6 @@ pub(crate) use args::{AddressArgs, ReplicationArgs};
 
 use super::read_secret;
 use crate::api::Api;
-use crate::confirm::confirm;
 use crate::{ClientError, Context, alias_of, parse_alias};
 use args::{AddArgs, DiscardArgs, Replica, UpdateArgs, Verb};
 use lakeport_admin_api as api;
@@ -23,11 +22,11 @@ pub(super) async fn run(args: ReplicationArgs, context: &Context) -> Result<(), 
             return context.out.result("ReplicationStatus", &status, || text::status(&status));
         }
         Verb::Verify { replica, data } => return verify(&replica, data, context).await,
-        Verb::Switchover { replica, endpoint, yes } => {
-            return switch_over(&replica, endpoint, yes, context).await;
+        Verb::Switchover { replica, endpoint } => {
+            return switch_over(&replica, endpoint, context).await;
         }
-        Verb::Promote { alias, drill, force, yes } => {
-            return promote(&alias, api::PromoteSpec { force, drill }, yes, context).await;
+        Verb::Promote { alias, drill, force } => {
+            return promote(&alias, api::PromoteSpec { force, drill }, context).await;
         }
         Verb::Rebuild { alias, copy, address, force } => {
             let spec = api::CopyRebuildSpec { address: address.resolve(&copy)?.1, force };
@@ -117,7 +116,7 @@ impl DiscardArgs {
             for change in &page.changes {
                 // `add --discard-changes --json` prints one object.
                 if context.out.json && !self.dry_run {
-                    context.out.warning(&text::discarded(change));
+                    context.out.note(&text::discarded(change));
                 } else {
                     context.out.result("DiscardedChange", change, || text::discarded(change))?;
                 }
@@ -187,7 +186,11 @@ async fn add(args: AddArgs, context: &Context) -> Result<(), ClientError> {
         return Ok(());
     }
     replica.api(context)?.call(&api::ADD_REPLICA, [&replica.name], &spec).await?;
-    copy::note_key(&spec, context);
+    if spec.address.key.is_some() {
+        context
+            .out
+            .note("Keep the key file outside this site: nothing can be recovered without it.");
+    }
     replica.done(
         "ReplicaAdded",
         &format!("is added. Follow it with `lakeport admin replication status {}`", replica.alias),
@@ -242,19 +245,11 @@ async fn verify(replica: &Replica, data: bool, context: &Context) -> Result<(), 
 async fn switch_over(
     replica: &Replica,
     endpoint: Option<String>,
-    yes: bool,
     context: &Context,
 ) -> Result<(), ClientError> {
     let client = replica.api(context)?;
     let name = parse_alias(&replica.alias)?;
     let spec = api::SwitchoverSpec { endpoint: endpoint.unwrap_or(alias_of(&name)?.url), name };
-    if !yes {
-        confirm(
-            &format!("Make {} read-only, and {} the primary?", spec.name, replica.name),
-            "--yes",
-        )
-        .await?;
-    }
     let changed = client.call(&api::SWITCH_OVER, [&replica.name], &spec).await?;
     role_changed(&replica.name, &changed, context)
 }
@@ -262,23 +257,14 @@ async fn switch_over(
 async fn promote(
     alias: &str,
     spec: api::PromoteSpec,
-    yes: bool,
     context: &Context,
 ) -> Result<(), ClientError> {
     let client = context.api(alias)?;
-    if !yes {
-        let question = if spec.drill {
-            format!("Stop replicating to {alias}, and let it take writes for a drill?")
-        } else {
-            format!("Make {alias} the primary, without the changes that have not arrived?")
-        };
-        confirm(&question, "--yes").await?;
-    }
     let changed = client.call(&api::PROMOTE, [], &spec).await?;
     if !spec.drill {
         return role_changed(alias, &changed, context);
     }
-    changed.warnings.iter().for_each(|warning| context.out.warning(warning));
+    print_effects(&changed, context);
     context.out.done(
         "RoleChanged",
         &changed,
@@ -286,11 +272,16 @@ async fn promote(
     )
 }
 
+fn print_effects(changed: &api::RoleChanged, context: &Context) {
+    changed.consequences.iter().for_each(|line| context.out.note(line));
+    changed.warnings.iter().for_each(|warning| context.out.warning(warning));
+}
+
 fn role_changed(
     name: &str,
     changed: &api::RoleChanged,
     context: &Context,
 ) -> Result<(), ClientError> {
-    changed.warnings.iter().for_each(|warning| context.out.warning(warning));
+    print_effects(changed, context);
     context.out.done("RoleChanged", changed, &format!("{name} is the primary now, in epoch {}. Point the clients' DNS name or load balancer at it.", changed.epoch))
 }
