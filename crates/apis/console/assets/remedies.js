@@ -40,7 +40,6 @@ const REMEDIES = {
   TableClosed: () => "check its columns and filters and set them again in the table's Options, with Open the table again",
   ViewChanged: ({ schema, table }) => `click Approve beside ${schema}/${table} to share the view that has this name as it is now`,
   BucketDeleted: ({ schema, table }) => `click Remove beside ${schema}/${table}; to share what is there now, run lakeport share update with --reattach, which keeps its options`,
-  UnrestrictedCopy: ({ schema, table }) => `click Remove beside ${schema}/${table}`,
   TableWithheld: ({ schema, table }) => `click Exempt beside ${schema}/${table} to share all of it, or add it with a filter, mask or column list`,
   TableReplaced: ({ schema, table }) => `click Remove beside ${schema}/${table} and add it again, with its restrictions`,
   RewriteNeeded: () => "with Rewrite files set to Where needed",
@@ -61,6 +60,8 @@ const REMEDIES = {
   ServerFailure: () => "check the store on the Cluster page; its log has the cause",
   ImportOption: ({ option }, { labels }) => labels?.has(option) && `“${labels.get(option)}”`,
   ImportOptionSuggested: ({ option }, { labels }) => labels?.has(option) && `use “${labels.get(option)}”`,
+  // The import page has a button for each answer.
+  ImportAnswer: null,
   StandardInput: (_, { fileName }) => fileName,
 };
 

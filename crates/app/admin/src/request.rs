@@ -35,7 +35,7 @@ pub(crate) type Handler = Arc<dyn Fn(Request, Admin) -> BoxFuture<'static, Respo
 
 /// What belongs to the request that the current task serves.
 pub(crate) struct Context {
-    editor: String,
+    pub(crate) editor: String,
     pub(crate) target: Option<Target>,
     /// The revision that the target must have, or 0 if it must not exist. The request's first change ends it.
     pub(crate) required: Option<u64>,

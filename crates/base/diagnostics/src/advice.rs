@@ -70,8 +70,8 @@ advice! {
     RestoreUnconfirmed,
     /// A listing or check has found a master key or a retained version that is not readable.
     Unreadable,
-    /// The Vault token will expire, or end with the login that created it.
-    VaultTokenEnds,
+    /// Metadata backups are not configured, or have no schedule.
+    NoBackup,
 
     // Sharing.
     /// A table or volume is withheld, skipped, closed or not published yet.
@@ -108,6 +108,16 @@ advice! {
     SourceUnsupported,
 
     // Imports.
+    /// A column of an import is text, although its values nearly have another type.
+    ColumnStaysText,
+    /// Values of an import are untidy, such as text with spaces around it.
+    ValuesAsWritten,
+    /// A file lacks columns of the table, or has two of one name.
+    ColumnsDiffer,
+    /// An input file has no bytes, and is skipped.
+    EmptyInput,
+    /// An import created its table, and then failed.
+    EmptyTableLeft,
 }
 
 #[cfg(test)]

@@ -102,8 +102,6 @@ codes! {
     BucketDeleted { schema, table }
         => "Pass `--remove {schema}/{table}` to `lakeport share update`, or `--reattach \
             {schema}/{table}` to share what is there now with the same restrictions",
-    /// A restricted table is also shared without its restriction, under this name.
-    UnrestrictedCopy { schema, table } => "pass `--remove {schema}/{table}`",
     /// The table is unrestricted, and its share has restricted tables.
     TableWithheld { schema, table }
         => "Pass `--table {schema}/{table} --exempt on` to `lakeport share update` to share all of it, \
@@ -156,6 +154,8 @@ codes! {
     ImportOption { option } => "--{option}",
     /// A message of an import suggests passing one of its options.
     ImportOptionSuggested { option } => "pass --{option}",
+    /// An import asks a question, which this option answers, with this effect. A switch has the value `on`.
+    ImportAnswer { option, value, effect },
     /// A message of an import is about the file on standard input.
     StandardInput => "standard input",
 }

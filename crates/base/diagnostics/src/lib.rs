@@ -114,8 +114,9 @@ mod tests {
 
     #[test]
     fn advice_is_quoted_and_parameters_are_not() {
-        let copy = Diagnostic::inline(Code::UnrestrictedCopy { schema: "$s", table: "it's" });
-        assert_eq!(copy.advice, r"pass `--remove '$s'/'it'\''s'`");
+        let copy =
+            Diagnostic::inline(Code::DeleteProtected { share: "a", schema: "$s", table: "it's" });
+        assert!(copy.advice.contains(r" --table '$s'/'it'\''s' "), "{}", copy.advice);
         assert_eq!(copy.parameters["table"], "it's");
     }
 
