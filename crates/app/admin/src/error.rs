@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use lakeport_admin_api::{ErrorBody, ErrorResponse};
+use lakeport_admin_api::{CONFIRMATION_REQUIRED, ErrorBody, ErrorResponse};
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_gateway::{AuthError, Denied, LdapError, RequestInfo};
 use lakeport_metadata::MetadataError;
@@ -170,6 +170,10 @@ impl AdminError {
         match self.class {
             ErrorClass::NotFound => StatusCode::NOT_FOUND,
             ErrorClass::AlreadyExists => StatusCode::CONFLICT,
+            // Clients take 412 for a stale revision.
+            ErrorClass::PreconditionFailed if self.body.code == CONFIRMATION_REQUIRED => {
+                StatusCode::CONFLICT
+            }
             ErrorClass::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
             ErrorClass::InvalidInput => StatusCode::BAD_REQUEST,
             ErrorClass::Unauthenticated => StatusCode::UNAUTHORIZED,

@@ -66,7 +66,7 @@ pub fn confirm(consequence: impl Into<String>) -> Result<(), AdminError> {
     if may_go_on == Some(true) {
         return Ok(());
     }
-    Err(AdminError::new(ErrorClass::Conflict, CONFIRMATION_REQUIRED, consequence).with_remedy(format!(
+    Err(AdminError::new(ErrorClass::PreconditionFailed, CONFIRMATION_REQUIRED, consequence).with_remedy(format!(
         "repeat the request with the header `{CONFIRM_HEADER}: true`, or with --yes in a CLI of this release"
     )))
 }
