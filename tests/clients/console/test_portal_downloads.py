@@ -67,6 +67,16 @@ def test_a_download_has_exactly_the_rows_of_its_recipient(store):
     assert len(sizes) == 4 and sum(table["bytes"] for table in usage.json()["tables"]) == sum(sizes) > 0
 
 
+def test_a_download_has_no_formula_under_any_list_separator(store):
+    notes = [f"a{end}{gap}{start}1+1" for end in ";\t|\r\n" for gap in ("", " ", '"') for start in "=+-@"] + ["a,=1", "a, -5"]
+    rows = pa.table({"id": range(len(notes)), "x;=1+1": notes, "list": [[note] for note in notes], "loss": [-1.5] * len(notes)})
+    text = Owner(store, rows).share().recipient().ask("d", "download?format=csv").content.decode("utf-8-sig")
+    for separator in ",;\t|":
+        cells = [cell for row in csv.reader(io.StringIO(text, newline=""), delimiter=separator) for cell in row]
+        assert {cell for cell in cells if cell.lstrip().startswith(tuple("=+-@"))} == ({"-1.5"} if separator == "," else set())
+    assert [row[1].replace("'", "") for row in csv.reader(io.StringIO(text, newline=""))] == ["x;=1+1", *notes]
+
+
 def test_a_download_is_whole_or_refused_and_keeps_to_rate_limits(store):
     owner = Owner(store, pa.table({"id": range(1_000_001), "text": ["x" * 70] * 1_000_001})).share()
     reader = owner.recipient()

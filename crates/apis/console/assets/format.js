@@ -31,13 +31,17 @@ export function time(value, absent = "Never") {
   return h("time", { datetime: moment.toISOString(), title: moment.toISOString() }, localTime(value));
 }
 
-/** A value that a spreadsheet would run as a formula gets a leading apostrophe. Null is an empty field without quotes. */
+/**
+ * Text gets an apostrophe wherever a spreadsheet could begin a cell with a formula, whatever its list separator, as in the server's
+ * downloads. Null is an empty field without quotes.
+ */
 export function csv(rows) {
+  const guarded = (cell) => (/^[\s"\x85]*[=+\-@＝＋－＠]/.test(cell) ? `'${cell}` : cell);
   const field = (value) => {
     if (value == null) return "";
     const text = String(value);
-    const isFormula = /^[\t\r]|^\s*[=+\-@＝＋－＠]/.test(text) && !/^-\d+(\.\d+)?(e[+-]?\d+)?$/i.test(text);
-    return `"${isFormula ? "'" : ""}${text.replaceAll('"', '""')}"`;
+    if (/^-\d+(\.\d+)?(e[+-]?\d+)?$/i.test(text)) return `"${text}"`;
+    return `"${/^[\t\r]/.test(text) ? "'" : ""}${text.replace(/[^;\t|\r\n]+/g, guarded).replaceAll('"', '""')}"`;
   };
   return `\ufeff${rows.map((values) => `${values.map(field).join(",")}\r\n`).join("")}`;
 }

@@ -103,7 +103,7 @@ function downloads(table) {
   return card(null, [
     h("p", null, "Get all your rows of this table as one file, of up to a million rows and 64 MiB. A larger table needs one of the clients under Connect."),
     row(button("Download CSV", save("csv"), { style: "primary" }), button("Download Parquet", save("parquet"))),
-    muted("Parquet keeps every value and type. In CSV, a text that begins with =, +, - or @ gets a leading apostrophe, so that no spreadsheet runs it. ",
+    muted("Parquet keeps every value and type. In CSV, text gets an apostrophe before a =, +, - or @ that could begin a cell, so that no spreadsheet runs it. ",
       "Import the file into Excel with Data, From Text/CSV to keep leading zeros and long numbers."),
   ]);
 }

@@ -30,6 +30,11 @@ const WAITING_MAX: Duration = Duration::from_secs(10);
 
 const READING_MAX: Duration = Duration::from_secs(45);
 
+/// What ends a cell or a row in a spreadsheet whose list separator is not the comma. It then ignores the quotes around a field.
+const CELL_ENDS: [char; 5] = [';', '\t', '|', '\r', '\n'];
+
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
 /// The bytes of all files that this process is writing or sending.
 static MEMORY: Semaphore = Semaphore::const_new(4 * BYTES_MAX);
 
@@ -132,11 +137,21 @@ impl Sink for File {
     }
 }
 
-/// Quotes a text. One that a spreadsheet would run as a formula gets a leading apostrophe.
+/// Quotes a text, and puts an apostrophe wherever a spreadsheet could begin a cell with a formula. The console's `csv` does the same.
 fn text_field(text: &str) -> String {
-    let is_formula = text.starts_with(['\t', '\r'])
-        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+    let mut field = String::from('"');
+    if text.starts_with(['\t', '\r']) {
+        field.push('\'');
+    }
+    for cell in text.split_inclusive(CELL_ENDS) {
+        let content = cell.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        if content.starts_with(FORMULA_STARTS) {
+            field.push('\'');
+        }
+        field.push_str(&cell.replace('"', "\"\""));
+    }
+    field.push('"');
+    field
 }
 
 /// Null is an empty field without quotes.
@@ -153,11 +168,16 @@ fn add_lines(text: &mut String, batch: &RecordBatch) -> Result<(), ArrowError> {
             text.push_str(if at > 0 { "," } else { "" });
             match column.data_type() {
                 _ if column.is_null(row) => {}
-                DataType::Utf8 | DataType::Binary => {
-                    text.push_str(&text_field(&format.value(row).try_to_string()?));
-                }
                 kind if kind.is_nested() => text.push_str(&text_field(&json(column, row)?)),
-                _ => format.value(row).write(text)?,
+                kind if kind.is_numeric() || matches!(kind, DataType::Boolean | DataType::Null) => {
+                    format.value(row).write(text)?;
+                }
+                kind => {
+                    let value = format.value(row).try_to_string()?;
+                    // A year outside 0 to 9999 has a sign.
+                    let is_bare = kind.is_temporal() && !value.starts_with(FORMULA_STARTS);
+                    text.push_str(&if is_bare { value } else { text_field(&value) });
+                }
             }
         }
         // Readers skip an empty line.
