@@ -1,4 +1,6 @@
-//! `lakeport apply`: makes shares and recipients match a YAML file, or exports them as one.
+//! `lakeport apply`: makes shares and recipients match a YAML or JSON file, or exports them as YAML.
+
+mod yaml;
 
 use crate::Task;
 use crate::alias_file::AliasFile;
@@ -7,9 +9,12 @@ use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::{self as api, ApplyRequest, ApplyResult, NoBlankKeys, SharingConfig};
 use lakeport_diagnostics::Code;
-use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    self, DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor,
+};
 use std::fmt;
 use std::io::Read;
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
 /// The largest file, which is also the largest request that a server takes.
@@ -44,9 +49,9 @@ const SAMPLE: &str = "The file:
 
 A listed share or recipient gets exactly the listed tables, options and grants. History is off unless it is set.
 In a share with a filter, mask or column list, a new table without one is withheld unless it is exempt.
-Tokens are not part of the file.";
+A recipient stays suspended unless the file has `suspended: false`. Tokens are not part of the file.";
 
-/// Make shares and recipients match a YAML file, or export them as one
+/// Make shares and recipients match a YAML or JSON file, or export them as YAML
 #[derive(Args)]
 #[command(
     before_help = "Examples:
@@ -81,11 +86,9 @@ pub fn run(args: ApplyArgs, context: &Context) -> Task<'_> {
         let store = context.api(&alias)?;
         let Some(path) = &args.file else {
             let config = store.get(&api::EXPORT_SHARING, []).await?;
-            let yaml = serde_norway::to_string(&config)
+            let value = serde_norway::to_value(&config)
                 .map_err(|e| ClientError::local("the export", std::io::Error::other(e)))?;
-            return context.out.verbatim("SharingConfig", &config, || {
-                yaml.strip_suffix('\n').unwrap_or(&yaml).to_owned()
-            });
+            return context.out.verbatim("SharingConfig", &config, || yaml::document(&value));
         };
         let file = File::read(path)?;
         let request =
@@ -127,6 +130,10 @@ fn result_text(result: &ApplyResult) -> String {
     let created = count("create");
     let updated = count("update");
     let removed = count("remove");
+    if result.dry_run && !result.consequences.is_empty() {
+        lines.push("It needs a confirmation, which --yes gives:".to_owned());
+        lines.extend(result.consequences.iter().map(|sentence| format!("    {sentence}")));
+    }
     lines.push(match (result.changes.is_empty(), result.dry_run) {
         (true, _) => "No changes.".to_owned(),
         (false, true) => {
@@ -142,6 +149,20 @@ fn result_text(result: &ApplyResult) -> String {
 struct File {
     name: String,
     text: String,
+    /// A YAML parser rejects some JSON, such as the surrogate pair of an emoji, and folds line separators in its strings.
+    is_json: bool,
+}
+
+/// An error of either parser.
+struct ParseError {
+    cause: String,
+    position: Option<Position>,
+}
+
+#[derive(Clone, Copy)]
+struct Position {
+    line: usize,
+    column: usize,
 }
 
 impl File {
@@ -173,32 +194,55 @@ impl File {
                 "save the file as UTF-8",
             ));
         }
-        Ok(Self { name, text: text.into_owned() })
+        let is_json =
+            Path::new(&name).extension().is_some_and(|end| end.eq_ignore_ascii_case("json"))
+                || serde_json::from_str::<IgnoredAny>(&text).is_ok();
+        Ok(Self { name, text: text.into_owned(), is_json })
+    }
+
+    fn visit<'de, S: DeserializeSeed<'de>>(&'de self, seed: S) -> Result<S::Value, ParseError> {
+        if self.is_json {
+            let mut json = serde_json::Deserializer::from_str(&self.text);
+            let value = seed.deserialize(&mut json).and_then(|value| json.end().map(|()| value));
+            return value.map_err(|error| ParseError {
+                cause: error.to_string(),
+                position: Some(Position { line: error.line(), column: error.column() }),
+            });
+        }
+        seed.deserialize(serde_norway::Deserializer::from_str(&self.text)).map_err(|error| {
+            ParseError {
+                cause: error.to_string(),
+                position: error
+                    .location()
+                    .map(|at| Position { line: at.line(), column: at.column() }),
+            }
+        })
+    }
+
+    fn parse_as<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
+        self.visit(PhantomData::<T>).map_err(|ParseError { cause, position }| match position {
+            Some(Position { line, column }) => {
+                let cause = cause.replacen(&format!(" at line {line} column {column}"), "", 1);
+                invalid(format!("{}:{line}:{column}: {cause}{}", self.name, self.hint(line)))
+            }
+            None => invalid(format!("{}: {cause}", self.name)),
+        })
     }
 
     fn parse(&self) -> Result<SharingConfig, ClientError> {
-        let syntax = |error: serde_norway::Error| match error.location() {
-            Some(at) => {
-                let line = at.line();
-                let column = at.column();
-                let hint = self.hint(at.line());
-                let cause =
-                    error.to_string().replacen(&format!(" at line {line} column {column}"), "", 1);
-                invalid(format!("{}:{line}:{column}: {cause}{hint}", self.name))
-            }
-            None => invalid(format!("{}: {error}", self.name)),
-        };
-        self.check_nesting()?;
+        if !self.is_json {
+            self.check_nesting()?;
+        }
         // Otherwise a syntax error is reported as whatever it makes of the lines before it.
-        serde_norway::from_str::<IgnoredAny>(&self.text).map_err(syntax)?;
-        let config: SharingConfig = serde_norway::from_str(&self.text).map_err(syntax)?;
+        self.parse_as::<IgnoredAny>()?;
+        let config: SharingConfig = self.parse_as()?;
         if config == SharingConfig::default() {
             return Err(invalid(format!(
                 "{}: the file lists neither `shares` nor `recipients`",
                 self.name
             )));
         }
-        serde_norway::from_str::<NoBlankKeys>(&self.text).map_err(syntax)?;
+        self.parse_as::<NoBlankKeys>()?;
         Ok(config)
     }
 
@@ -206,7 +250,9 @@ impl File {
     fn hint(&self, line: usize) -> &'static str {
         let mut near = self.text.lines().take(line).skip(line.saturating_sub(2));
         let hint = near.find_map(|line| match line.trim_start_matches(' ') {
-            line if line.starts_with('\t') => Some("; indent with spaces, not tabs"),
+            line if line.starts_with('\t') && !self.is_json => {
+                Some("; indent with spaces, not tabs")
+            }
             line if line.starts_with("```") => Some("; remove the Markdown fence"),
             line if line.contains('\u{a0}') => {
                 Some("; replace the no-break space with a plain one")
@@ -216,7 +262,7 @@ impl File {
         hint.unwrap_or_default()
     }
 
-    /// Refuses what the parser would take too long for.
+    /// Refuses what the YAML parser would take too long for.
     fn check_nesting(&self) -> Result<(), ClientError> {
         let mut depth = 0;
         for (index, line) in self.text.lines().enumerate() {
@@ -252,8 +298,7 @@ impl File {
     fn line_of(&self, path: &str) -> Option<usize> {
         let steps: Vec<&str> =
             path.split(['.', '[', ']']).filter(|step| !step.is_empty()).collect();
-        let found = Seek(&steps).deserialize(serde_norway::Deserializer::from_str(&self.text));
-        Some(found.err()?.location()?.line())
+        Some(self.visit(Seek(&steps)).err()?.position?.line)
     }
 }
 
@@ -320,7 +365,7 @@ mod tests {
         assert_eq!(config.shares.as_ref().unwrap()[0].schemas.len(), 2);
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let exported = serde_norway::to_string(&config).unwrap();
+        let exported = yaml::document(&serde_norway::to_value(&config).unwrap());
         let json = serde_json::to_vec(&config).unwrap();
         for bytes in [windows.as_bytes(), &utf16, exported.as_bytes(), &json] {
             assert_eq!(file(bytes).parse().unwrap(), config);
@@ -341,6 +386,26 @@ mod tests {
         }
         let tagged = "shares: [{name: !!str 7, description: !note text, schemas: }]";
         assert!(file(tagged.as_bytes()).parse().is_ok());
+    }
+
+    #[test]
+    fn null_is_never_text() {
+        for text in [
+            "shares: [{name: a, description: ~, schemas: null}]",
+            r#"{"shares": [{"name": "a", "description": null}]}"#,
+        ] {
+            assert_eq!(file(text.as_bytes()).parse().unwrap().shares.unwrap()[0].description, "");
+        }
+        let error = file(b"shares: [{name: a, rule: {rowFilter: null}}]").parse().unwrap_err();
+        assert!(error.to_string().contains("`rowFilter` has no value"), "{error}");
+    }
+
+    #[test]
+    fn json_is_read_as_json() {
+        let json =
+            file(b"{\"recipients\": [\n{\"name\": \"a\", \"description\": \"\\ud83d\\ude80\"}]}");
+        assert_eq!(json.parse().unwrap().recipients.unwrap()[0].description, "\u{1f680}");
+        assert_eq!(json.line_of("recipients[0]"), Some(2));
     }
 
     #[test]

@@ -24,8 +24,18 @@ const MAY_BE_BLANK: [&str; 10] = [
     "volumes",
 ];
 
-/// Keys that must not be empty in any request, not even as `[]`. The validation of table options refuses them.
+/// Keys whose empty text is left to the validation of table options, which refuses it in any request.
 const NEVER_EMPTY: [&str; 4] = ["columns", "excludeColumns", "partitionFilter", "rowFilter"];
+
+/// Maps whose keys are the user's own names, so that none of them may be blank.
+const OF_NAMES: [&str; 2] = ["masks", "properties"];
+
+/// Reads a null as an omitted key. A YAML parser that is asked for text would return the word.
+pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
 
 /// Deserialises from any YAML or JSON document in which no blank key or list item could widen access.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +52,8 @@ impl<'de> Deserialize<'de> for NoBlankKeys {
 enum Location<'a> {
     Key(&'a str),
     Item(&'a str),
+    /// A key of one of the maps [`OF_NAMES`].
+    Name(&'a str),
 }
 
 fn no_value<E: de::Error>(key: &str) -> E {
@@ -53,8 +65,11 @@ fn no_value<E: de::Error>(key: &str) -> E {
 impl Location<'_> {
     fn blank<E: de::Error>(self) -> Result<bool, E> {
         match self {
-            Self::Key(key) if MAY_BE_BLANK.contains(&key) || NEVER_EMPTY.contains(&key) => Ok(true),
+            Self::Key(key) if MAY_BE_BLANK.contains(&key) => Ok(true),
             Self::Key(key) => Err(no_value(key)),
+            Self::Name(name) => Err(E::custom(format_args!(
+                "`{name}` has no value: give it one, or remove the key. The mask \"null\" needs its quotes"
+            ))),
             Self::Item(key) => Err(E::custom(format_args!(
                 "an item of `{key}` has no value: give it one, or remove the item"
             ))),
@@ -88,7 +103,11 @@ impl<'de> Visitor<'de> for Location<'_> {
     scalars! { visit_bool(bool), visit_i64(i64), visit_i128(i128), visit_u64(u64), visit_u128(u128), visit_f64(f64) }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<bool, E> {
-        if text.is_empty() { self.blank() } else { Ok(false) }
+        match self {
+            _ if !text.is_empty() => Ok(false),
+            Self::Key(key) if NEVER_EMPTY.contains(&key) => Ok(true),
+            _ => self.blank(),
+        }
     }
 
     fn visit_unit<E: de::Error>(self) -> Result<bool, E> {
@@ -105,7 +124,7 @@ impl<'de> Visitor<'de> for Location<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<bool, A::Error> {
-        let (Self::Key(key) | Self::Item(key)) = self;
+        let (Self::Key(key) | Self::Item(key) | Self::Name(key)) = self;
         while items.next_element_seed(Location::Item(key))?.is_some() {}
         Ok(false)
     }
@@ -113,8 +132,10 @@ impl<'de> Visitor<'de> for Location<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<bool, A::Error> {
         let mut has_source = false;
         let mut has_blank_tables = false;
+        let has_names = matches!(self, Self::Key(key) if OF_NAMES.contains(&key));
         while let Some(key) = map.next_key::<String>()? {
-            let is_blank = map.next_value_seed(Location::Key(&key))?;
+            let location = if has_names { Location::Name(&key) } else { Location::Key(&key) };
+            let is_blank = map.next_value_seed(location)?;
             has_source |= key == "source" && !is_blank;
             has_blank_tables |= key == "tables" && is_blank;
         }
@@ -142,6 +163,8 @@ mod tests {
             (json!({ "limits": { "concurrency": null } }), "concurrency"),
             (json!({ "source": { "exclude": ["a", ""] } }), "exclude"),
             (json!({ "source": {}, "tables": null }), "tables"),
+            (json!({ "options": { "rowFilter": null } }), "rowFilter"),
+            (json!({ "options": { "masks": { "description": null } } }), "description"),
             (json!({ "addedLater": null }), "addedLater"),
         ] {
             let found = refusal(&json!({ "shares": [{ "schemas": [inner] }] }));
