@@ -140,7 +140,7 @@ def test_a_restore_brings_back_recipients_and_their_restrictions(make_store, tmp
     lose_metadata(store)
     backup(store, "restore", folder, *store.drives, *key, "--yes")
     store.start()
-    assert store.cli("apply", "it", "--export").stdout == exported and "rowFilter: id = 2" in exported
+    assert store.cli("apply", "it", "--export").stdout == exported and 'rowFilter: "id = 2"' in exported
     assert {check() for check in derived_requests([store], bearer(acme))} == {200}
     assert query(store, {"Authorization": f"Bearer {banned}"}).status_code == 403
 

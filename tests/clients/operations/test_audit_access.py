@@ -122,14 +122,15 @@ def test_apply_records_each_share_and_says_what_it_widens(cli, share, orders, bu
     volumes = [{"name": f"v{n}", "location": f"s3://{bucket}/volumes/{'x' * 200}/{n}"} for n in range(90)]
     schema = {"name": "s", "tables": [{"name": "t", "delta": f"s3://{bucket}/data/orders"}], "volumes": volumes}
     file = tmp_path / "shares.json"
-    wanted = {"shares": [{"name": share.name, "schemas": [schema]}], "recipients": [{"name": recipient, "shares": [share.name]}]}
+    resumed = {"name": recipient, "shares": [share.name], "suspended": False}
+    wanted = {"shares": [{"name": share.name, "schemas": [schema]}], "recipients": [resumed]}
     file.write_text(json.dumps(wanted))
     n_before = len(records(cli, "--share", share.name))
 
     planned = widens(cli, "apply", "it", "-f", str(file), "--dry-run")
     assert all(text in planned for text in ["row filter is removed", "no longer suspended", "any address", "can now read", "v89"])
     assert len(records(cli, "--share", share.name)) == n_before
-    assert widens(cli, "apply", "it", "-f", str(file)) == planned
+    assert widens(cli, "apply", "it", "-f", str(file), "--yes") == planned
     assert not widens(cli, "apply", "it", "-f", str(file))
 
     request = records(cli, "--share", share.name)[-1]["requestId"]

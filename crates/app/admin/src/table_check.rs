@@ -5,7 +5,7 @@ use crate::recipients::bytes_of;
 use crate::shares::terms::Terms;
 use crate::table_clients::clients;
 use lakeport_admin_api::{TableCheckView, TableRef as RequestedTable, name_warning};
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_metadata::control::{
     ControlView, IcebergSource, SharedTable, TableOptions, TableSource,
 };
@@ -190,8 +190,11 @@ impl Source {
             readable_as_parquet: false,
             readable_as_delta: false,
             faults_without_copies: None,
-            warnings: vec![format!(
-                "only Iceberg clients can read it, at the share's Iceberg endpoint. Delta Sharing clients are refused: {error}"
+            warnings: vec![Warning::new(
+                Advice::ClientCannotRead,
+                format!(
+                    "only Iceberg clients can read it, at the share's Iceberg endpoint. Delta Sharing clients are refused: {error}"
+                ),
             )],
         })
     }

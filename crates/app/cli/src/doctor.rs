@@ -4,7 +4,7 @@ use crate::target::{ShareName, parse_share};
 use crate::{ClientError, Context, Output, Trust};
 use clap::Args;
 use lakeport_admin_api::{self as api, CheckResult, DoctorRequest, Finding};
-use lakeport_diagnostics::counted;
+use lakeport_diagnostics::{Advice, counted};
 use lakeport_doctor::{Options, Profile, TIME_MAX, TOKEN_DESCRIPTION, TOKEN_TTL, examine};
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -176,7 +176,7 @@ impl Drop for TemporaryToken<'_> {
             })
         };
         if let Ok(Err(error)) = std::thread::scope(|scope| scope.spawn(remove).join()) {
-            context.out.warning(&format!(
+            context.out.warn(Advice::CleanUpFailed, format!(
                 "the temporary token was not removed ({error}). It expires within {} minutes; to remove it now, run \
                  `lakeport table share token remove {alias} {id}`",
                 TOKEN_TTL.as_secs() / 60

@@ -19,6 +19,7 @@ use lakeport_admin_api::{
     self as api, Alteration, SchemaView, ShareChange, ShareView, SourceChange, TableChange,
     VolumeChange,
 };
+use lakeport_diagnostics::Advice;
 use options::OptionArgs;
 use serde_json::json;
 
@@ -225,6 +226,7 @@ pub fn run(args: ShareArgs, context: &Context) -> Task<'_> {
                     object["retained"] = serde_json::json!(retained);
                 }
                 context.out.result("Share", &object, || text)?;
+                share.notes.iter().for_each(|note| context.out.note(note));
                 for line in removed_lines(&name.alias, &share).iter().chain(&share.warnings) {
                     context.out.warning(line);
                 }
@@ -439,7 +441,7 @@ async fn list(alias: &str, context: &Context) -> Result<(), ClientError> {
         }
         let mut tables = share.schemas.iter().flat_map(|schema| &schema.tables);
         if tables.any(|table| table.removed) {
-            context.out.warning(&format!(
+            context.out.warn(Advice::TableNotShared, format!(
                 "tables of share '{name}' were removed from the catalog: `lakeport table share info \
                  {alias}/{quoted}` shows how to fix it",
                 name = share.name,
@@ -468,10 +470,10 @@ fn done(share: &ShareView, what: &str, context: &Context) -> Result<(), ClientEr
     }
     for schema in &share.schemas {
         for table in &schema.skipped {
-            context.out.warning(&format!(
-                "{}: {:?} is not shared: {}",
-                schema.name, table.name, table.reason
-            ));
+            context.out.warn(
+                Advice::TableNotShared,
+                format!("{}: {:?} is not shared: {}", schema.name, table.name, table.reason),
+            );
         }
     }
     for warning in name_warnings(share).iter().chain(&share.warnings) {

@@ -4,6 +4,7 @@ use crate::target::ShareArg;
 use crate::{ClientError, Context};
 use clap::Args;
 use lakeport_admin_api as api;
+use lakeport_diagnostics::Advice;
 
 /// Show the scheduled compaction and checkpoints of a share's Delta tables
 #[derive(Args)]
@@ -52,7 +53,9 @@ pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), 
     for table in tables.iter().filter(|_| !context.out.json) {
         if let Some(message) = &table.message {
             let message = message.replace(char::is_control, " ");
-            context.out.warning(&format!("{}/{}: {message}", table.schema, table.name));
+            let has_failed = table.state == api::MaintenanceState::Failed;
+            let code = if has_failed { Advice::WillRetry } else { Advice::FilesLeft };
+            context.out.warn(code, format!("{}/{}: {message}", table.schema, table.name));
         }
     }
     Ok(())

@@ -4,7 +4,7 @@
 use lakeport_admin_api::{
     SchemaView, ShareView, TableCheckView, TableOptionsView, TableRef, TableView, name_warning,
 };
-use lakeport_diagnostics::shell_word;
+use lakeport_diagnostics::{Advice, Warning, shell_word};
 
 pub(crate) fn info_text(share: &ShareView) -> String {
     let mut lines = vec![format!("Share: {}", share.name), format!("ID: {}", share.id)];
@@ -173,7 +173,7 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
 }
 
 /// What to do about tables of a share that were removed from the catalog.
-pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
+pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<Warning> {
     let tables = share.schemas.iter().flat_map(|schema| {
         let tables = schema
             .tables
@@ -193,15 +193,15 @@ pub(crate) fn removed_lines(alias: &str, share: &ShareView) -> Vec<String> {
             shell_word(&format!("{schema}/{name}"))
         )
     };
-    tables.map(line).collect()
+    tables.map(|table| Warning::new(Advice::TableNotShared, line(table))).collect()
 }
 
 /// What the check of a table found, and its warnings.
-pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String, Vec<String>) {
+pub(crate) fn check_lines(share: &ShareView, check: &TableCheckView) -> (String, Vec<Warning>) {
     let readers = readers(check);
     let format = if is_iceberg(share, &check.table) { "Iceberg table, shared as" } else { "Delta" };
     let line = format!("checked {}: {format} version {}, {readers}", check.table, check.version);
-    let warnings = check.warnings.iter().map(|w| format!("{}: {w}", check.table)).collect();
+    let warnings = check.warnings.iter().map(|w| w.about(&check.table)).collect();
     (line, warnings)
 }
 
@@ -231,7 +231,7 @@ fn readers(check: &TableCheckView) -> String {
 }
 
 /// Warnings about the names of discovered tables, which have no check of their own.
-pub(crate) fn name_warnings(share: &ShareView) -> Vec<String> {
+pub(crate) fn name_warnings(share: &ShareView) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for schema in &share.schemas {
         let tables = schema.tables.iter().filter(|table| table.discovered);
@@ -359,7 +359,7 @@ mod tests {
             parquet_clients: true,
             delta_clients: true,
             clients: vec![client("Spark", Some(true)), client("Python", Some(true))],
-            warnings: vec!["no checkpoint".into()],
+            warnings: vec![Warning::new(Advice::SlowReads, "no checkpoint")],
         };
         let share = share("", vec![schema("HR", vec![customer()])]);
         let (line, warnings) = check_lines(&share, &check);
@@ -367,7 +367,7 @@ mod tests {
             line,
             "checked HR.employees: Delta version 3, readable by all Delta Sharing clients"
         );
-        assert_eq!(warnings, ["HR.employees: no checkpoint"]);
+        assert_eq!(warnings, [Warning::new(Advice::SlowReads, "HR.employees: no checkpoint")]);
         check.clients.extend([
             client("A", Some(false)),
             client("B", Some(false)),

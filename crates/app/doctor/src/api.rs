@@ -4,7 +4,7 @@ use crate::http::{self, Failure, below, json, send};
 use crate::profile::{Credential, NEW_PROFILE, Profile};
 use crate::{Check, Run, network, now_s, shell_word};
 use lakeport_admin_api::Finding;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code};
 use lakeport_http::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
 use reqwest::{Client, RequestBuilder};
@@ -176,7 +176,7 @@ fn check_clock(headers: &HeaderMap) -> Finding {
     match skew {
         0..=SKEW_WARNING_S => check.ok(format!("within {} s of the server's", skew + 1)),
         _ if skew <= SKEW_MAX_S => {
-            check.warning(format!("{message}, so clients renew URLs too early or too late"), REMEDY)
+            check.warning(Advice::EndpointSetUp, format!("{message}, so clients renew URLs too early or too late"), REMEDY)
         }
         _ => check.failed(format!("{message}, so signed requests are refused"), REMEDY),
     }
@@ -185,7 +185,7 @@ fn check_clock(headers: &HeaderMap) -> Finding {
 /// Checks that the first part of a response arrives before the server has sent the last.
 pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
     let check = Check("buffering", "");
-    let mut finding = check.warning(
+    let mut finding = check.warning(Advice::EndpointSetUp, 
         "a proxy holds responses back until they are complete, so queries of large tables start late or time out",
         "nginx: set `proxy_buffering off;`. HAProxy: remove compression and `http-response wait-for-body`. \
          `lakeport admin lb-config haproxy|nginx ALIAS` prints a working configuration",

@@ -5,6 +5,7 @@ use crate::network::STEP_TIME;
 use crate::{Check, Run};
 use futures::future::join_all;
 use lakeport_admin_api::{HEALTH_PATH, PUBLIC_LISTENER_HEADER};
+use lakeport_diagnostics::Advice;
 
 const S3: &str = "S3 with your users' credentials";
 /// What is exposed if an internal listener responds to the path.
@@ -37,6 +38,7 @@ pub(crate) async fn check(session: &Session<'_>, run: &mut Run<'_>) {
     let check = Check("exposure", &origin);
     run.add(if !exposed.is_empty() {
         check.warning(
+            Advice::EndpointSetUp,
             format!("this address also exposes {}", exposed.join(", ")),
             "before partners get it, start the servers with --public-address and publish only that port, as \
              `lakeport admin lb-config haproxy|nginx ALIAS --public` does",

@@ -4,7 +4,7 @@ use crate::api::Session;
 use crate::http::{self, Failure, send};
 use crate::{Check, Run, network};
 use lakeport_admin_api::Finding;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code};
 use reqwest::StatusCode;
 use reqwest::header::{CONTENT_LENGTH, RANGE};
 use std::collections::HashMap;
@@ -161,6 +161,10 @@ async fn read(
     Ok(if length == Some(size) {
         check.ok(format!("HEAD and a ranged GET of {} work", kind.name()))
     } else {
-        check.warning("a HEAD request does not return a data file's size", FORWARD_RANGES)
+        check.warning(
+            Advice::ClientCannotRead,
+            "a HEAD request does not return a data file's size",
+            FORWARD_RANGES,
+        )
     })
 }

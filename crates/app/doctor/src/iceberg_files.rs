@@ -3,6 +3,7 @@
 use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, body, send};
 use crate::{Check, Run, files};
+use lakeport_diagnostics::Advice;
 use lakeport_iceberg_format::{FileError, ManifestFile, ManifestReader, read_manifest_list};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequestBody;
@@ -60,7 +61,7 @@ pub(crate) async fn check(
             let kind = reader.kinds.last().unwrap_or(&"a file");
             let message = format!("Iceberg clients can't read {kind}: {failure}");
             failure.classify(match (failure.status(), failure.is_from_server()) {
-                (Some(503), true) => check.warning(message, "the server may still be rewriting its files: check again later"),
+                (Some(503), true) => check.warning(Advice::PartialResult, message, "the server may still be rewriting its files: check again later"),
                 _ => check.failed(message, remedy),
             })
         }

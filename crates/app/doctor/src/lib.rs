@@ -19,9 +19,10 @@ pub use tls::certificate_expiry;
 
 use futures::future::BoxFuture;
 use lakeport_admin_api::{CheckResult, Finding};
-use lakeport_diagnostics::shell_word;
+use lakeport_diagnostics::{Advice, Warning, shell_word};
 use lakeport_env::{Clock, SystemClock};
 use rustls::pki_types::CertificateDer;
+use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -110,8 +111,8 @@ impl Check<'_> {
         self.finding(CheckResult::Skipped, message.as_ref(), None)
     }
 
-    fn warning(self, message: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
-        self.finding(CheckResult::Warning, message.as_ref(), Some(remedy.as_ref()))
+    fn warning(self, code: Advice, message: impl Display, remedy: impl AsRef<str>) -> Finding {
+        self.finding(CheckResult::Warning, &Warning::new(code, message), Some(remedy.as_ref()))
     }
 
     fn failed(self, message: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {

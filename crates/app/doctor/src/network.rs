@@ -1,7 +1,7 @@
 //! Whether a host can be reached: DNS, TCP and TLS.
 
 use crate::{Check, Run, tls};
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code};
 use lakeport_http::{Destination, proxy_origin};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -40,11 +40,20 @@ pub(crate) async fn check_host(url: &Url, run: &mut Run<'_>) -> bool {
         let finding = tls::check(check, &name, stream, run.options).await;
         return run.add(finding) || run.options.insecure;
     }
-    let finding = check.warning(
-        "plain HTTP: tokens and data are not encrypted",
-        format!("start the servers with --certs-dir, or end TLS at the load balancer; then run {SET_ENDPOINT}"),
+    let remedy = format!(
+        "start the servers with --certs-dir, or end TLS at the load balancer; then run {SET_ENDPOINT}"
     );
-    run.add(finding.with_code(Code::PlainHttp))
+    let finding = if addresses.iter().all(|address| address.ip().to_canonical().is_loopback()) {
+        check.warning(
+            Advice::EndpointSetUp,
+            "plain HTTP, which is safe only on this machine",
+            remedy,
+        )
+    } else {
+        check.failed("plain HTTP: tokens and data are not encrypted", remedy)
+    };
+    run.add(finding.with_code(Code::PlainHttp));
+    true
 }
 
 async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketAddr>> {
@@ -68,10 +77,10 @@ async fn resolve(name: &str, port: u16, run: &mut Run<'_>) -> Option<Vec<SocketA
     let remedy = format!("for recipients elsewhere, give the store a public name: {SET_ENDPOINT}");
     run.add(if addresses.iter().all(|address| address.ip().is_loopback()) {
         let message = format!("loopback address ({listed}), which only this machine can reach");
-        check.warning(message, remedy).with_code(Code::EndpointNotPublic)
+        check.warning(Advice::EndpointSetUp, message, remedy).with_code(Code::EndpointNotPublic)
     } else if addresses.iter().all(|address| is_private(address.ip())) {
         let message = format!("private address ({listed}), which only this network can reach");
-        check.warning(message, remedy).with_code(Code::EndpointNotPublic)
+        check.warning(Advice::EndpointSetUp, message, remedy).with_code(Code::EndpointNotPublic)
     } else {
         check.ok(listed)
     });
@@ -112,6 +121,7 @@ async fn connect(origin: &str, addresses: &[SocketAddr], run: &mut Run<'_>) -> O
         ),
         Some(_) if failures.is_empty() => check.ok("the port is open"),
         Some(_) => check.warning(
+            Advice::EndpointSetUp,
             format!("some addresses can't be reached: {failures}"),
             "serve these addresses too, or remove their DNS records",
         ),

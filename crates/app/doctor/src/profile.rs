@@ -1,6 +1,7 @@
 //! A Delta Sharing profile file, with a bearer token or with OAuth2 client credentials.
 
 use crate::{Check, EXPIRY_WARNING_S, Run, date, now_s};
+use lakeport_diagnostics::Advice;
 use serde::Deserialize;
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -114,7 +115,11 @@ impl Profile {
         let day = date(at);
         run.add(match at - now_s() {
             ..=0 => check.failed(format!("it expired on {day}"), NEW_PROFILE),
-            1..EXPIRY_WARNING_S => check.warning(format!("it expires soon, on {day}"), NEW_PROFILE),
+            1..EXPIRY_WARNING_S => check.warning(
+                Advice::CredentialExpires,
+                format!("it expires soon, on {day}"),
+                NEW_PROFILE,
+            ),
             _ => check.ok(format!("valid until {day}")),
         });
     }

@@ -4,8 +4,8 @@ use crate::api::Session;
 use crate::http::{BODY_MAX, Failure, below, json, send};
 use crate::{Check, Run, files, iceberg_files, shell_word};
 use lakeport_admin_api::{CheckResult, Finding, name_warning, unsendable_name};
-use lakeport_diagnostics::Code;
 use lakeport_diagnostics::clients::{CLIENTS, Client};
+use lakeport_diagnostics::{Advice, Code};
 use reqwest::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
@@ -77,10 +77,11 @@ pub(crate) async fn check_all(session: &Session<'_>, deadline: Instant, run: &mu
                 tables.len() - n_done,
                 tables.len()
             );
-            run.add(
-                Check("table", "")
-                    .warning(message, "check them separately with --table SCHEMA/TABLE"),
-            );
+            run.add(Check("table", "").warning(
+                Advice::PartialResult,
+                message,
+                "check them separately with --table SCHEMA/TABLE",
+            ));
             return;
         }
     }
@@ -97,7 +98,9 @@ async fn list(session: &Session<'_>, run: &mut Run<'_>) -> Vec<Table> {
                     shell_word(share)
                 );
                 run.add(
-                    check.warning("the share has no tables", remedy).with_code(Code::EmptyShare),
+                    check
+                        .warning(Advice::TableNotShared, "the share has no tables", remedy)
+                        .with_code(Code::EmptyShare),
                 );
             }
             Ok((items, _)) => tables.extend(items.iter().map(|item| Table {
@@ -171,12 +174,17 @@ async fn check_table(
         run.add(check.ok(format!("readable by {}", readers.join(", "))));
     }
     if let Some(warning) = name_warning(&names) {
-        run.add(check.warning(warning, "use letters, digits, '_' and '-' in names"));
+        run.add(check.warning(
+            Advice::ClientCannotRead,
+            warning.message(),
+            "use letters, digits, '_' and '-' in names",
+        ));
     }
     for (client, failure) in refusals {
         let message = format!("not readable by {client}: {failure}");
         run.add(match failure.status() {
             Some(400) => check.warning(
+                Advice::ClientCannotRead,
                 message,
                 table.allow_copies(&failure).unwrap_or_else(|| {
                     "these recipients need another client, unless the message has a remedy"
@@ -195,7 +203,7 @@ async fn check_table(
         };
         let remedy = table.allow_copies(&failure).unwrap_or_else(|| remedy.to_owned());
         let message = format!("not readable by Iceberg clients: {failure}");
-        run.add(failure.classify(check.warning(message, remedy)));
+        run.add(failure.classify(check.warning(Advice::ClientCannotRead, message, remedy)));
     }
     run.add(check_sizes(Check("file-sizes", &name), table, &listed));
     for (kind, (url, size)) in &listed.samples {
@@ -217,6 +225,7 @@ fn check_types(check: Check<'_>, table: &Table, loaded: &Value, run: &mut Run<'_
     };
     if !used.is_empty() {
         run.add(check.warning(
+            Advice::ClientCannotRead,
             format!("it uses {}, on which clients such as {clients} can fail", used.join(", ")),
             format!("to give them JSON text and WKB: {}", table.update("--rewrite on")),
         ));
@@ -245,7 +254,11 @@ async fn report_refused(
         let remedy = table.allow_copies(failure).unwrap_or_else(|| {
             "these recipients need an Iceberg client, unless the message has a remedy".to_owned()
         });
-        run.add(check.warning(format!("not readable by Delta Sharing clients: {failure}"), remedy));
+        run.add(check.warning(
+            Advice::ClientCannotRead,
+            format!("not readable by Delta Sharing clients: {failure}"),
+            remedy,
+        ));
         return;
     }
     let skipped = needs_recipient(check, session, failure);
@@ -327,6 +340,7 @@ fn check_sizes(check: Check<'_>, table: &Table, listed: &Listed) -> Finding {
         return check.ok(format!("{first}{n_files} file{plural}, no need for compaction"));
     }
     check.warning(
+        Advice::SlowReads,
         format!("{n_small} of {first}{n_files} files are below {} MiB, and each costs clients several requests", SMALL_BYTES >> 20),
         format!(
             "compact a Delta table with `{}`, an Iceberg table with `lakeport table maintenance run \

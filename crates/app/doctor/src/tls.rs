@@ -3,7 +3,7 @@
 use crate::network::{SET_ENDPOINT, STEP_TIME};
 use crate::{Check, EXPIRY_WARNING_S, Options, date, now_s};
 use lakeport_admin_api::Finding;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code};
 use lakeport_http::certificate_ends_at;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
@@ -53,11 +53,18 @@ pub(crate) async fn check(
     let ends = chain.iter().filter_map(|der| certificate_ends_at(der));
     let end = ends.filter(|end| *end >= now).min().map(date).unwrap_or_default();
     if verify(&options.authorities, now + EXPIRY_WARNING_S).is_err() {
-        return check.warning(format!("a certificate of the chain expires soon, on {end}"), RENEW);
+        return check.warning(
+            Advice::CredentialExpires,
+            format!("a certificate of the chain expires soon, on {end}"),
+            RENEW,
+        );
     }
     if !options.authorities.is_empty() && verify(&[], now).is_err() {
-        return check
-            .warning(format!("valid until {end}, but trusted only through --ca-file"), PRIVATE_CA);
+        return check.warning(
+            Advice::EndpointSetUp,
+            format!("valid until {end}, but trusted only through --ca-file"),
+            PRIVATE_CA,
+        );
     }
     check.ok(format!("trusted, valid until {end}"))
 }

@@ -1,5 +1,6 @@
 //! Which Delta Sharing clients can read a table.
 
+use lakeport_diagnostics::{Advice, Warning};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -37,11 +38,12 @@ pub fn unsendable_name(client: &str, name: &str) -> Option<String> {
 }
 
 /// A warning if any client can't send one of these names.
-pub fn name_warning(names: &[&str]) -> Option<String> {
+pub fn name_warning(names: &[&str]) -> Option<Warning> {
     let problem = |client| names.iter().find_map(|name| unsendable_name(client, name));
     let all = ["Spark", "Python", "Power BI", "Tableau"].into_iter();
     let (clients, problems): (Vec<_>, Vec<_>) = all.filter_map(|c| Some((c, problem(c)?))).unzip();
-    Some(format!("for {} {}", clients.join(", "), problems.first()?))
+    let message = format!("for {} {}", clients.join(", "), problems.first()?);
+    Some(Warning::new(Advice::ClientCannotRead, message))
 }
 
 #[cfg(test)]

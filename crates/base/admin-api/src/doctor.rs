@@ -72,9 +72,9 @@ open_enum! {
         Ok = "ok",
         /// It could not be run.
         Skipped = "skipped",
-        /// Some recipients are affected, or all will be soon.
+        /// Some recipients are affected, or all will be soon. The message ends with the code of the warning.
         Warning = "warning",
-        /// Recipients can't read.
+        /// Recipients can't read, get wrong rows, or send their tokens unencrypted.
         Failed = "failed",
     }
 }

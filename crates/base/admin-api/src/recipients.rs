@@ -1,6 +1,7 @@
 //! Named recipients: who may read which shares, with which tokens, and from where.
 
 use crate::{Federation, Profile, TokenList, TokenType, TokenView};
+use lakeport_diagnostics::Warning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -57,10 +58,10 @@ pub struct RecipientSpec {
     /// Unique, case-insensitive.
     pub name: String,
     /// Free text.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::blank_keys::or_default")]
     pub description: String,
     /// Names of the shares that it may read.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::blank_keys::or_default")]
     pub shares: Vec<String>,
     /// The values of `current_recipient('NAME')` in filters. A single value needs no list.
     #[serde(
@@ -75,9 +76,10 @@ pub struct RecipientSpec {
     /// `scheme://host[:port][/path]` in its profiles and file URLs (default: the store's).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Whether all its requests are refused.
-    #[serde(default)]
-    pub suspended: bool,
+    /// Whether all its requests are refused. If it is absent, a new recipient is active, and `apply` leaves an existing
+    /// one as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<bool>,
     /// Rate limits of all its tokens together.
     #[serde(default)]
     pub limits: Limits,
@@ -170,7 +172,7 @@ pub struct RecipientView {
     pub revision: u64,
     /// What needs attention, such as tokens that expire soon.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// What keeps it from reading, now or soon, in a few words each, such as `token expired`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,

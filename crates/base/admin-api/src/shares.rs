@@ -2,7 +2,7 @@
 
 use crate::table_options::{present, present_map};
 use crate::{TableChange, TableOptionsView, TablePreview, TableView};
-use lakeport_diagnostics::Diagnostic;
+use lakeport_diagnostics::{Diagnostic, Warning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -96,7 +96,7 @@ pub struct ErasedCopies {
     pub erasures: Vec<crate::Erasure>,
     /// What was left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// A share with its tables. A request needs only `name`, `description` and `schemas`.
@@ -158,13 +158,13 @@ pub struct ShareView {
     /// The checks of the added tables; only in responses to changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<TableCheckView>,
-    /// What the added and altered tables expose; only in responses to changes.
+    /// What the added and altered tables expose. The response to a GET has what the owner has confirmed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Ways around its restrictions, and what is no longer served; a list of shares has only the one about
-    /// an owner who can no longer read the share.
+    /// What is not served, or not to every client; a list of shares has only the one about an owner who can no longer
+    /// read the share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// The causes of its warnings, and of closed and skipped tables; only in responses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnostics: Vec<Diagnostic>,
@@ -347,7 +347,7 @@ pub struct TableCheckView {
     #[serde(default)]
     pub clients: Vec<crate::ClientCheck>,
     /// Problems that do not prevent sharing it.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// All shares.

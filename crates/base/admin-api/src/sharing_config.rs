@@ -1,6 +1,8 @@
 //! The declarative form of shares and recipients, which `lakeport apply` reads and exports. It holds no secret.
 
+use crate::blank_keys::or_default;
 use crate::{RecipientSpec, ShareRuleView, SourceView, TableOptionsView};
+use lakeport_diagnostics::Warning;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,7 +32,7 @@ pub struct ShareConfig {
     /// Share name.
     pub name: String,
     /// Free text.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// When recipients see commits: `immediate` (the default), `manual`, `delay:DURATION` or `ref:BRANCH_OR_TAG`.
     #[serde(
@@ -50,7 +52,7 @@ pub struct ShareConfig {
     )]
     pub rule: Option<ShareRuleView>,
     /// All of its schemas.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<SchemaConfig>,
 }
 
@@ -61,16 +63,16 @@ pub struct SchemaConfig {
     /// Schema name.
     pub name: String,
     /// Free text.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// A namespace or prefix whose tables it shares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceView>,
     /// Its tables, besides those of the source. They take precedence over those.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableConfig>,
     /// Its volumes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeConfig>,
 }
 
@@ -142,10 +144,13 @@ pub struct ApplyResult {
     /// What the added and altered tables expose, and what is not in the configuration.
     pub notes: Vec<String>,
     /// Problems that do not prevent applying it.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// How the changes widen access.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,
+    /// What needs a confirmation. A dry run lists it without asking.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<String>,
 }
 
 /// One difference between the store and a configuration.

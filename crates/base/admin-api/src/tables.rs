@@ -1,7 +1,7 @@
 //! Tables, whether or not they are shared: finding Delta tables, and reading a table's schema and first rows.
 
 use crate::TableView;
-use lakeport_diagnostics::Diagnostic;
+use lakeport_diagnostics::{Diagnostic, Warning};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -77,7 +77,7 @@ pub struct TableDescription {
     #[serde(default)]
     pub clients: Vec<crate::ClientCheck>,
     /// What recipients may run into.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// The causes of the warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnostics: Vec<Diagnostic>,

@@ -8,6 +8,7 @@ use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_kms::SourceEncryption;
 use parquet::file::metadata::ParquetMetaDataReader;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub struct TableReport {
     pub readable_as_delta: bool,
     /// `None` if the store may copy the files that a client would misread. Otherwise the faults besides `features`.
     pub faults_without_copies: Option<Vec<ClientFault>>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// Why a type of client may need copies of a table's files.
@@ -127,7 +128,10 @@ impl TableReader {
                 }
             }
             report.readable_as_parquet = report.features.is_empty();
-            report.warnings.extend_from_slice(snapshot.client_warnings());
+            let failures = snapshot.client_warnings().iter();
+            report
+                .warnings
+                .extend(failures.map(|text| Warning::new(Advice::ClientCannotRead, text)));
             report.faults_without_copies = Some(faults);
             Ok(())
         })
@@ -213,7 +217,8 @@ impl TableReader {
         let mut warnings = seen.warnings();
         if !is_counted {
             let n_files = seen.files;
-            warnings.push(format!("only its newest {n_files} files were checked"));
+            let message = format!("only its newest {n_files} files were checked");
+            warnings.push(Warning::new(Advice::PartialResult, message));
         }
         Ok(TableReport {
             format: "delta",
@@ -258,18 +263,21 @@ impl Seen {
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<String> {
+    fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         if self.small >= SMALL_FILES_WARNED {
-            warnings.push(format!(
+            warnings.push(Warning::new(Advice::SlowReads, format!(
                 "{} of {} files are smaller than 8 MiB: compacting the table makes reading faster",
                 self.small, self.files
-            ));
+            )));
         }
         if self.without_stats > 0 {
-            warnings.push(format!(
-                "{} files have no statistics: filters and limits can't skip them",
-                self.without_stats
+            warnings.push(Warning::new(
+                Advice::SlowReads,
+                format!(
+                    "{} files have no statistics: filters and limits can't skip them",
+                    self.without_stats
+                ),
             ));
         }
         warnings

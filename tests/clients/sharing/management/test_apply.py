@@ -1,9 +1,11 @@
 """`lakeport apply` makes a store match a file, and changes nothing if the file is wrong."""
 
 import json
+import random
 
 import delta_sharing
 import pytest
+import yaml
 from deltalake import write_deltalake
 from pyiceberg.catalog import load_catalog
 from sharing_owner import named
@@ -115,7 +117,8 @@ def test_apply_export_and_prune(owner):
 def test_a_wrong_file_changes_nothing(owner):
     for old, new, line, cause in [
         ("rowFilter", "rowfilter", 14, "unknown field `rowfilter`"),
-        ("name <> 'secret'", "", 10, "`rowFilter` is empty"),
+        ("name <> 'secret'", "''", 10, "`rowFilter` is empty"),
+        ("name <> 'secret'", "null", 14, "`rowFilter` has no value"),
         ("name <> 'secret'", "missing = 1", 10, "missing"),
         ("columns: [name]", "rowFilter: x", 13, "duplicate field `rowFilter`"),
         ("columns: [name]", "columns: [name", 14, "expected"),
@@ -131,3 +134,71 @@ def test_a_wrong_file_changes_nothing(owner):
         assert done.returncode != 0 and f"shares.yaml:{line}:" in done.stderr and cause in done.stderr, (new, done.stderr)
     assert "neither" in owner.run("# nothing\n", "--prune").stderr
     assert owner.state() == ([], [])
+
+
+def is_suspended(owner):
+    return owner.store.cli_json("recipient", "info", "it/acme")[0].get("suspended", False)
+
+
+@pytest.mark.ci
+def test_a_routine_run_undoes_no_emergency_measure(owner):
+    cli = owner.store.cli
+    owner.apply(FILE)
+    exported = owner.export()
+    cli("recipient", "suspend", "it/acme")
+    assert owner.apply(FILE) == owner.apply(exported, "--prune") == []
+    assert owner.apply(FILE.replace("500", "600")) == ["update recipient acme"] and is_suspended(owner)
+    assert "suspended: true" in owner.export()
+    assert owner.apply(FILE + "    suspended: false\n") == ["update recipient acme"] and not is_suspended(owner)
+
+    for measure in [
+        "recipient revoke it/acme sales",
+        "recipient update it/acme --allow-address 127.0.0.9",
+        "share update it/sales --remove emea/orders",
+        "share update it/sales --table emea/customer --mask name=redact",
+        "share update it/sales --publish manual",
+    ]:
+        cli(*measure.split())
+        before, refused = owner.state(), owner.run(FILE)
+        assert refused.returncode and "Another command has narrowed" in refused.stderr and owner.state() == before, measure
+        assert "needs a confirmation" in owner.run(FILE, "--dry-run").stdout
+        assert owner.apply(FILE, "--yes") and owner.apply(FILE) == []
+    cli("recipient", "update", "it/acme", "--description", "no narrowing")
+    cli("recipient", "suspend", "it/acme")
+    assert owner.apply(FILE.replace("[127.0.0.0/8]", "[]").replace("name <> 'secret'", "name <> 'x'"))
+
+
+def test_a_recipient_that_was_pruned_comes_back_without_its_tokens(owner):
+    owner.apply(FILE)
+    owner.store.cli("recipient", "token", "create", "it/acme")
+    owner.store.cli("recipient", "suspend", "it/acme")
+    owner.apply("recipients: []", "--prune")
+    owner.apply(FILE)
+    assert owner.store.cli_json("recipient", "info", "it/acme")[0]["tokenCount"] == 0
+
+
+AMBIGUOUS = ["NO", "on", "y", "Null", "~", "=", "<<", "1:30", "0o7", "010", "0x1F", "1_000", "1e3", ".inf", "-", "2026-01-31", "? a", "a: b",
+             "a #b", " a ", "'", '"', "\\", "*a", "!a", "%a", "---", "\n", "\r", "\t", "\x00", "\x7f", "\x85", "\xa0", "\u2028", "\u2029",
+             "\ufeff", "\uffff", "\U0001f680", "ü"]
+
+
+@pytest.mark.ci
+def test_json_goes_in_and_yaml_comes_out_with_the_same_values(own_store):
+    store, draw = own_store(n_drives=1), random.Random(101)
+    texts = AMBIGUOUS + ["".join(draw.choices(AMBIGUOUS, k=3)) for _ in range(40)]
+    names = ["NO", "on", "y", "null", "0o7", "010", "1_000", "1e3", ".inf", "-", "2026-01-31", "source", "größe"]
+    wanted = [{"name": f"r{n:03}", "description": text, "properties": {names[n % len(names)]: [text]}} for n, text in enumerate(texts)]
+    file = store.home / "file"
+
+    def changes(text):
+        file.write_text(text, encoding="utf-8", newline="")
+        return json.loads(store.cli("apply", "it", "-f", file, "--json").stdout)["changes"]
+
+    assert len(changes(json.dumps({"recipients": wanted}))) == len(wanted)
+    exported = store.cli("apply", "it", "--export").stdout
+    assert [{key: one[key] for key in wanted[0]} for one in yaml.safe_load(exported)["recipients"]] == wanted
+    assert changes(exported) == changes(json.dumps({"recipients": wanted}, ensure_ascii=False, indent="\t")) == []
+
+    blank = {"shares": [{"name": "a", "description": None, "schemas": None}], "recipients": [{"name": "b", "description": None, "shares": None}]}
+    assert len(changes(json.dumps(blank))) == 2 and changes(yaml.safe_dump(blank)) == []
+    assert "null" not in store.cli("share", "info", "it/a").stdout + store.cli("recipient", "info", "it/b").stdout

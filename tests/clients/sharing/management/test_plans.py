@@ -300,8 +300,10 @@ def test_an_interrupted_apply_gives_no_mix_of_old_and_new(own_store, dies):
             assert not applying.done() or is_due(), applying.result()
         store.restart()
     assert all(reader.ask("d").status_code == 403 or reader.ids("d") == [1] for reader in readers)
+    store.cli("recipient", "suspend", f"{owner.path}-148")
     api("POST", "/sharing/apply", config("account", "2"))
     assert [reader.ids("d") for reader in readers] == [[1], [1]]
+    assert [one["name"] for one in api("GET", "/recipients")["recipients"] if one.get("suspended")] == [f"{owner.name}-148"]
 
 
 def test_a_brief_response_has_only_the_changed_tables(store, api):

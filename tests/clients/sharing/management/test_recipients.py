@@ -303,8 +303,11 @@ def test_an_administrator_of_named_shares_reaches_no_other(cli, make_user, make_
     cli("recipient", "revoke", foreign, sales)
     config = tmp_path / "shares.yaml"
     config.write_text(f"recipients: [{{name: {own.split('/')[1]}, shares: [{sales}, {hr}]}}]")
-    assert f"created by {user.name}" in cli.run("apply", "it", "-f", str(config), "--dry-run").stderr
-    assert f"created by {user.name}" in cli.run("recipient", "grant", own.replace(user.name, "it"), hr).stderr
+    assert f"created by {user.name}" in cli.run("apply", "it", "-f", str(config), "--dry-run").stdout
+    grant = "recipient", "grant", own.replace(user.name, "it"), hr
+    refused = cli.run(*grant)
+    assert refused.returncode and f"created by {user.name}" in refused.stderr
+    cli(*grant, "--yes")
 
     # A policy for the whole store still covers every share, and a Deny takes one out.
     user = make_user(reader, allow("admin:DeltaSharing*", resource="arn:aws:s3:::*"), deny("admin:*", resource=f"{arn}share/{hr}"))

@@ -120,13 +120,13 @@ def test_no_relative_of_a_restricted_table_is_discovered(owner, schema, restrict
     owner.create("open")
     owner.share.create(f"*:{owner.iceberg}", "--history", "on")
     added = owner.run("update", "--add", f"{schema}:own:{owner.iceberg}:orders", *restriction)
-    assert ("is also shared without its restriction" in added) == (schema == "other")
+    assert ("would bypass the restriction" in added) == (schema == "other")
 
     def discovered():
         return set(owner.offered()) - {"own"}
 
     owner.create("orders__dbt_tmp")
-    assert discovered() <= {"open", "orders"}
+    assert discovered() == {"open"}
     owner.rename("orders", "backup")
     owner.rename("orders__dbt_tmp", "orders")
     assert discovered() == {"open"}
@@ -263,8 +263,9 @@ def test_directory_access_does_not_open_a_filtered_table(owner):
     assert set(owner.offered()) == {"beside", "inner"}
 
     # The other order, against a discovered table.
-    owner.run("update", "--table", "s/inner", "--row-filter", "", "--history", "off")
-    assert "opens the withheld history" in owner.run("sync")
+    unfiltered = "--table", "s/inner", "--row-filter", "", "--history", "off"
+    assert "opens the withheld history" in owner.share.refusal(*unfiltered)
+    owner.run("update", *unfiltered, "--yes")
     assert "directory access to table 's.outer'" in owner.share.refusal("--table", "s/inner", *ACME)
 
 

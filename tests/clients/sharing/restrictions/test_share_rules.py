@@ -267,7 +267,7 @@ recipients: [{{name: {name}, shares: [{owner.name}], properties: {{tenant: a}}}}
         file.write_text(text.replace(old, new))
         assert store.cli("apply", "it", "-f", file, check=False).returncode, new
     file.write_text(text)
-    widens = " ".join(store.cli_json("apply", "it", "-f", file)[0]["widens"])
+    widens = " ".join(store.cli_json("apply", "it", "-f", file, "--yes")[0]["widens"])
     assert all(words in widens for words in ("note is no longer masked", "from manual to immediate", "property tenant"))
     assert reader.rows("d")[:2] == [{"id": 0, "tenant": "x", "note": "MKnote00000"}] * 2
     assert store.cli_json("recipient", "info", f"it/{name}")[0]["properties"] == {"tenant": ["a"]}

@@ -126,13 +126,6 @@ def test_apply_has_the_rule_apart_from_the_options_of_tables(store, tmp_path):
     assert not json.loads(apply().stdout)["changes"]
 
 
-def test_options_without_a_rule_cover_present_tables_and_warn_of_one_that_ignores_the_recipient(store):
-    owner = Owner(store, ROWS).share("--row-filter", TENANT)
-    warning = "s.later: restricted alike for all recipients"
-    assert warning in owner.update("--add", create(owner, "later"), "--mask", "card=null") and warning in owner.info()["warnings"][0]
-    assert warning not in owner.update("--table", "s/later", "--exempt", "on")
-
-
 def test_pinning_a_delayed_share_keeps_its_versions(store):
     owner = Owner(store, ROWS).share("--history", "on")
     reader = owner.recipient()

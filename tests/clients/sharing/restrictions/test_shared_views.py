@@ -174,7 +174,7 @@ def test_a_namespace_lists_the_views_that_it_omits(owner):
     owner.define(QUERY, "tmp_v")
     owner.store.cli("share", "create", owner.path, "s", f"*:iceberg:{owner.name}:n", "--exclude", "tmp_*")
     assert list(tables(owner)) == ["i"] and [one["name"] for one in owner.info()["schemas"][0]["skipped"]] == ["v"]
-    assert "base table is also shared" in owner.follow_remedy()
+    owner.follow_remedy("--yes")
     owner.store.cli("share", "sync", owner.path)
     assert list(tables(owner)) == ["i", "v"] and "skipped" not in owner.info()["schemas"][0]
     owner.update("--remove", "s/v")

@@ -114,10 +114,10 @@ def test_a_view_of_everything_is_withheld(store):
     owner = ViewOwner(store, "SELECT id, region, mail, salary FROM i")
     owner.share("--row-filter", OWN_REGION)
     owner.define("SELECT id FROM i", "narrow")
-    owner.update("--add", f"s:{owner.path}/n/v", "--add", f"s:{owner.path}/n/narrow")
+    owner.update("--add", f"s:{owner.path}/n/v", "--add", f"s:{owner.path}/n/narrow", "--yes")
     reader = owner.recipient("r", "region=emea")
     assert is_hidden(reader, "v") and reader.ids("narrow") == ALL
-    assert "s.narrow: restricted alike for all recipients" in str(owner.info()["warnings"])
+    assert "same rows of s.narrow" in str(owner.info()["notes"])
     owner.update("--table", "s/v", "--row-filter", OWN_REGION)
     assert reader.ids("v") == [0, 3, 6]
 

@@ -85,7 +85,7 @@ def test_local_days_lose_no_row_and_are_named_and_repaired(store):
     assert reader.ids("i") == list(range(24, 48))
     assert sorted(delta_sharing.load_table_changes_as_pandas(reader.url("i"), starting_version=0)["id"]) == list(range(24, 48))
     (finding,) = findings(owner)
-    assert finding["result"] == "warning" and finding["message"].startswith("2 files are in a wrong partition by 'p'")
+    assert finding["result"] == "failed" and finding["message"].startswith("2 files are in a wrong partition by 'p'")
     assert sum(task.file.file_path in finding["message"] for task in owner.iceberg().scan().plan_files()) == 2
     iceberg_tables.run_remedy(store.cli, finding["remedy"])
     days = {day: sorted(n for own, ids in by_partition(owner) if own == day for n in ids) for day, _ in by_partition(owner)}

@@ -170,12 +170,13 @@ async function sharePage(asked, query) {
     inviteButton(share, can, "primary"),
   ];
   const warnings = (share.warnings ?? []).map((text) => notice("warn", inClicks(text, share.diagnostics)));
+  const notes = (share.notes ?? []).map((text) => notice("", text));
   const parts = {
     Tables: () => [ruleCard(share, mayEdit), contents(share, mayEdit), withheld(share, mayEdit)],
     Access: (can(sharing("ListTokens")) || mayOpen("recipients")) && (() => access(share, can)),
     Activity: can(sharing("GetActivity")) && (() => activity({ period: "7d", by: "recipient", share: name })),
   };
-  return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, tabs(parts, ["shares", name], query)];
+  return [heading(name, { crumbs: link("Shares", ["shares"]), subtitle: share.description, buttons }), ...warnings, ...notes, tabs(parts, ["shares", name], query)];
 }
 
 export const sharesPage = ([name], query) => (name ? sharePage(name, query) : shareList());

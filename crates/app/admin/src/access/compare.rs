@@ -190,10 +190,12 @@ pub(super) fn wider_terms(old: &Access, new: &Access) -> Vec<String> {
     widenings.into_iter().map(|widening| widening.description).collect()
 }
 
+pub(super) const RESUMED: &str = "is no longer suspended";
+
 fn wider_recipient(old: &Access, new: &Access) -> Vec<String> {
     let mut lines = Vec::new();
     if old.enabled == Some(false) && new.enabled == Some(true) {
-        lines.push("is no longer suspended".to_owned());
+        lines.push(RESUMED.to_owned());
     }
     let changed =
         new.properties.iter().filter(|(name, digest)| old.properties.get(*name) != Some(digest));

@@ -162,7 +162,7 @@ impl Description {
         all.add_settings(
             None,
             &spec.name,
-            spec.suspended,
+            spec.suspended.unwrap_or_default(),
             &spec.allowed_addresses,
             &spec.properties,
         );

@@ -38,6 +38,8 @@ const UNTOLD: [&str; 10] = [
 const TEXT_BYTES_MAX: usize = 200;
 /// Kept free in a record for its last line, revision and time.
 const RESERVED_BYTES: usize = 96;
+/// The line in the record of an edit that has withdrawn access to a share, or from a recipient.
+pub(crate) const NARROWED: &str = "access was narrowed";
 /// Lines of one conflict.
 const LINES_MAX: usize = 100;
 
@@ -158,6 +160,7 @@ pub(crate) fn record(
     }
     if !lines.is_empty() {
         row.changes = relaxed(view, &after, command)?;
+        row.changes.extend(is_narrowing(view, &after, command)?.then(|| NARROWED.to_owned()));
     }
     for (n_told, line) in lines.iter().enumerate() {
         if row.encoded_len() + line.len() + RESERVED_BYTES > EDIT_BYTES_MAX {
@@ -191,12 +194,28 @@ fn relaxed(
     Ok(lines)
 }
 
+/// Whether undoing a change of a share or recipient would widen access. A suspension does not count, since `apply` keeps it.
+fn is_narrowing(
+    before: &ControlView,
+    after: &ControlView,
+    command: &Kind,
+) -> Result<bool, AdminError> {
+    let Some(scope @ (Scope::Share(_) | Scope::Recipient(_))) = Scope::of(command) else {
+        return Ok(false);
+    };
+    let undone = Difference::between(after, before, &scope)?.widens();
+    Ok(undone.iter().any(|line| !line.ends_with(super::compare::RESUMED)))
+}
+
 /// The latest changes, oldest first.
 pub(crate) fn explain(object: &Object, edits: &Edits) -> Vec<String> {
     let lines = edits.recorded.iter().flat_map(|edit| {
         let editor = if edit.edited_by.is_empty() { "somebody" } else { &edit.edited_by };
         let time = print_time(TimestampMs(edit.edited_ms));
-        let changes = edit.changes.iter().filter(|line| !line.starts_with(Replication::WIDENED));
+        let changes = edit
+            .changes
+            .iter()
+            .filter(|line| !line.starts_with(Replication::WIDENED) && *line != NARROWED);
         changes.rev().map(move |change| format!("{editor} at {time}: {change}"))
     });
     let mut lines: Vec<String> = lines.take(LINES_MAX).collect();

@@ -1,6 +1,7 @@
 //! The differences that a configuration makes, for people to review.
 
 use lakeport_admin_api::ConfigChange;
+use lakeport_diagnostics::Warning;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Diff {
     pub(super) changes: Vec<ConfigChange>,
     pub(super) notes: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) widens: Vec<String>,
+    /// What must be confirmed.
+    pub(super) consequences: Vec<String>,
 }
 
 impl Diff {

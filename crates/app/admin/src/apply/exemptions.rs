@@ -8,6 +8,7 @@ use crate::shares::terms::Terms;
 use crate::shares::view::table_view;
 use crate::shares::withheld;
 use lakeport_admin_api::ShareConfig;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::{ControlView, SharedTable, fold_name};
 use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::lineage::is_same_table;
@@ -57,9 +58,12 @@ pub(super) fn plan(
     let mut unchanged = BTreeSet::new();
     for table in edit.withhold_unrestricted()? {
         let name = qualified(&table);
-        diff.warnings.push(format!(
-            "{name} is withheld: {}. Give it one, or `exempt: true` to share all of it",
-            withheld::CAUSE
+        diff.warnings.push(Warning::new(
+            Advice::TableNotShared,
+            format!(
+                "{name} is withheld: {}. Give it one, or `exempt: true` to share all of it",
+                withheld::CAUSE
+            ),
         ));
         let is_same = |old: &&SharedTable| {
             is_same_table(&old.source, &table.source)

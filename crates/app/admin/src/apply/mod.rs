@@ -7,6 +7,7 @@
 
 mod diff;
 mod exemptions;
+mod provenance;
 mod recipients;
 mod shares;
 
@@ -16,16 +17,18 @@ use crate::json::Body;
 use crate::router::Admin;
 use crate::routes::Routes;
 use crate::share_access::visible_shares;
-use crate::shares::ATTEMPTS_MAX;
 use crate::shares::edit::Edit;
 use crate::shares::view::share_view;
+use crate::shares::{ATTEMPTS_MAX, consequences};
 use axum::Json;
 use axum::extract::State;
 use diff::Diff;
 use lakeport_admin_api::{self as api, ApplyRequest, ApplyResult, NoBlankKeys, SharingConfig};
+use lakeport_diagnostics::Warning;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
+use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::{ControlView, Share, fold_name};
 use std::collections::BTreeSet;
 
@@ -61,6 +64,7 @@ async fn apply(
     request.dry_run &= !crate::plan::is_planning();
     serde_json::from_slice::<NoBlankKeys>(body.bytes())
         .map_err(|error| AdminError::invalid(format!("invalid request body: {error}")))?;
+    provenance::mark_edits(provenance::APPLIED);
     let mut first = None;
     let mut n_done = 0;
     let mut attempts = 1;
@@ -78,6 +82,9 @@ async fn apply(
             after: Vec::new(),
         };
         let mut outcome = Box::pin(plan.build(&request)).await;
+        if outcome.is_ok() && !request.dry_run {
+            outcome = consequences::confirm(plan.diff.consequences.clone());
+        }
         // A later attempt only has what the first one left.
         let diff = first.get_or_insert(std::mem::take(&mut plan.diff));
         let changes = diff.changes.iter().map(|c| format!("{} {} {}", c.action, c.object, c.name));
@@ -89,17 +96,18 @@ async fn apply(
         if outcome.is_ok() && !request.dry_run {
             audit::action(Action::DeltaSharingUpdateShare);
             audit::before_change().await;
-            outcome = Box::pin(plan.run(&mut n_done)).await;
+            outcome = Box::pin(plan.run(&mut n_done, &mut diff.warnings)).await;
         }
         match outcome {
             Ok(()) => {
-                let Diff { changes, notes, warnings, widens } = std::mem::take(diff);
+                let Diff { changes, notes, warnings, widens, consequences } = std::mem::take(diff);
                 return Ok(Json(ApplyResult {
                     dry_run: request.dry_run,
                     changes,
                     notes,
                     warnings,
                     widens,
+                    consequences,
                 }));
             }
             Err(error) if error.is_stale() && attempts < ATTEMPTS_MAX => attempts += 1,
@@ -177,28 +185,37 @@ impl Plan<'_> {
             }
         };
         let n_changes = self.diff.changes.len();
+        let n_widens = self.diff.widens.len();
         Box::pin(shares::plan(&mut edit, &mut self.diff, existing.as_ref(), wanted, path)).await?;
         exemptions::plan(&mut edit, &mut self.diff, wanted).map_err(at)?;
         for warning in edit.warnings().map_err(at)? {
-            self.diff.warnings.push(format!("{}: {warning}", wanted.name));
+            self.diff.warnings.push(warning.about(&wanted.name));
         }
         if self.diff.changes.len() == n_changes {
             return Ok(());
         }
         self.authorize(action, resource).await.map_err(at)?;
-        edit.validate().map_err(at)?;
+        let name = &wanted.name;
+        let consequences = edit.finish().map_err(at)?.into_iter();
+        self.diff.consequences.extend(consequences.map(|text| format!("Share '{name}': {text}")));
         let now = self.admin.gateway.clock().wall();
         if let Some(difference) = Difference::of_command(self.view, &edit.command(None), now)? {
             self.diff.widens.extend(difference.widens());
         }
+        if let Some(share) = &existing {
+            let subject = format!("share '{name}'");
+            let widens = &self.diff.widens[n_widens..];
+            let undone =
+                provenance::undone_change(self.view, &Object::Share(share.id), &subject, widens)?;
+            self.diff.consequences.extend(undone);
+        }
         let report = edit.report();
-        let name = &wanted.name;
         self.diff.notes.extend(report.notes.iter().map(|note| format!("{name}.{note}")));
         for check in report.checks {
             let warnings = check.warnings.iter();
             self.diff
                 .warnings
-                .extend(warnings.map(|warning| format!("{name}.{}: {warning}", check.table)));
+                .extend(warnings.map(|warning| warning.about(format!("{name}.{}", check.table))));
         }
         self.changed.add("share", name, path)?;
         self.shares.push((edit, existing.map(|share| share.revision)));
@@ -217,9 +234,9 @@ impl Plan<'_> {
         }
     }
 
-    async fn run(self, n_done: &mut usize) -> Result<(), AdminError> {
+    async fn run(self, n_done: &mut usize, warnings: &mut Vec<Warning>) -> Result<(), AdminError> {
         for step in self.before {
-            recorded(step.run(self.admin, self.caller)).await?;
+            warnings.extend(recorded(step.run(self.admin, self.caller)).await?);
             *n_done += 1;
         }
         for share in &self.pruned {
@@ -241,7 +258,7 @@ impl Plan<'_> {
             *n_done += 1;
         }
         for step in self.after {
-            recorded(step.run(self.admin, self.caller)).await?;
+            warnings.extend(recorded(step.run(self.admin, self.caller)).await?);
             *n_done += 1;
         }
         Ok(())

@@ -1,41 +1,90 @@
 //! Compares recipients with their configuration, and exports them.
 
+use super::provenance::{self, APPLIED, INTERRUPTED, is_interrupted, mark_edits};
 use super::{Names, Plan};
 use crate::access::widens_recipient;
 use crate::error::AdminError;
 use crate::recipients::access::{authorize_shares, granted_shares};
-use crate::recipients::{Edit, checked_spec, grant_warnings};
+use crate::recipients::{Edit, checked_spec, find, token_creators};
 use crate::router::Admin;
 use crate::share_access::may_read_share;
 use lakeport_admin_api::{RecipientChange, RecipientSpec};
+use lakeport_diagnostics::{Advice, Warning, shell_word};
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::limits::{DESCRIPTION_BYTES_MAX, GRANTS_PER_RECIPIENT_MAX};
 use lakeport_metadata::control::{ControlView, Recipient, fold_name};
 use serde_json::json;
 
 pub(super) enum Step {
     Create(RecipientSpec),
+    /// Suspends a recipient until [`Self::Finish`].
+    Interrupt(String),
     Change(String, RecipientChange),
+    /// Changes a recipient, and resumes it unless another command has changed it since its interruption.
+    Finish(String, RecipientChange),
     Grant(String, Vec<String>),
     Revoke(String, Vec<String>),
     Remove(String),
 }
 
 impl Step {
-    pub(super) async fn run(self, admin: &Admin, caller: &Caller) -> Result<(), AdminError> {
+    pub(super) async fn run(
+        self,
+        admin: &Admin,
+        caller: &Caller,
+    ) -> Result<Option<Warning>, AdminError> {
+        let mut suffix = APPLIED;
+        let mut warning = None;
+        let mut change = RecipientChange::default();
         let (name, edit) = match &self {
             Self::Create(spec) => {
                 audit::action(Action::DeltaSharingCreateRecipient);
-                return admin.create_recipient(caller, spec.clone()).await.map(drop);
+                return admin.create_recipient(caller, spec.clone()).await.map(|_| None);
+            }
+            Self::Interrupt(name) => {
+                if find(&admin.control(Freshness::Linearizable).await?, name)?.is_suspended {
+                    return Ok(None);
+                }
+                suffix = INTERRUPTED;
+                change.suspended = Some(true);
+                (name, Edit::Change(&change))
             }
             Self::Change(name, change) => (name, Edit::Change(change)),
+            Self::Finish(name, wanted) => {
+                let view = admin.control(Freshness::Linearizable).await?;
+                let found = find(&view, name)?;
+                change.clone_from(wanted);
+                // A plan records no edits.
+                if crate::plan::is_planning() || is_interrupted(&view, &found)? {
+                    change.suspended = Some(false);
+                } else if found.is_suspended {
+                    change.suspended = None;
+                    let message = format!(
+                        "recipient {name} was changed meanwhile, so it stays suspended until `lakeport recipient resume ALIAS/{}`",
+                        shell_word(name)
+                    );
+                    warning = Some(Warning::new(Advice::ClientCannotRead, message));
+                }
+                (name, Edit::Change(&change))
+            }
             Self::Grant(name, shares) => (name, Edit::Grant(shares)),
-            Self::Revoke(name, shares) => (name, Edit::Revoke(shares)),
+            Self::Revoke(name, shares) => {
+                let view = admin.control(Freshness::Linearizable).await?;
+                if is_interrupted(&view, &find(&view, name)?)? {
+                    suffix = INTERRUPTED;
+                }
+                (name, Edit::Revoke(shares))
+            }
             Self::Remove(name) => (name, Edit::Remove),
         };
         audit::action(edit.action());
-        admin.edit_recipient(caller, name, &edit).await.map(drop)
+        mark_edits(suffix);
+        let edited = admin.edit_recipient(caller, name, &edit).await;
+        mark_edits(APPLIED);
+        edited.map(|_| warning)
     }
 }
 
@@ -78,7 +127,8 @@ async fn spec_of(
         properties: recipient_view.properties,
         allowed_addresses: recipient_view.allowed_addresses,
         endpoint: recipient_view.endpoint,
-        suspended: recipient_view.suspended,
+        // An export that said `false` would end a later suspension.
+        suspended: recipient_view.suspended.then_some(true),
         limits: recipient_view.limits,
     })
 }
@@ -152,7 +202,7 @@ impl Plan<'_> {
     }
 
     async fn recipient(&mut self, wanted: &RecipientSpec) -> Result<(), AdminError> {
-        let new = checked_spec(wanted.clone())?;
+        let mut new = checked_spec(wanted.clone())?;
         let name = new.name.clone();
         let resource = Resource::NamedRecipient(new.name.clone());
         self.authorize(Action::DeltaSharingListRecipients, resource.clone()).await?;
@@ -169,8 +219,19 @@ impl Plan<'_> {
             self.after.push(Step::Create(new));
             return Ok(());
         };
-        let old = spec_of(self.admin, self.caller, self.view, existing.clone()).await?;
+        let mut old = spec_of(self.admin, self.caller, self.view, existing.clone()).await?;
+        let was_interrupted = is_interrupted(self.view, &existing)?;
+        old.suspended = Some(existing.is_suspended);
+        new.suspended.get_or_insert(existing.is_suspended && !was_interrupted);
         self.diff.widens.extend(widens_recipient(Some(&old), &new));
+        // A file that names the suspension has asked for its end.
+        let others = RecipientSpec { suspended: old.suspended, ..new.clone() };
+        self.diff.consequences.extend(provenance::undone_change(
+            self.view,
+            &Object::Recipient(existing.id),
+            &format!("recipient '{name}'"),
+            &widens_recipient(Some(&old), &others),
+        )?);
         let revoked = missing(&old.shares, &new.shares);
         for share in &revoked {
             self.authorize(Action::DeltaSharingRevokeShare, Resource::NamedShare(share.clone()))
@@ -180,33 +241,35 @@ impl Plan<'_> {
         if !revoked.is_empty() {
             self.before.push(Step::Revoke(name.clone(), revoked));
         }
-        if settings(&old) != settings(&new) {
+        if was_interrupted || settings(&old) != settings(&new) {
             self.authorize_on(Action::DeltaSharingUpdateRecipient, &existing).await?;
             self.diff.update("recipient", &name, &settings(&old), &settings(&new));
-            let is_interrupted = self.suspend_meanwhile(&old, &new, &existing).await?;
+            let interrupts = self.suspend_meanwhile(&old, &new, &existing).await?;
+            let finishes = interrupts || (was_interrupted && new.suspended == Some(false));
             let removed = old.properties.keys().map(|name| (name.clone(), Vec::new()));
             let change = RecipientChange {
                 properties: removed.chain(new.properties).collect(),
                 description: Some(new.description),
                 allowed_addresses: Some(new.allowed_addresses),
                 endpoint: Some(new.endpoint.unwrap_or_default()),
-                suspended: Some(new.suspended),
+                suspended: new.suspended.filter(|_| new.suspended != old.suspended),
                 limits: Some(new.limits),
                 based_on: None,
             };
-            let steps =
-                if old.suspended || is_interrupted { &mut self.after } else { &mut self.before };
-            steps.push(Step::Change(name.clone(), change));
+            if finishes {
+                self.after.push(Step::Finish(name.clone(), change));
+            } else if existing.is_suspended {
+                self.after.push(Step::Change(name.clone(), change));
+            } else {
+                self.before.push(Step::Change(name.clone(), change));
+            }
         }
         let granted = missing(&new.shares, &old.shares);
         if !granted.is_empty() {
             self.grants(&name, &granted).await?;
-            let recipient_view =
-                self.admin.recipient_view(self.caller, self.view, existing).await?;
-            let warnings = grant_warnings(self.caller, &recipient_view).into_iter();
-            self.diff
-                .warnings
-                .extend(warnings.map(|warning| format!("recipient {name}: {warning}")));
+            let now = self.admin.gateway.clock().wall();
+            let gaining = token_creators::gaining(self.caller, self.view, &existing, &granted, now);
+            self.diff.consequences.extend(gaining.await?);
             self.after.push(Step::Grant(name, granted));
         }
         Ok(())
@@ -229,13 +292,12 @@ impl Plan<'_> {
                 may_read_share(self.caller, self.view, share).await?;
             }
         }
-        let is_needed = !old.suspended
-            && !new.suspended
+        let is_needed = !existing.is_suspended
+            && new.suspended != Some(true)
             && (old.properties != new.properties || old.allowed_addresses != new.allowed_addresses)
             && kept.iter().any(|share| self.changed.has(&share.name));
         if is_needed {
-            let suspend = RecipientChange { suspended: Some(true), ..RecipientChange::default() };
-            self.before.push(Step::Change(new.name.clone(), suspend));
+            self.before.push(Step::Interrupt(new.name.clone()));
             let note = "recipients whose properties or addresses change together with one of their shares are suspended until both have changed";
             if !self.diff.notes.iter().any(|known| known == note) {
                 self.diff.notes.push(note.to_owned());

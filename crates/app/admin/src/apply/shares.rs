@@ -12,6 +12,7 @@ use lakeport_admin_api::{
     IcebergTableRef, SchemaConfig, ShareConfig, ShareView, SourceView, StartVersion, TableConfig,
     TableOptionsView, TableRef, TableView, VolumeConfig,
 };
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::limits::{
     SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX, VOLUMES_PER_SHARE_MAX,
 };
@@ -226,7 +227,7 @@ impl SchemaPlan<'_, '_> {
         for table in tables.values() {
             self.edit.remove_table(&wanted.name, &table.name);
             self.diff.remove("table", &self.qualified(&table.name));
-            if !self.warn_if_discovered(table)? {
+            if !self.leave_to_source(table)? {
                 self.edit.remember(table, true)?;
             }
         }
@@ -247,7 +248,7 @@ impl SchemaPlan<'_, '_> {
     }
 
     /// A table that is no longer listed stays shared if the schema's source has it. Returns whether that is so.
-    fn warn_if_discovered(&mut self, table: &SharedTable) -> Result<bool, AdminError> {
+    fn leave_to_source(&mut self, table: &SharedTable) -> Result<bool, AdminError> {
         let given = self.wanted.source.as_ref();
         let Some(whole) = given.and_then(|given| source::parse(given).ok()) else {
             return Ok(false);
@@ -273,8 +274,8 @@ impl SchemaPlan<'_, '_> {
         }
         names.retain(|name| !source::is_excluded(&whole, name));
         for name in names {
-            self.diff.warnings.push(format!(
-                "{}.{name} stays shared, with the options of the schema's source: add it to `exclude` to withhold it",
+            self.diff.consequences.push(format!(
+                "The table {}.{name} stays shared, with the options of the schema's source. To withhold it, add it to `exclude`.",
                 self.name
             ));
             let widens =
@@ -310,9 +311,9 @@ impl SchemaPlan<'_, '_> {
         let old_view = TableView { options, ..table_view(self.edit.view, old)? };
         let terms = if old_view.source == source {
             if old_view.removed && wanted.options.by_name != Some(true) {
-                self.diff.warnings.push(format!(
+                self.diff.warnings.push(Warning::new(Advice::TableNotShared, format!(
                     "{name} was dropped from the catalog: to share a new table of that name, apply once without it"
-                ));
+                )));
             }
             let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
             let mut change = terms.change_from(&declared);

@@ -87,7 +87,7 @@ impl Table {
              needs `SET TimeZone = 'UTC'`",
             shell_word(&format!("ALIAS/{}", self.state.name))
         );
-        self.finding(CheckResult::Warning, message, Some(remedy))
+        self.finding(CheckResult::Failed, message, Some(remedy))
     }
 
     fn finding(&self, result: CheckResult, message: String, remedy: Option<String>) -> Finding {

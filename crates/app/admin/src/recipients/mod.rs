@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod activation;
 pub(crate) mod portal;
 mod properties;
+pub(crate) mod token_creators;
 mod tokens;
 pub(crate) mod views;
 
@@ -13,6 +14,7 @@ use crate::json::Body;
 use crate::router::Admin;
 use crate::routes::Routes;
 use crate::share_access::may_read_share;
+use crate::shares::consequences;
 use access::{authorize_shares, granted_shares};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -130,25 +132,16 @@ async fn grant(
     let resource = Resource::NamedRecipient(name.clone());
     caller.authorize(&resource).await?;
     let shares = named_shares(&name, &body)?;
+    let view = admin.control(Freshness::Linearizable).await?;
+    let recipient = find(&view, &name)?;
+    shares_for(&caller, &view, &shares, Action::DeltaSharingGrantShare).await?;
+    let now = admin.gateway.clock().wall();
+    consequences::confirm(
+        token_creators::gaining(&caller, &view, &recipient, &shares, now).await?,
+    )?;
     let widens = admin.edit_recipient(&caller, &name, &Edit::Grant(&shares)).await?;
-    let mut granted = admin.current_recipient(&caller, &name).await?;
-    let warnings = grant_warnings(&caller, &granted);
-    granted.warnings.extend(warnings);
+    let granted = admin.current_recipient(&caller, &name).await?;
     Ok(Json(RecipientView { widens, ..granted }))
-}
-
-/// Whoever created a token may have kept its secret, and can read the shares that are granted later.
-pub(crate) fn grant_warnings(caller: &Caller, recipient: &RecipientView) -> Vec<String> {
-    let own = caller.principal.name();
-    let tokens = recipient.tokens.iter().filter(|token| !token.expired);
-    let foreign = tokens.filter(|token| token.created_by != own && token.created_by != "root");
-    let warnings = foreign.map(|token| {
-        format!(
-            "token {} was created by {}, who may still have it: rotate or remove it if they must not read these shares",
-            token.token_id, token.created_by
-        )
-    });
-    warnings.collect()
 }
 
 /// A share's administrator can cut off any recipient, also one that they may not manage.
@@ -226,7 +219,7 @@ impl Admin {
             name: spec.name.clone(),
             description: spec.description,
             settings: Some(RecipientSettings {
-                suspended: spec.suspended,
+                suspended: spec.suspended.unwrap_or_default(),
                 properties: properties_row(spec.properties),
                 allowed_addresses: spec.allowed_addresses,
                 endpoint: spec.endpoint.unwrap_or_default(),

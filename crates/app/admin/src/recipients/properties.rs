@@ -2,6 +2,7 @@
 
 use crate::error::AdminError;
 use crate::shares::rule::required_properties;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::limits::PROPERTIES_OF_RECIPIENT_BYTES_MAX as BYTES_MAX;
 use lakeport_metadata::control::{ControlView, Properties};
 use std::collections::HashMap;
@@ -45,7 +46,7 @@ pub(super) fn warnings(
     properties: &Properties,
     shares: &[String],
     required: &mut RequiredProperties,
-) -> Result<Vec<String>, AdminError> {
+) -> Result<Vec<Warning>, AdminError> {
     let mut warnings = Vec::new();
     let mut used = Properties::new();
     for share in shares {
@@ -58,24 +59,24 @@ pub(super) fn warnings(
         for name in &required[share] {
             match properties.get(name) {
                 Some(values) => used.extend([(name.clone(), values.clone())]),
-                None => warnings.push(format!(
+                None => warnings.push(Warning::new(Advice::ClientCannotRead, format!(
                     "share '{share}' filters by the property '{name}', which this recipient lacks, so its queries of \
                      those tables are refused: give it that property"
-                )),
+                ))),
             }
         }
     }
     for (name, values) in used {
         if let Some(value) = values.iter().find(|value| value.trim() != value.as_str()) {
-            warnings.push(format!(
+            warnings.push(Warning::new(Advice::NoRowsMatch, format!(
                 "property '{name}': {value:?} begins or ends with a space, so it matches only values that do too"
-            ));
+            )));
         }
         if let Some(value) = values.iter().find(|value| value.contains([',', ';'])) {
-            warnings.push(format!(
+            warnings.push(Warning::new(Advice::NoRowsMatch, format!(
                 "property '{name}': {value:?} is one value. For several, give the property once for each, and filter \
                  with IN (current_recipient('{name}'))"
-            ));
+            )));
         }
     }
     Ok(warnings)

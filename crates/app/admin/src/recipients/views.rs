@@ -7,6 +7,7 @@ use crate::json::{print_profile_time, print_time};
 use crate::router::Admin;
 use lakeport_admin_api::{Federation, Limits, Profile, RecipientView, TokenType, TokenView};
 use lakeport_catalog::SHARES_BASE;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, OAUTH_TOKEN_PATH, Resource, expires_soon};
 use lakeport_iam::Action;
 use lakeport_metadata::control::{ControlView, RateLimits, Recipient, Token, TokenKind};
@@ -50,7 +51,8 @@ impl Admin {
         }
         let now = view.now(self.gateway.clock().wall());
         let warnings = tokens.iter().filter_map(|token| warning(view, token, now));
-        let mut warnings: Vec<String> = warnings.collect();
+        let mut warnings =
+            Vec::from_iter(warnings.map(|text| Warning::new(Advice::CredentialExpires, text)));
         let mut problems = Vec::from_iter(
             tokens.iter().filter_map(|token| problem(view, token, now)).map(str::to_owned),
         );

@@ -1,6 +1,6 @@
 //! Erases the rewritten copies and the retained files of a shared table.
 
-use super::{find, find_table};
+use super::{consequences, find, find_table};
 use crate::error::AdminError;
 use crate::recovery_window;
 use crate::router::Admin;
@@ -8,10 +8,49 @@ use crate::share_access::authorize_on_share;
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::ErasedCopies;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{TableLocations, TableSource};
+use lakeport_metadata::control::{ControlView, SharedTable, TableLocations, TableSource};
 use lakeport_proto::control::ErasureRow;
+
+/// A folder or file of a table.
+struct Location {
+    bucket: String,
+    folder: String,
+    /// Whether only deleted buckets have that name.
+    only_deleted: bool,
+    /// Whether a recovery window or a replica may have its deleted files.
+    is_recoverable: bool,
+    /// The right to share a table is not one to take away its owner's means of recovery.
+    may_erase: bool,
+}
+
+/// Returns the locations in which this store can erase deleted files. A standby has none.
+async fn locations(
+    admin: &Admin,
+    caller: &Caller,
+    view: &ControlView,
+    table: &SharedTable,
+) -> Result<Vec<Location>, AdminError> {
+    if view.is_read_only() {
+        return Ok(Vec::new());
+    }
+    let has_replicas = admin.replication.has_replicas(view)?;
+    let found = lakeport_sharing_history::locations_of(view, table);
+    let mut all = Vec::new();
+    for (bucket, folder) in found.map_err(|error| AdminError::unavailable(error.to_string()))? {
+        let only_deleted = view.bucket(&bucket)?.is_none();
+        let has_window =
+            view.deleted_buckets()?.iter().flat_map(|b| &b.deleted).any(|b| b.name == bucket)
+                || !only_deleted
+                    && crate::buckets::find(admin, &bucket).await?.settings.recovery_period_ms > 0;
+        let may_erase = recovery_window::may_change(caller, &bucket).await?;
+        let is_recoverable = has_window || has_replicas;
+        all.push(Location { bucket, folder, only_deleted, is_recoverable, may_erase });
+    }
+    Ok(all)
+}
 
 pub(super) async fn erase(
     State(admin): State<Admin>,
@@ -22,6 +61,14 @@ pub(super) async fn erase(
     let view = admin.control(Freshness::Linearizable).await?;
     let name = format!("{schema}.{table}");
     let found = find_table(&view, &find(&view, &share)?, &schema, &table)?;
+    let locations = locations(&admin, &caller, &view, &found).await?;
+    let kept = locations.iter().filter(|one| one.is_recoverable && !one.may_erase);
+    let kept = kept.map(|Location { bucket, folder, .. }| {
+        format!(
+            "Recovery windows keep the deleted files of {bucket}/{folder}, because erasing them needs admin:RecoveryWindow."
+        )
+    });
+    consequences::confirm(kept.collect())?;
     let erased = admin.sharing.history.erasure.erase_copies(&found.source).await;
     let erased = erased.map_err(|error| {
         AdminError::unavailable(format!("copies of '{name}' may remain: {error}"))
@@ -33,20 +80,19 @@ pub(super) async fn erase(
         ..ErasedCopies::default()
     };
     if admin.sharing.history.retention.serves_deleted_rows(&view, &found).await != Ok(false) {
-        done.warnings.push("recipients may still read deleted rows, in earlier versions or behind deletion vectors: to erase these too, run `lakeport table erase-deleted` on the table".to_owned());
+        done.warnings.push(Warning::new(
+            Advice::HistoryStillShared,
+            "recipients may still read deleted rows, in earlier versions or behind deletion vectors: to erase these too, run \
+             `lakeport table erase-deleted` on the table",
+        ));
     }
-    if view.is_read_only() {
-        return Ok(Json(done));
-    }
-    let has_replicas = admin.replication.has_replicas(&view)?;
     let entry = match &found.source {
         TableSource::Uniform(source) => {
             view.published_entry(source)?.map(|(_, entry)| TableLocations::of(&entry))
         }
         TableSource::Delta { .. } => None,
     };
-    let locations = lakeport_sharing_history::locations_of(&view, &found);
-    for (bucket, folder) in locations.map_err(|error| AdminError::unavailable(error.to_string()))? {
+    for Location { bucket, folder, only_deleted, is_recoverable, may_erase } in locations {
         admin
             .sharing
             .history
@@ -54,16 +100,7 @@ pub(super) async fn erase(
             .withhold_earlier_bounds(&bucket, &folder)
             .await
             .map_err(|error| AdminError::unavailable(error.to_string()))?;
-        let only_deleted = view.bucket(&bucket)?.is_none();
-        let has_window =
-            view.deleted_buckets()?.iter().flat_map(|b| &b.deleted).any(|b| b.name == bucket)
-                || !only_deleted
-                    && crate::buckets::find(&admin, &bucket).await?.settings.recovery_period_ms > 0;
-        // The right to share a table is not one to take away its owner's means of recovery.
-        if !recovery_window::may_change(&caller, &bucket).await? {
-            done.warnings.extend((has_window || has_replicas).then(|| format!(
-                "recovery windows may still hold deleted files of {bucket}/{folder}: erasing them needs admin:RecoveryWindow"
-            )));
+        if !may_erase {
             continue;
         }
         let is_key = entry.as_ref().is_some_and(|locations| locations.is_file(&folder));
@@ -76,7 +113,7 @@ pub(super) async fn erase(
             spares_promised: true,
             ..ErasureRow::default()
         };
-        if has_window || has_replicas {
+        if is_recoverable {
             done.erasures.push(recovery_window::erase(&admin, row).await?);
         } else if !only_deleted {
             // Only for the record, from which the restore of an earlier backup repeats it.

@@ -16,7 +16,7 @@ use super::iceberg_views::report;
 use super::source::name_in;
 use super::terms::{Terms, base_of, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
-use super::{exposure, lineage, owner, publishing};
+use super::{consequences, exposure, lineage, owner, publishing};
 use crate::error::{AdminError, of_storage};
 use crate::recipients::bytes_of;
 use crate::router::Admin;
@@ -25,7 +25,7 @@ use crate::share_access::{
 };
 use crate::table_check::{Source, new_row, requested};
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_gateway::Caller;
 use lakeport_metadata::control::limits::{
     COMMAND_BYTES_MAX, DESCRIPTION_BYTES_MAX, SCHEMAS_PER_SHARE_MAX, TABLES_PER_SHARE_MAX,
@@ -89,7 +89,9 @@ pub(crate) struct Edit<'a> {
     sampling_left: Duration,
     copies: estimate::Copies,
     /// Further warnings.
-    cautions: Vec<String>,
+    warnings: Vec<Warning>,
+    /// What the owner must confirm, beside the [`consequences`] of the share's new state.
+    consequences: Vec<String>,
 }
 
 #[derive(Default)]
@@ -97,7 +99,7 @@ pub(crate) struct Report {
     pub(crate) checks: Vec<TableCheckView>,
     pub(crate) notes: Vec<String>,
     /// About the edit itself. [`exposure::warnings`] has those about the share.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Warning>,
     /// The state before the edit, limited to the tables that it has changed, if those are known.
     pub(super) limited: Option<ControlView>,
 }
@@ -155,7 +157,8 @@ impl<'a> Edit<'a> {
             confirmed: BTreeSet::new(),
             sampling_left: SAMPLING_MAX,
             copies: estimate::Copies::default(),
-            cautions: Vec::new(),
+            warnings: Vec::new(),
+            consequences: Vec::new(),
         }
     }
 
@@ -383,9 +386,12 @@ impl<'a> Edit<'a> {
         if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
             && first.is_complete
         {
-            check.warnings.push(format!(
-                "no row of version {} passes the filter, so recipients get an empty table",
-                first.version
+            check.warnings.push(Warning::new(
+                Advice::NoRowsMatch,
+                format!(
+                    "no row of version {} passes the filter, so recipients get an empty table",
+                    first.version
+                ),
             ));
         }
         self.sampling_left = self.sampling_left.saturating_sub(began.elapsed());
@@ -550,7 +556,7 @@ impl<'a> Edit<'a> {
     }
 
     /// Refuses what is past a limit, before anything is proposed.
-    pub(crate) fn validate(&self) -> Result<(), AdminError> {
+    fn validate(&self) -> Result<(), AdminError> {
         let update = &self.command;
         for (what, n, max) in [
             ("schemas", update.add_schemas.len(), SCHEMAS_PER_SHARE_MAX as usize),
@@ -598,7 +604,7 @@ impl<'a> Edit<'a> {
     }
 
     /// About this edit, and about the share as it would leave it.
-    pub(crate) fn warnings(&self) -> Result<Vec<String>, AdminError> {
+    pub(crate) fn warnings(&self) -> Result<Vec<Warning>, AdminError> {
         let mut warnings = self.report().warnings;
         if let Some(after) = self.preview()? {
             warnings.extend(exposure::warnings(&after, self.id, &mut Vec::new())?);
@@ -606,12 +612,21 @@ impl<'a> Edit<'a> {
         Ok(warnings)
     }
 
-    /// Applies the edit, and then discovers successors, and the tables of the sources that it affects.
-    pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
+    /// Completes and validates the command, and returns what the owner must confirm. Call it once, after all steps.
+    pub(crate) fn finish(&mut self) -> Result<Vec<String>, AdminError> {
         self.withhold_unrestricted()?;
         self.remember_removed()?;
         self.update_withheld()?;
         self.validate()?;
+        let mut all = std::mem::take(&mut self.consequences);
+        if let Some(after) = self.preview()? {
+            all.extend(consequences::of_change(self.view, &after, self.id)?);
+        }
+        Ok(all)
+    }
+
+    /// Applies a [finished](Self::finish) edit, and then discovers successors, and the tables of the sources that it affects.
+    pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
         Box::pin(self.prepare_rules()).await?;
         self.admin.propose(self.command(based_on), &self.name).await?;
         let mut report = self.report();
@@ -662,27 +677,34 @@ impl<'a> Edit<'a> {
     pub(crate) fn report(&self) -> Report {
         let notes = self.exposed.iter();
         let notes = notes.map(|(exposure, names)| format!("{}: {exposure}", some_of(names)));
+        let reopened = (!self.reopened.is_empty()).then(|| {
+            let names = some_of(&self.reopened);
+            format!(
+                "{names}: was closed, and is open again with the columns that have these names now"
+            )
+        });
+        let notes = notes.chain(reopened);
         let warnings = [
             (
-                &self.reopened,
-                "was closed, and is open again with the columns that have these names now",
-            ),
-            (
                 &self.left_closed,
+                Advice::TableNotShared,
                 "stays closed. `share info` says why; to open it, name it with --table SCHEMA/TABLE and set all its filters",
             ),
             (
                 &self.keeping_own,
+                Advice::RestrictionKept,
                 "keeps its own restrictions too. To change those, name it with --table SCHEMA/TABLE",
             ),
             (
                 &self.overridden,
+                Advice::RestrictionKept,
                 "keeps the restrictions of the share's rule. Change the rule (`--rule`), or mark the table as exempt (`--exempt on`)",
             ),
         ];
-        let warnings = warnings.iter().filter(|(names, _)| !names.is_empty());
-        let warnings = warnings.map(|(names, what)| format!("{}: {what}", some_of(names)));
-        let warnings = warnings.chain(self.cautions.iter().cloned());
+        let warnings = warnings.into_iter().filter(|(names, ..)| !names.is_empty());
+        let warnings =
+            warnings.map(|(names, code, what)| Warning::new(code, what).about(some_of(names)));
+        let warnings = warnings.chain(self.warnings.iter().cloned());
         Report {
             checks: self.checks.iter().map(|check| self.copies.with_refusal(check)).collect(),
             notes: notes.chain(self.copies.notes()).collect(),

@@ -1,17 +1,14 @@
-//! Finds the ways around a share's restrictions within that share: folder credentials for the files of a restricted table,
-//! and sources that publish its copies.
+//! Finds the folder credentials of a share that open withheld files of its tables, and what a share does not serve.
 
-use super::lineage::{own_names, withholds_more};
-use super::source::{name_in, source_location};
 use super::terms::{Terms, folder_url};
-use super::view::{lost_bucket_message, some_of};
+use super::view::lost_bucket_message;
 use crate::error::AdminError;
-use lakeport_diagnostics::{Code, Diagnostic, shell_word};
+use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning};
 use lakeport_metadata::control::{
-    ControlView, Restrictions, SchemaSource, SharedTable, folder_contains, folders_overlap,
+    ControlView, Restrictions, SharedTable, folder_contains, folders_overlap,
 };
 use lakeport_proto::control::command;
-use lakeport_sharing_policy::access::exemption::is_restricted;
+use lakeport_sharing_policy::access::sources;
 use lakeport_table_read::needs_view;
 use lakeport_types::TimestampMs;
 use std::collections::BTreeSet;
@@ -98,7 +95,7 @@ struct Folders {
     opened: Vec<Folder>,
     /// With files that recipients get only filtered.
     filtered: Vec<Folder>,
-    /// Of other tables whose history is withheld.
+    /// Of other tables and sources whose history is withheld.
     current: Vec<Folder>,
 }
 
@@ -131,20 +128,22 @@ impl Folders {
                 list.extend(view.folders_of(table)?.iter().map(of));
             }
         }
-        // A source with a filter covers tables that do not exist yet. Those of a namespace can be anywhere in its
-        // warehouse, which its empty prefix stands for.
-        for (schema, source) in sources(view, share)? {
+        // A source covers tables that do not exist yet. Those of a namespace can be anywhere in its warehouse, which its
+        // empty prefix stands for.
+        let found = view.share_by_id(share)?;
+        let is_held_back = found.is_some_and(|share| share.restrictions().withholds_versions());
+        for (schema, source) in sources::of_share(view, share)? {
             let options = Terms::of_source(&source).options;
-            if needs_view(&options)
-                || view
-                    .share_by_id(share)?
-                    .is_some_and(|share| share.restrictions().withholds_versions())
-            {
-                let own = folder_url(&source.bucket, &source.prefix);
-                let urls = [&own].into_iter().chain(&options.allowed_locations);
-                let of = |url: &String| Folder::new(Kind::Source, &schema, "*", url);
-                folders.filtered.extend(urls.map(of));
-            }
+            let list = if needs_view(&options) || is_held_back {
+                &mut folders.filtered
+            } else if Restrictions::of_source(&source).withholds_versions() {
+                &mut folders.current
+            } else {
+                continue;
+            };
+            let own = folder_url(&source.bucket, &source.prefix);
+            let urls = [&own].into_iter().chain(&options.allowed_locations);
+            list.extend(urls.map(|url| Folder::new(Kind::Source, &schema, "*", url)));
         }
         Ok(folders)
     }
@@ -156,11 +155,6 @@ impl Folders {
         });
         all.take(OVERLAPS_MAX).collect()
     }
-}
-
-fn sources(view: &ControlView, share: Uuid) -> Result<Vec<(String, SchemaSource)>, AdminError> {
-    let schemas = view.schemas(share, None, usize::MAX)?.into_iter();
-    Ok(schemas.filter_map(|s| Some((s.name, s.source?))).collect())
 }
 
 /// The state after a command; `None` if it would be refused.
@@ -195,27 +189,36 @@ pub(super) fn new_overlaps(
     Ok(new.difference(&overlaps(before)?).cloned().collect())
 }
 
-/// What the owner of a share should know of it, with remedies. Their causes are added to
-/// `diagnostics`.
+/// Describes each volume or directory access that opens the history which a table or source withholds.
+pub(super) fn opened_history(
+    view: &ControlView,
+    share: Uuid,
+    tables: &[SharedTable],
+) -> Result<Vec<String>, AdminError> {
+    let folders = Folders::of(view, share, tables)?;
+    let describe = |overlap: &Overlap| {
+        let message = overlap.message("opens the withheld history");
+        format!("The {message}. To prevent that, {}.", overlap.remedy())
+    };
+    Ok(folders.overlaps(&folders.current).iter().map(describe).collect())
+}
+
+/// What a share does not serve, with remedies. Their causes are added to `diagnostics`.
 pub(super) fn warnings(
     view: &ControlView,
     share: Uuid,
     diagnostics: &mut Vec<Diagnostic>,
-) -> Result<Vec<String>, AdminError> {
+) -> Result<Vec<Warning>, AdminError> {
     let tables = view.tables(share, None, usize::MAX)?;
+    let not_shared = |message: String| Warning::new(Advice::TableNotShared, message);
     let mut all = Vec::new();
-    for (schema, source) in sources(view, share)? {
-        all.extend(source_warnings(view, &schema, &source, &tables, diagnostics)?);
-    }
     let folders = Folders::of(view, share, &tables)?;
     for overlap in folders.overlaps(&folders.filtered) {
         let message = overlap.message("would open the unfiltered files");
         let remedy = overlap.remedy();
-        all.push(format!("{message}, so recipients get no credentials for it: {remedy}"));
-    }
-    for overlap in folders.overlaps(&folders.current) {
-        let message = overlap.message("opens the withheld history");
-        all.push(format!("{message}: {}", overlap.remedy()));
+        all.push(not_shared(format!(
+            "{message}, so recipients get no credentials for it: {remedy}"
+        )));
     }
     for table in &tables {
         let schema = &table.schema;
@@ -223,7 +226,9 @@ pub(super) fn warnings(
         if let Some(bucket) = view.lost_bucket(table)? {
             let message = lost_bucket_message(&bucket, schema, name);
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
-            all.extend((!table.discovered).then(|| format!("{schema}.{name}: {message}")));
+            all.extend(
+                (!table.discovered).then(|| not_shared(format!("{schema}.{name}: {message}"))),
+            );
         }
     }
     for volume in view.volumes(share, None, usize::MAX)? {
@@ -232,60 +237,13 @@ pub(super) fn warnings(
             let name = &volume.name;
             let message = lost_bucket_message(&volume.bucket, schema, name);
             diagnostics.push(Diagnostic::inline(Code::BucketDeleted { schema, table: name }));
-            all.push(format!("{schema}.{name}: {message}"));
+            all.push(not_shared(format!("{schema}.{name}: {message}")));
         }
     }
     all.extend(super::iceberg_views::report::warnings(view, &tables, diagnostics)?);
-    all.extend(super::rule::warnings(view, share, &tables)?);
     if let more @ 1.. = all.len().saturating_sub(WARNINGS_MAX) {
         all.truncate(WARNINGS_MAX);
-        all.push(format!("{more} more warnings are omitted"));
+        all.push(Warning::new(Advice::PartialResult, format!("{more} more warnings are omitted")));
     }
     Ok(all)
-}
-
-/// About the tables that lie in a source, and have a restriction that its other tables don't get.
-fn source_warnings(
-    view: &ControlView,
-    schema: &str,
-    source: &SchemaSource,
-    tables: &[SharedTable],
-    diagnostics: &mut Vec<Diagnostic>,
-) -> Result<Vec<String>, AdminError> {
-    // An unrestricted source withholds every new table, unless its owner has exempted it.
-    let admits_copies =
-        source.options.iter().any(|options| !options.exempt && is_restricted(options));
-    let mut restricted = Vec::new();
-    let mut warnings = Vec::new();
-    for table in tables.iter().filter(|table| withholds_more(table, source)) {
-        let owner = format!("{}.{}", table.schema, table.name);
-        if let Some(name) = name_in(view, source, &table.source)?
-            && schema != table.schema
-            && let Some(twin) =
-                tables.iter().find(|t| !t.is_declared() && t.schema == schema && t.name == name)
-        {
-            let code = Code::UnrestrictedCopy { schema, table: &twin.name };
-            warnings.push(format!(
-                "{owner} is also shared without its restriction, as {schema}.{name}: {}",
-                code.advice()
-            ));
-            diagnostics.push(Diagnostic::inline(code));
-        }
-        if admits_copies
-            && Restrictions::of_source(source).filters.is_wider_than(&table.restrictions().filters)
-            && !own_names(view, source, table)?.is_empty()
-        {
-            restricted.push(owner);
-        }
-    }
-    if !restricted.is_empty() {
-        let all = shell_word(&format!("{schema}/*"));
-        warnings.push(format!(
-            "{}: restricted more than {schema}.*, so a copy under another name in {} would get only the restrictions of \
-             {schema}.*. Exclude such names with `--table {all} --exclude PATTERN`, or give the restriction to {all}",
-            some_of(&restricted),
-            source_location(source)
-        ));
-    }
-    Ok(warnings)
 }

@@ -1,6 +1,7 @@
 //! Warns of start versions that their tables have not reached.
 
 use crate::error::AdminError;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::TABLES_PER_SHARE_MAX;
 use lakeport_sharing_pipeline::Pipeline;
@@ -15,7 +16,7 @@ pub(super) async fn warnings(
     sharing: &Pipeline,
     view: &ControlView,
     share: Uuid,
-) -> Result<Vec<String>, AdminError> {
+) -> Result<Vec<Warning>, AdminError> {
     let mut tables = view.tables(share, None, TABLES_PER_SHARE_MAX as usize)?;
     tables.retain(|table| table.start_version > 0);
     let deadline = Instant::now() + READING_MAX;
@@ -23,7 +24,9 @@ pub(super) async fn warnings(
     for table in &tables {
         if view.lost_bucket(table)?.is_none() {
             match timeout_at(deadline, sharing.history.numbering.history_warning(table)).await {
-                Ok(warning) => warnings.extend(warning),
+                Ok(found) => {
+                    warnings.extend(found.map(|text| Warning::new(Advice::TableNotShared, text)))
+                }
                 Err(_) => break,
             }
         }

@@ -1,6 +1,7 @@
 //! Shares: create, list, show, change, remove.
 
 mod change;
+pub(crate) mod consequences;
 mod copies;
 pub(crate) mod discovery;
 pub(crate) mod edit;
@@ -101,6 +102,7 @@ async fn create(
             edit.add_source(name, source::parse(given)?).await?;
         }
     }
+    consequences::confirm(edit.finish()?)?;
     let report = edit.commit(None).await?;
     Ok((StatusCode::CREATED, admin.changed_share(&view, &requested.name, report).await?))
 }
@@ -125,6 +127,7 @@ async fn get(
     let (view, share) = admin.settled_share(&name).await?;
     let mut response = share_view(&view, &share)?;
     response.warnings = exposure::warnings(&view, share.id, &mut response.diagnostics)?;
+    response.notes = consequences::abridged(consequences::of_share(&view, share.id)?);
     let of_history = history::warnings(&admin.sharing, &view, share.id).await?;
     response.warnings.extend(of_history);
     response.warnings.extend(owner::warning(&caller, &view, &share).await?);
@@ -165,6 +168,7 @@ async fn update(
             || !change.approve_views.is_empty()
             || !change.add_sources.is_empty();
         let revision = depends_on_share.then_some(share.revision);
+        consequences::confirm(edit.finish()?)?;
         let report = edit.commit(revision).await?;
         Ok((view, report))
     };
@@ -246,17 +250,15 @@ impl Admin {
         self.propose(command, &share.name).await.map(drop)
     }
 
-    /// Takes over successors, changes of views and new tables of sources now.
+    /// Takes over successors, changes of views and new tables of sources now. A step that fails does not hold up the others.
     async fn sync_share(&self, view: &ControlView, share: &Share) -> Result<Report, AdminError> {
         let mut report = Report::default();
-        if let Err(error) = Box::pin(self.discovery.follow_views(share.id)).await {
-            report.warnings.push(error.body().message.clone());
-        }
+        let mut failure = Box::pin(self.discovery.follow_views(share.id)).await.err();
         for _ in 0..ATTEMPTS_MAX {
             match Box::pin(self.discovery.follow(share.id)).await {
                 Ok(false) => continue,
                 Ok(true) => {}
-                Err(error) => report.warnings.push(error.body().message.clone()),
+                Err(error) => failure = failure.or(Some(error)),
             }
             break;
         }
@@ -265,7 +267,7 @@ impl Admin {
                 report.notes.extend(self.discover(share.id, &schema.name).await?);
             }
         }
-        Ok(report)
+        failure.map_or(Ok(report), Err)
     }
 
     async fn changed_share(

@@ -2,6 +2,7 @@
 
 use crate::error::AdminError;
 use crate::share_access::may_read_share;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_gateway::{Caller, Requester};
 use lakeport_metadata::control::{ControlView, Share};
 use lakeport_types::{ErrorClass, HasClass};
@@ -16,7 +17,7 @@ pub(super) async fn warning(
     caller: &Caller,
     view: &ControlView,
     share: &Share,
-) -> Result<Option<String>, AdminError> {
+) -> Result<Option<Warning>, AdminError> {
     let Share { name, owner, .. } = share;
     if matches!(owner.as_str(), "" | "root") {
         return Ok(None);
@@ -35,9 +36,12 @@ pub(super) async fn warning(
             }
         }
     };
-    Ok(Some(format!(
-        "the owner of share '{name}', {owner}, {what}, and recipients still read it. Remove it, or take it over with \
+    Ok(Some(Warning::new(
+        Advice::ShareOwnerChanged,
+        format!(
+            "the owner of share '{name}', {owner}, {what}, and recipients still read it. Remove it, or take it over with \
          `lakeport share update ALIAS/{} --adopt`",
-        lakeport_diagnostics::shell_word(name)
+            lakeport_diagnostics::shell_word(name)
+        ),
     )))
 }

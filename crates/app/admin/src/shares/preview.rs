@@ -12,7 +12,7 @@ use crate::tables::{PREVIEW_ROWS, preview_view};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::{PreviewRequest, ShareView, TablePreview};
-use lakeport_diagnostics::{Code, Diagnostic, shell_word};
+use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning, shell_word};
 use lakeport_gateway::{Attributes, Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::control::{ControlView, Share, ViewState};
@@ -145,10 +145,13 @@ pub(super) async fn warn_of_missing_properties(
     lacking.retain(|_, names| !names.is_empty());
     for (property, names) in &lacking {
         let code = Code::MissingProperty { property };
-        response.warnings.push(format!(
-            "{}: refused by filters that need the property '{property}'. {}",
-            some_of(names),
-            code.advice()
+        response.warnings.push(Warning::new(
+            Advice::ClientCannotRead,
+            format!(
+                "{}: refused by filters that need the property '{property}'. {}",
+                some_of(names),
+                code.advice()
+            ),
         ));
         response.diagnostics.push(Diagnostic::inline(code));
     }

@@ -10,7 +10,7 @@ use crate::share_access::{authorize_on_share, may_read_share};
 use axum::Json;
 use axum::extract::{Path, State};
 use lakeport_admin_api::ShareView;
-use lakeport_diagnostics::{Code, shell_word};
+use lakeport_diagnostics::{Advice, Code, Warning, shell_word};
 use lakeport_gateway::Caller;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
@@ -277,9 +277,9 @@ impl Admin {
                 missing.entry(why).or_default().push(name);
             }
         }
-        response
-            .warnings
-            .extend(missing.iter().map(|(why, names)| format!("{}: {why}", some_of(names))));
+        for (why, names) in &missing {
+            response.warnings.push(Warning::new(Advice::TableNotShared, why).about(some_of(names)));
+        }
         Ok(())
     }
 }

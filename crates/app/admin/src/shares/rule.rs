@@ -1,7 +1,6 @@
-//! The rule of a share: parses and describes it, and warns of what is not restricted for each recipient.
+//! The rule of a share: parses and describes it, and finds what is not restricted for each recipient.
 
 use super::terms::Terms;
-use super::view::some_of;
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareRuleView, TableOptionsView};
 use lakeport_metadata::control::{ControlView, OwnOptions, ShareRule, SharedTable, TableOptions};
@@ -93,33 +92,36 @@ fn depends_on_recipient(options: &TableOptions) -> bool {
     parameters(options).iter().any(|parameter| kinds.contains(&parameter.written_as))
 }
 
-/// Warns of volumes under a rule, and of restrictions that ignore the recipient in a share of tenants.
-pub(super) fn warnings(
+/// Describes the volumes under a rule, and the volumes and restricted tables that ignore the recipient in a share of tenants.
+pub(super) fn read_by_all(
     view: &ControlView,
     share: Uuid,
     tables: &[SharedTable],
 ) -> Result<Vec<String>, AdminError> {
     let members = members(view, share, tables)?;
-    let mut warnings = Vec::new();
-    let alike = members.iter().filter(|(_, options)| {
-        !options.exempt && is_restricted(options) && !depends_on_recipient(options)
-    });
-    let alike: Vec<String> = alike.map(|(name, _)| name.clone()).collect();
-    if !alike.is_empty() && members.iter().any(|(_, options)| depends_on_recipient(options)) {
-        warnings.push(format!(
-            "{}: restricted alike for all recipients, while other tables of the share are filtered for each. Filter it too, \
-             or mark it as exempt (`--exempt on`)",
-   some_of(&alike)));
+    let has_tenants = members.iter().any(|(_, options)| depends_on_recipient(options));
+    let mut all = Vec::new();
+    for (name, options) in &members {
+        if has_tenants
+            && !options.exempt
+            && is_restricted(options)
+            && !depends_on_recipient(options)
+        {
+            all.push(format!(
+                "Every recipient reads the same rows of {name}, while other tables of the share are filtered for each. Filter \
+                 it too, or mark it as exempt (`--exempt on`)."
+            ));
+        }
     }
-    let volumes = view.volumes(share, None, usize::MAX)?;
-    if !volumes.is_empty() && view.share_by_id(share)?.is_some_and(|share| share.rule.is_some()) {
-        let names: Vec<_> = volumes.iter().map(|v| format!("{}.{}", v.schema, v.name)).collect();
-        warnings.push(format!(
-            "{}: the share's rule does not apply to volumes, so every recipient reads all their files",
-            some_of(&names)
-        ));
+    if has_tenants || view.share_by_id(share)?.is_some_and(|share| share.rule.is_some()) {
+        for volume in view.volumes(share, None, usize::MAX)? {
+            all.push(format!(
+                "Every recipient reads all files of {}.{}, because rules and filters do not apply to volumes.",
+                volume.schema, volume.name
+            ));
+        }
     }
-    Ok(warnings)
+    Ok(all)
 }
 
 #[cfg(test)]

@@ -159,10 +159,10 @@ pub(super) fn lost_bucket_message(bucket: &str, schema: &str, table: &str) -> St
 
 /// Adds the causes of the messages that came as plain text.
 pub(super) fn add_diagnostics(share: &mut ShareView) {
-    let mut texts = Vec::from_iter(&share.warnings);
+    let mut texts = Vec::from_iter(share.warnings.iter().map(|warning| warning.message()));
     for schema in &share.schemas {
-        texts.extend(schema.tables.iter().flat_map(|table| &table.closed));
-        texts.extend(schema.skipped.iter().map(|table| &table.reason));
+        texts.extend(schema.tables.iter().filter_map(|table| table.closed.as_deref()));
+        texts.extend(schema.skipped.iter().map(|table| table.reason.as_str()));
     }
     share.diagnostics.extend(Diagnostic::find_in(&texts));
 }

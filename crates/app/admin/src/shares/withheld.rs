@@ -2,7 +2,7 @@
 
 use crate::error::AdminError;
 use lakeport_admin_api::{ShareView, SkippedTableView};
-use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning};
 use lakeport_metadata::control::{ControlView, SharedTable, fold_name};
 use lakeport_sharing_history::Identities;
 use lakeport_sharing_policy::access::exemption::awaits_exemption;
@@ -92,9 +92,10 @@ pub(super) async fn mark_replaced(
                     let message = replaced_message(&table.schema, &table.name);
                     if table.is_held_back() {
                         // Recipients may still read the version that was published.
+                        let warning = Warning::new(Advice::TableNotShared, message);
                         response
                             .warnings
-                            .push(format!("{}.{}: {message}", table.schema, table.name));
+                            .push(warning.about(format!("{}.{}", table.schema, table.name)));
                     } else {
                         shown.closed = Some(message);
                     }

@@ -206,7 +206,7 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
         shares: args.share,
         properties: grouped(args.settings.property),
         allowed_addresses: args.settings.allow_address,
-        suspended: false,
+        suspended: None,
         limits: args.settings.limits.over(Limits::default()),
     };
     let created = context.api(alias)?.call(&api::CREATE_RECIPIENT, [], &spec).await?;
@@ -288,6 +288,6 @@ fn done(recipient: &RecipientView, what: &str, context: &Context) -> Result<(), 
 
 fn warn(recipient: &RecipientView, context: &Context) {
     for warning in &recipient.warnings {
-        context.out.warning(&format!("recipient '{}': {warning}", recipient.name));
+        context.out.warning(&warning.about(format!("recipient '{}'", recipient.name)));
     }
 }

@@ -16,6 +16,7 @@ use lakeport_admin_api::{
     self as api, Federation, Limits, RecipientToken, RecipientTokenRequest, TokenChange,
     TokenRotation, TokenType, TokenView,
 };
+use lakeport_diagnostics::Advice;
 use serde_json::json;
 
 /// The note for a new token without a lifetime.
@@ -271,7 +272,9 @@ pub(crate) async fn remove(api: &Api, id: &str, context: &Context) -> Result<(),
 pub(crate) fn warn_of_expiry(tokens: &[TokenView], context: &Context) {
     for token in tokens.iter().filter(|token| token.expires_soon) {
         let end = token.expires_at.as_deref().map(local).unwrap_or_default();
-        context.out.warning(&format!("token {} expires at {end}", token.token_id));
+        context
+            .out
+            .warn(Advice::CredentialExpires, format!("token {} expires at {end}", token.token_id));
     }
 }
 

@@ -66,12 +66,14 @@ impl Round<'_> {
 
     /// Marks the candidates that would bypass a restriction, removal or exclusion.
     pub(super) fn withhold(&self, candidates: &mut Candidates) -> Result<(), AdminError> {
-        // A table that was restricted in another schema after it was discovered here stays, with a warning.
+        // A table that is restricted in another schema stays only if the owner has given it its own options here.
         let mut staying = BTreeSet::new();
         for table in self.tables.iter().filter(|table| table.schema != self.schema) {
             if lineage::withholds_more(table, self.source)
                 && let Some(name) = name_in(self.view, self.source, &table.source)?
                 && self.has(&name)?
+                && let Some(twin) = self.view.table(self.share.id, self.schema, &name)?
+                && twin.is_declared()
             {
                 staying.insert(name);
             }

@@ -8,6 +8,7 @@ use crate::shares::view::table_view;
 use crate::shares::withheld;
 use crate::table_check::Source;
 use lakeport_admin_api::TableOptionsView;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{OwnOptions, SharedTable, WithheldTable, fold_name};
 use lakeport_proto::control::WithheldRow;
@@ -135,11 +136,14 @@ impl Edit<'_> {
                     && matches!(error.class(), ErrorClass::InvalidInput | ErrorClass::NotFound) =>
             {
                 self.forget(table);
-                self.cautions.push(format!(
-                    "{}.{} was withheld, and is removed from the share: {}",
-                    table.schema,
-                    table.name,
-                    error.body().message
+                self.warnings.push(Warning::new(
+                    Advice::TableNotShared,
+                    format!(
+                        "{}.{} was withheld, and is removed from the share: {}",
+                        table.schema,
+                        table.name,
+                        error.body().message
+                    ),
                 ));
                 Ok(())
             }

@@ -5,7 +5,7 @@ use crate::cluster::rebuild::print_duration;
 use crate::shares::terms::Terms;
 use crate::shares::view::some_of;
 use lakeport_admin_api::TableCheckView;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, Rewrite, TableSource};
 use lakeport_settings::SHARING_REWRITE_CACHE;
@@ -186,25 +186,25 @@ impl Copies {
         notes
     }
 
-    pub(super) fn warnings(&self, view: &ControlView) -> Vec<String> {
+    pub(super) fn warnings(&self, view: &ControlView) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let cache = SHARING_REWRITE_CACHE.get(view);
         if self.written.estimate.bytes > cache {
-            warnings.push(format!(
+            warnings.push(Warning::new(Advice::SlowReads, format!(
                 "{}: the copies may exceed the rewrite cache of {}, and reads would then make them again and again. \
                  Avoid some of them, or raise the setting {}",
                 some_of(&self.written.tables),
                 format_size(cache),
                 SHARING_REWRITE_CACHE.name()
-            ));
+            )));
         }
         if !self.refused.tables.is_empty() {
-            warnings.push(format!(
+            warnings.push(Warning::new(Advice::ClientCannotRead, format!(
                 "{}, so `--rewrite never` refuses the queries that list them. Share the table {} to allow copies. {}",
                 self.refused.summary(),
                 Code::RewriteNeeded.advice(),
                 self.refused.advice()
-            ));
+            )));
         }
         warnings
     }

@@ -9,6 +9,7 @@ use crate::shares::iceberg_views::options::{NAMES_REMEDY, without_view};
 use crate::shares::terms::{Terms, folder_url, refuse_empty};
 use crate::shares::{owner, preview, rule};
 use lakeport_admin_api::{ShareRuleView, ShareView, TableOptionsView};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::replicated::MASK_KEY;
 use lakeport_metadata::control::{
@@ -113,7 +114,7 @@ impl Edit<'_> {
             let required_properties = rule::required_properties(&after, self.id)?;
             let mut found = ShareView { required_properties, ..ShareView::default() };
             preview::warn_of_missing_properties(self.caller, &after, share, &mut found).await?;
-            self.cautions.extend(found.warnings);
+            self.warnings.extend(found.warnings);
         }
         Ok(())
     }
@@ -148,7 +149,7 @@ impl Edit<'_> {
         } else if is_reference(new) {
             let warning = "a branch or tag has its own version numbers and no history: streams and change feeds are \
                            refused while the share follows it, and must start again afterwards";
-            self.cautions.push(warning.to_owned());
+            self.warnings.push(Warning::new(Advice::ClientCannotRead, warning));
         } else if matches!(new, Publishing::Delayed(_))
             && share.n_grants > 0
             && !is_reference(&share.publishing)
@@ -188,7 +189,8 @@ impl Edit<'_> {
             self.may_read_all().await?;
         }
         if new && old != Some(true) {
-            self.cautions.push("the duration of a query can now reveal the lowest and highest values of withheld rows in shared columns".to_owned());
+            let note = "the duration of a query can reveal the lowest and highest values of withheld rows in shared columns";
+            self.exposed.insert(note.to_owned(), vec!["all tables".to_owned()]);
         }
         self.command.prunes_before_copy = (Some(new) != old).then_some(new);
         Ok(())

@@ -8,6 +8,7 @@ use crate::shares::source::{self, is_excluded, name_in, source_location};
 use crate::shares::terms::{Terms, sets_filters};
 use crate::shares::view::some_of;
 use lakeport_admin_api::TableOptionsView;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_metadata::control::{OwnOptions, SchemaSource, SharedTable, fold_name};
 use lakeport_proto::control::SetSchemaSource;
 use lakeport_sharing_policy::access::exemption::is_restricted;
@@ -38,17 +39,25 @@ impl Edit<'_> {
         self.named.insert(table.id);
     }
 
-    /// The schemas whose sources this edit sets, or for which it may lift a restriction that withholds other tables. They are
-    /// discovered at once, so that a plan has those tables.
+    /// The schemas whose sources this edit sets, or for which it may add or lift a restriction that withholds other tables.
+    /// They are discovered at once, so that a plan has those tables.
     pub(super) fn schemas_to_discover(&self) -> Result<BTreeSet<String>, AdminError> {
         let set = self.command.set_sources.iter().filter(|set| set.source.is_some());
         let mut schemas: BTreeSet<String> = set.map(|set| set.schema.clone()).collect();
-        let tables = self.view.limited_to(&self.command(None)).tables(self.id, None, usize::MAX)?;
+        let mut tables =
+            self.view.limited_to(&self.command(None)).tables(self.id, None, usize::MAX)?;
         let affects_all = !schemas.is_empty()
             || !self.command.release.is_empty()
             || tables.iter().any(|table| is_restricted(&table.options));
         schemas.extend(self.admission.schemas.iter().cloned());
-        for (schema, source) in sources::of_share(self.view, self.id)? {
+        let sources = sources::of_share(self.view, self.id)?;
+        if !sources.is_empty()
+            && let Some(after) = self.preview()?
+        {
+            let changed = after.limited_to(&self.command(None));
+            tables.extend(changed.tables(self.id, None, usize::MAX)?);
+        }
+        for (schema, source) in sources {
             if (affects_all && !source.skipped.is_empty())
                 || tables.iter().any(|table| withholds_more(table, &source))
             {
@@ -179,7 +188,7 @@ impl Edit<'_> {
         }
         if !unfit.is_empty() && self.changes_rule() {
             let why = "no longer shared, because the share's rule does not fit";
-            self.cautions.push(format!("{}: {why}", some_of(&unfit)));
+            self.warnings.push(Warning::new(Advice::TableNotShared, why).about(some_of(&unfit)));
         }
         Ok(())
     }

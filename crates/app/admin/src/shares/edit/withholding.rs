@@ -215,8 +215,8 @@ impl Edit<'_> {
         for row in rows.missing(self.view, schema, new, is_new, || self.admin.new_uuid())? {
             bytes += WithheldRow::from(row.clone()).encoded_len();
             if bytes > COMMAND_BYTES_MAX * 3 / 4 {
-                self.cautions.push(format!(
-                    "{schema}.*: the exclusions match too many tables to remember. Those from '{}' on are withheld only while their names match",
+                self.consequences.push(format!(
+                    "The exclusions of {schema}.* match too many tables to remember, so those from '{}' on are shared if they are renamed.",
                     row.table.name
                 ));
                 break;

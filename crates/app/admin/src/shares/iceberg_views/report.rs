@@ -1,13 +1,12 @@
 //! What the owner of a share is told of its views.
 
 use crate::error::AdminError;
-use crate::shares::lineage::own_id;
 use crate::shares::source::is_excluded;
 use lakeport_admin_api::{ShareView, SkippedTableView, ViewDefinition};
-use lakeport_diagnostics::{Code, Diagnostic, shell_word};
+use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning, shell_word};
 use lakeport_metadata::control::{ControlView, SharedTable, SharedView, ViewState};
 use lakeport_proto::control::EntryKind;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// Omitted views that are listed for one namespace.
@@ -88,14 +87,12 @@ pub(crate) fn closure(
     Ok(Some(format!("the view is closed, because {why}. {}", approval(control, table)?.0)))
 }
 
-/// About the views that wait or are closed, and those whose base table a namespace shares.
+/// About the views that wait or are closed.
 pub(crate) fn warnings(
     control: &ControlView,
     tables: &[SharedTable],
     diagnostics: &mut Vec<Diagnostic>,
-) -> Result<Vec<String>, AdminError> {
-    let discovered = tables.iter().filter(|table| !table.is_declared());
-    let discovered: BTreeMap<_, _> = discovered.map(|table| (own_id(table), table)).collect();
+) -> Result<Vec<Warning>, AdminError> {
     let mut all = Vec::new();
     for table in tables {
         let Some(view) = &table.options.view else {
@@ -107,23 +104,13 @@ pub(crate) fn warnings(
             format!("a change of the view waits for approval: {}. {advice}", view.pending)
         });
         if control.view_state(table)? == ViewState::Outdated {
-            all.push(format!(
+            all.push(Warning::new(Advice::TableNotShared, format!(
                 "{name}: queries wait until the view's new definition has been read. If that takes \
                  more than a moment, `lakeport share sync` shows why"
-            ));
+            )));
         } else if let Some(message) = closure(control, table)?.or(waiting) {
-            all.push(format!("{name}: {message}"));
+            all.push(Warning::new(Advice::TableNotShared, message).about(name));
             diagnostics.push(diagnostic);
-        }
-        if let Some(base) = discovered.get(&own_id(table)) {
-            let schema = base.schema.as_str();
-            let table = base.name.as_str();
-            let code = Code::UnrestrictedCopy { schema, table };
-            all.push(format!(
-                "{name}: its base table is also shared, as {schema}.{table}. To withhold that, {}",
-                code.advice()
-            ));
-            diagnostics.push(Diagnostic::inline(code));
         }
     }
     Ok(all)

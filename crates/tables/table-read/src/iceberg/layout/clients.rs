@@ -76,7 +76,7 @@ impl Reader<'_> {
     fn int96(&self) -> Option<String> {
         let (at, ..) = self.leaves().find(|(_, _, stored)| self.is_int96(stored))?;
         Some(format!(
-            "the Python client misreads timestamps before 1678 or after 2261: {} is stored as INT96",
+            "the Python client is refused files with timestamps before 1678 or after 2261: {} is stored as INT96",
             self.describe_column(at)
         ))
     }
