@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 from compat import backed_up, release
-from harness.sites import replication
-from harness.store import BINARY, Store
+from harness.sites import replication, status
+from harness.store import BINARY, Store, wait_for
 
 each_release = pytest.mark.parametrize("recorded", sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
 # After a restore or a rebuild, streams get another table id.
@@ -46,3 +46,44 @@ def test_the_off_site_backup_is_rebuilt_and_continued(recorded, tmp_path):
             store.s3().put_object(Bucket="files", Key="later", Body=release.pattern(100_000, 30))
             backed_up.wait_off_site(store)
             replication(store, "verify", "s3", "--data")
+
+
+def test_a_plaintext_off_site_backup_is_encrypted_and_stays_usable_meanwhile(tmp_path):
+    recorded = release.RELEASES / "7d184170"
+    backed_up.extract(recorded, tmp_path)
+    release.extract(recorded, tmp_path, "token", "*.json")
+    objects = {"größe/70000": release.pattern(70_000, 2), "größe/3000001": release.pattern(3_000_001, 3)}
+
+    def in_plaintext():
+        return sorted(name for name, stored in list(service.objects.items()) if any(body[:64] in stored for body in objects.values()))
+
+    def state():
+        return next(one for one in status(store)["replicas"] if one["name"] == "s3").get("copy", {})
+
+    def check_rebuild(name):
+        (tmp_path / name).mkdir()
+        replication(store, "pause", "s3")
+        with closing(Store(tmp_path / name, n_drives=1)) as new:
+            new.start().cli("alias", "set", "s3", new.endpoint, new.user, new.password)
+            replication(new, "rebuild", *address)
+            assert {key: new.s3().get_object(Bucket="files", Key=key)["Body"].read() for key in objects} == objects
+        replication(store, "resume", "s3")
+
+    with closing(Store(tmp_path, n_drives=1)) as store, release.surroundings(store):
+        with backed_up.off_site_service(store.start()) as (service, address):
+            stuck, *others = in_plaintext()
+            assert others
+            replication(store, "rebuild", *address)
+            service.refuse = lambda *request: "AccessDenied" if request == ("PUT", stuck) else None
+            replication(store, "add", *address, "--discard-changes")
+            wait_for(lambda: "AccessDenied" in state().get("error", ""), "the conversion reports the chunk", 120)
+            assert in_plaintext() == [stuck] and "plaintext remains" in replication(store, "status").stdout
+            backed_up.wait_off_site(store)
+            check_rebuild("meanwhile")
+
+            store.restart()
+            service.refuse = lambda *_: None
+            wait_for(lambda: state().get("hasPlaintext") is False, "the backup is encrypted", 120)
+            assert in_plaintext() == []
+            backed_up.wait_off_site(store)
+            check_rebuild("afterwards")

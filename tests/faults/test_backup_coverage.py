@@ -31,17 +31,15 @@ def test_the_store_is_no_location_under_any_name(make_store, tmp_path):
 def test_backups_say_what_they_cover(make_store, tmp_path):
     store, key = make_store(n_drives=1).start(), key_file(tmp_path / "key")
 
-    def is_warned():
-        return any("exceeds garbage.grace" in notice for notice in store.health().get("notices", []))
-
-    done = backup(store, "configure", "it", tmp_path / "backups", *key, "--every", "24h")
-    assert "16 KiB" in done.stdout and "config set ALIAS garbage.grace 1d" in done.stderr
+    configure = "configure", "it", tmp_path / "backups", *key
+    assert "can lack large objects" in backup(store, *configure, "--every", "30d", check=False).stderr
+    done = backup(store, *configure, "--every", "24h")
+    assert "16 KiB" in done.stdout and "garbage.grace" not in done.stderr
+    assert "goes from 24 to 2" in backup(store, *configure, "--keep", "2", check=False).stderr
     assert "kept until" in backup(store, "create", "it").stdout and "kept until" in backup(store, "list", "it").stderr
     status = backup_json(store, "status", "it")[0]
     assert status["coverage"]["shardsUntil"] > status["lastSuccess"]["startedAt"]
-    wait_for(is_warned, "health warns")
-    store.cli("admin", "config", "set", "it", "garbage.grace", "1d")
-    wait_for(lambda: not is_warned(), "the remedy works")
+    assert status["config"]["keep"] == 24
 
 
 def fill_and_back_up(store, folder, key):

@@ -127,7 +127,7 @@ def test_rotation_and_heal_need_no_old_key(own_store, tmp_path):
     s3.put_object(**at, Body=body, ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
     before = s3.list_object_versions(Bucket="lake")["Versions"]
     assert store.cli_json("admin", "kms", "rotate", "it", "finance")[0]["buckets"] == 1
-    assert [(key["name"], key["version"]) for key in store.cli_json("admin", "kms", "list", "it")] == [("finance", 2)]
+    assert [(key["name"], key["version"]) for key in store.cli_json("admin", "kms", "list", "it")] == [("finance", 2), ("lakeport", 1)]
     newest = key_file.read_text().splitlines()[-1]
 
     store.terminate()

@@ -199,6 +199,18 @@ def test_a_bucket_comes_back_with_its_settings_but_without_grants_and_expiry(sit
     assert "arn:aws:s3:::pond/secret" in s3.get_bucket_policy(Bucket="pond")["Policy"]
 
 
+def test_a_restore_is_refused_where_a_lifecycle_rule_would_delete_its_objects_at_once(site):
+    protect(store := site())
+    write(s3 := store.s3(), {"k": b"1"})
+    at = moment()
+    write(s3, {"k": None})
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Date": datetime.datetime(2020, 1, 1)}}
+    s3.put_bucket_lifecycle_configuration(Bucket="lake", LifecycleConfiguration={"Rules": [rule]})
+    assert "--with-lifecycle" in refusal(store, "lake", at) and keys(s3) == []
+    restore(store, "lake", at, "--with-lifecycle")
+    assert keys(s3) == ["k"]
+
+
 def test_the_last_copy_of_a_newer_write_stays_and_a_lagging_standby_names_its_times(site):
     protect(store := site(), "standby", standby := site())
     write(s3 := store.s3(), {"changed": b"1", "deleted": b"2"})

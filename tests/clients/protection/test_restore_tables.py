@@ -312,6 +312,22 @@ def test_rows_that_a_false_append_deleted_do_not_return_to_a_new_recipient(owner
     assert all("has had recipient" in error for error in owner.restore_tables(at, fails=True))
 
 
+@pytest.mark.ci
+def test_the_latest_state_of_a_replica_needs_widen_shares(own_store):
+    primary, standby = (own_store(n_drives=1, args=["--index-groups", "2"]) for _ in range(2))
+    add_standby(primary, standby)
+    owner = CarelessOwner(primary).share_history()
+    reader = owner.recipient()
+    wait_current(primary)
+    replication(primary, "pause", "other")
+    wait_for(lambda: primary.cli_json("admin", "replication", "status", "it")[0]["replicas"][0]["state"] == "paused", "it is paused")
+    owner.drop_tables()
+    assert "--widen-shares" in owner.restore("latest", "--from", "other", fails=True)
+    assert not served(reader)
+    owner.restore("latest", "--from", "other", "--widen-shares")
+    assert_reads(reader, 0, 1)
+
+
 def test_only_who_may_change_shares_can_widen_them(owner):
     owner.share_history()
     at = now()

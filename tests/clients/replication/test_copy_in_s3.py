@@ -10,10 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
+from harness import last_release
 from harness.cluster import Cluster
 from harness.faulty_s3 import FaultyS3
 from harness.sites import CUSTOMER_KEY, add_user, catalog, contents, replication, status, wait_current
-from harness.store import Store, wait_for
+from harness.store import BINARY, Store, wait_for
 
 from replication.test_diverged_replicas import snapshot
 
@@ -71,11 +72,6 @@ class Site:
     def has_plaintext(self):
         return any(SECRET in stored for stored in list(self.service.objects.values()))
 
-    def encrypt(self):
-        replication(self.primary, "update", "s3", "--encrypt")
-        wait_for(lambda: self.state().get("hasPlaintext") is False, "the copy is encrypted")
-        assert not self.has_plaintext()
-
     def restore(self, path, at, *options, check=True):
         return self.primary.cli("admin", "restore", "run", "it", path, "--from", "s3", "--at", at, *options, check=check)
 
@@ -109,7 +105,7 @@ def objects(store, bucket="data"):
 
 @pytest.mark.ci
 def test_an_encrypted_copy_undoes_a_delete_and_loses_only_what_is_damaged(site):
-    primary, _, service = site.begin("--encrypt")
+    primary, _, service = site.begin()
     assert site.state()["hasPlaintext"] is False and site.state()["windowSeconds"] == 7 * 86400
     site.put("deleted")
     [chunk], at = site.put("damaged"), now()
@@ -128,48 +124,6 @@ def test_an_encrypted_copy_undoes_a_delete_and_loses_only_what_is_damaged(site):
     service.requests.clear()
     site.run(new, "rebuild")
     assert objects(new) == {"deleted": BODY, "damaged": BODY} and service.asked("GET", "bodies/") == [chunk]
-
-
-def test_a_copy_is_converted_with_its_window_and_stays_encrypted(site):
-    primary, _, service = site.begin()
-    site.put("large", SECRET * MIB)
-    [chunk], at = site.put("deleted"), now()
-    site.delete("deleted")
-    assert site.has_plaintext() and "are in plaintext" in replication(primary, "status").stdout
-    service.refuse = lambda *request: "AccessDenied" if request == ("PUT", chunk) else None
-    replication(primary, "update", "s3", "--encrypt")
-    wait_for(lambda: "AccessDenied" in site.state().get("error", ""), "the conversion fails")
-    site.put("meanwhile")
-    assert "plaintext remains" in replication(primary, "status").stdout
-    primary.restart()
-    service.refuse = lambda *_: None
-    site.encrypt()
-    site.restore("data", at)
-    replication(primary, "verify", "s3", "--data")
-    expected = contents(primary)
-    primary.kill()
-
-    new = site.store()
-    site.run(new, "rebuild")
-    assert contents(new) == expected and objects(new)["deleted"] == BODY
-    site.run(new, "add")
-    new.s3().put_object(Bucket="data", Key="later", Body=BODY)
-    wait_current(new)
-    assert not site.has_plaintext()
-
-
-def test_an_unreadable_chunk_does_not_keep_the_others_in_plaintext(site):
-    primary, _, service = site.begin()
-    bad = min(chunk for key in "abc" for chunk in site.put(key, 5 * BODY))
-    service.refuse = lambda *request: "AccessDenied" if request == ("GET", bad) else None
-    # With this limit, each chunk is a page of its own.
-    replication(primary, "update", "s3", "--encrypt", "--bandwidth", "100KB")
-    wait_for(lambda: "AccessDenied" in site.state().get("error", ""), "the conversion reports the chunk")
-    assert sum(SECRET in stored for stored in list(service.objects.values())) == 1
-    assert site.state()["hasPlaintext"]
-    service.refuse = lambda *_: None
-    wait_for(lambda: site.state().get("hasPlaintext") is False, "the copy is encrypted")
-    assert not site.has_plaintext()
 
 
 def test_a_rebuild_names_its_losses_and_their_tables(site):
@@ -487,9 +441,12 @@ def test_a_share_and_the_window_keep_one_upload(site):
     assert objects(primary) == expected and service.names("retained/") == []
 
 
-def test_a_cluster_converts_its_copy_under_writes(site):
+@last_release.needs_old
+def test_a_cluster_converts_its_copy_during_a_rolling_upgrade(site):
     cluster = Cluster(site.folder, n_nodes=3, n_drives=1)
     site.stores += cluster.nodes
+    for node in cluster.nodes:
+        node.binary = last_release.OLD
     primary = site.primary = cluster.start().nodes[0]
     primary.cli("alias", "set", "s3", primary.endpoint, primary.user, primary.password)
     s3 = site.s3 = primary.s3()
@@ -498,7 +455,6 @@ def test_a_cluster_converts_its_copy_under_writes(site):
     wait_current(primary)
     site.put("0")
     at, n = now(), 0
-    replication(primary, "update", "s3", "--encrypt")
 
     def write():
         nonlocal n
@@ -506,7 +462,11 @@ def test_a_cluster_converts_its_copy_under_writes(site):
         n += 1
         return site.state().get("hasPlaintext") is False
 
+    for node in cluster.nodes:
+        write()
+        cluster.switch(node, BINARY)
     wait_for(write, "the copy is encrypted")
+    wait_current(primary)
     replication(primary, "verify", "s3", "--data")
     assert not site.has_plaintext()
     site.restore("data", at, "--to", "earlier")
