@@ -1,16 +1,17 @@
 //! Turns the rows of a file into rows of the table: columns are matched by name, converted, and filled in where they are missing.
 //!
-//! **Invariant:** a conversion that would change a value is an error. The one exception is digits below microseconds, which
-//! are dropped with a warning.
+//! **Invariant:** a conversion that would change a value is an error. The one exception is digits below microseconds in a
+//! column that `--type` names.
 
 use super::Progress;
 use super::columns::{UUID_BYTES, type_name};
 use super::hive::Partition;
 use super::notes::Notes;
-use super::problem::{Problem, printable};
+use super::problem::{Answer, Problem, printable};
 use super::text::shape::Readings;
 use super::text::values::Values;
 use super::text::{Cell, Origin, Reading, TextOptions};
+use super::types::Types;
 use crate::ImportError;
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringArray, StructArray, new_null_array,
@@ -43,6 +44,8 @@ pub(crate) struct Destination<'a> {
     pub(crate) options: &'a TextOptions,
     pub(crate) progress: &'a dyn Progress,
     pub(super) notes: &'a Notes,
+    /// Those that the user gave.
+    pub(super) types: &'a Types,
 }
 
 fn unexpected(name: &str) -> Problem {
@@ -168,6 +171,24 @@ impl Destination<'_> {
         values.finish()
     }
 
+    /// Allows digits below microseconds to be dropped only if the user gave the column its type.
+    fn cut_nanoseconds(&self, to: &DataType, path: &str) -> Result<(), Problem> {
+        let message = "it has nanoseconds, and tables store microseconds";
+        if !self.column(path).is_ok_and(|(field, _)| field.data_type() == to) {
+            let remedy = "round the nested values to microseconds, or convert them to text, before the export";
+            return Err(Problem::new(message, remedy));
+        }
+        if self.types.get(path).is_none() {
+            let answers = [
+                Answer::typed(path, type_name(to), "cut them to microseconds"),
+                Answer::typed(path, "string", "keep every digit as text"),
+            ];
+            return Err(Problem::question(message, answers));
+        }
+        self.notes.info(format!("Column '{path}': nanoseconds are cut to microseconds"));
+        Ok(())
+    }
+
     /// Casts simple values, and proves by casting back that none changed.
     fn convert(&self, array: &ArrayRef, to: &DataType, path: &str) -> Result<ArrayRef, Problem> {
         let from = array.data_type();
@@ -189,10 +210,7 @@ impl Destination<'_> {
         {
             let nanos = cast(array, &DataType::Int64).map_err(Problem::damaged)?;
             if nanos.as_primitive::<Int64Type>().iter().flatten().any(|n| n % 1_000 != 0) {
-                self.notes.warn(format!(
-                    "column '{path}': nanoseconds are truncated to microseconds. Give it the type string or long with --type \
-                     to keep every digit"
-                ));
+                self.cut_nanoseconds(to, path)?;
             }
             return Ok(converted);
         }

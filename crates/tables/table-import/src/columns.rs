@@ -109,8 +109,9 @@ impl Kind {
                 fields.extend(b.iter().filter(|f| find(a, &f.name).is_none()).cloned());
                 Self::Struct(fields)
             }
-            (Self::Date, one @ (Self::Timestamp | Self::LocalTimestamp))
-            | (one @ (Self::Timestamp | Self::LocalTimestamp), Self::Date) => one.clone(),
+            (Self::Date, Self::LocalTimestamp) | (Self::LocalTimestamp, Self::Date) => {
+                Self::LocalTimestamp
+            }
             (a @ Self::Decimal { .. }, b) | (b, a @ Self::Decimal { .. }) => {
                 let a = a.digits()?;
                 let b = b.digits()?;
@@ -125,7 +126,7 @@ impl Kind {
         })
     }
 
-    /// Whether the values can go into a column of another type, provided that each of them fits.
+    /// Whether the values can go into a column of another type, provided that each of them fits. No zone is assumed.
     pub(super) fn converts_to(&self, to: &Self) -> bool {
         match (self, to) {
             (Self::List(a), Self::List(b)) => a.converts_to(b),
@@ -136,7 +137,6 @@ impl Kind {
             (Self::Unknown, _)
             | (Self::Fixed(_), Self::Binary)
             | (Self::Fixed(UUID_BYTES), Self::Uuid)
-            | (Self::Date | Self::LocalTimestamp, Self::Timestamp)
             | (Self::Date, Self::LocalTimestamp) => true,
             (from, to) => from == to || (from.is_number() && to.is_number()),
         }
@@ -174,8 +174,8 @@ impl Kind {
                 DataType::Decimal128(*precision, scale.cast_signed())
             }
             Self::Date => DataType::Date32,
-            Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into())),
-            Self::LocalTimestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
+            Self::Timestamp => timestamp_type(TimeUnit::Microsecond, false),
+            Self::LocalTimestamp => timestamp_type(TimeUnit::Microsecond, true),
             Self::Time => DataType::Time64(TimeUnit::Microsecond),
             Self::Text | Self::Unknown => DataType::Utf8,
             Self::Uuid => DataType::FixedSizeBinary(UUID_BYTES),
@@ -232,6 +232,10 @@ impl fmt::Display for Kind {
             }
         })
     }
+}
+
+pub(super) fn timestamp_type(unit: TimeUnit, is_local: bool) -> DataType {
+    DataType::Timestamp(unit, (!is_local).then(|| UTC.into()))
 }
 
 /// An Arrow type by the name that users know.
@@ -406,7 +410,8 @@ mod tests {
             ("int", "decimal(5,2)", Some("decimal(12,2)")),
             ("decimal(38,0)", "decimal(5,2)", None),
             ("double", "decimal(5,2)", None),
-            ("date", "timestamptz", Some("timestamptz")),
+            ("date", "timestamp", Some("timestamp")),
+            ("date", "timestamptz", None),
             ("timestamp", "timestamptz", None),
             ("long", "string", None),
         ] {

@@ -8,7 +8,7 @@
 //! was read, or fails.
 
 use super::batch::{Batch, Destination, Sink};
-use super::columns::{Column, find};
+use super::columns::{Column, Kind, find};
 use super::prepare::{Preparation, Prepared};
 use super::problem::printable;
 use super::schema::{Target, listed};
@@ -88,13 +88,26 @@ pub(super) fn batch_of(rows: &RecordBatch) -> Batch {
     Batch { n_rows: rows.num_rows(), columns: names.zip(rows.columns().to_vec()).collect() }
 }
 
+/// Says which zone a conversion applies, if any.
+fn zone_of(from: &Kind, to: &Kind) -> &'static str {
+    match (from, to) {
+        (Kind::Date | Kind::LocalTimestamp | Kind::Text, Kind::Timestamp) => {
+            ", reading values without a zone as UTC"
+        }
+        (Kind::Timestamp, Kind::Date | Kind::LocalTimestamp) => ", with its values in UTC",
+        _ => "",
+    }
+}
+
 impl Effects {
     /// Notes how the top-level columns of `after` differ from those of `before`.
     pub(super) fn compare(&mut self, before: &[Column], after: &[Column]) {
         for (at, Column { name, kind }) in before.iter().enumerate() {
             let change = match after.get(at) {
                 Some(new) if new.kind == *kind => continue,
-                Some(new) => format!("changes from {kind} to {}", new.kind),
+                Some(new) => {
+                    format!("changes from {kind} to {}{}", new.kind, zone_of(kind, &new.kind))
+                }
                 None => "is removed".to_owned(),
             };
             self.changes.push(format!("Column '{}' {change}.", printable(name)));

@@ -3,17 +3,22 @@
 use super::Format;
 use super::columns::{Column, Kind, columns};
 use super::forms::{Reencode, reencode};
+use super::int96;
 use super::problem::Problem;
 use super::time_types::TimeTypes;
+use lakeport_table_read::LocalFile;
 use lakeport_table_read::low_level::Calendar;
 use lakeport_table_write::FileStats;
+use lakeport_table_write::low_level::{has_exact_writer, has_surplus_in_pages};
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::basic::{Compression, LogicalType};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::ColumnDescPtr;
 use serde_json::Value;
+use std::cell::OnceCell;
 use std::slice::Iter;
+use std::sync::Arc;
 
 /// What is known of a file without reading its rows.
 #[derive(Debug)]
@@ -34,6 +39,27 @@ pub(super) struct ParquetFile {
     pub(super) rewrite_reason: Option<String>,
     pub(super) index: Option<RangeIndex>,
     pub(super) time_types: TimeTypes,
+    /// The result of [`Self::surplus`].
+    surplus: OnceCell<Option<&'static str>>,
+}
+
+impl ParquetFile {
+    /// Why the bytes of `file` must not be copied: they name values that no row has, such as unused categories. Decodes the
+    /// file once, unless its writer is known to store only the values of rows.
+    pub(super) fn surplus(&self, file: &LocalFile) -> Option<&'static str> {
+        *self.surplus.get_or_init(|| {
+            let found = ParquetMetaDataReader::new().parse_and_finish(file).and_then(|metadata| {
+                Ok(!has_exact_writer(&metadata)
+                    && has_surplus_in_pages(&Arc::new(file.clone()), &metadata)?)
+            });
+            match found {
+                Ok(false) => None,
+                Ok(true) => Some("it may hold values that no row has, such as unused categories"),
+                // The conversion reports the damage.
+                Err(_) => Some("its pages cannot be checked"),
+            }
+        })
+    }
 }
 
 /// A named index of evenly spaced integers, which pandas stores only in the footer.
@@ -51,7 +77,8 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
     let descriptor = metadata.file_metadata().schema_descr();
     // Without the schema that Arrow's writers embed: other engines do not read it.
     let schema = parquet_to_arrow_schema(descriptor, None).map_err(Problem::damaged)?;
-    let (schema, mut rewrite_reason) = match reencode(&schema, descriptor, format) {
+    let local = int96::local_columns(metadata.file_metadata());
+    let (schema, mut rewrite_reason) = match reencode(&schema, descriptor, &local, format) {
         Some(Reencode { schema, why }) => (schema, Some(why)),
         None => (schema, None),
     };
@@ -76,6 +103,7 @@ pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFil
         footer: Footer { columns, n_rows, stats: FileStats::of(&metadata), codecs },
         rewrite_reason: time_types.rewrite_reason().or(rewrite_reason),
         time_types,
+        surplus: OnceCell::new(),
     })
 }
 
@@ -147,7 +175,6 @@ pub(super) mod tests {
     use arrow::array::{ArrayRef, RecordBatch, TimestampMillisecondArray, UInt32Array};
     use parquet::arrow::ArrowWriter;
     use parquet::file::properties::WriterProperties;
-    use std::sync::Arc;
 
     /// A file with these columns, in row groups of two rows.
     #[expect(clippy::disallowed_methods, reason = "imitates another writer")]

@@ -4,10 +4,11 @@
 //! a file says: Spark takes times in milliseconds for such in microseconds.
 
 use super::Format;
-use super::columns::UTC;
+use super::columns::timestamp_type;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use parquet::basic::{ConvertedType, LogicalType, Repetition, Type as Physical};
-use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor, SchemaDescriptor, Type};
+use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor, ColumnPath, SchemaDescriptor, Type};
+use std::collections::{HashMap, HashSet};
 use std::slice::Iter;
 use std::sync::Arc;
 
@@ -20,15 +21,16 @@ pub(super) struct Reencode {
 }
 
 /// Compares the forms in a file with those that a table wants; `None` if it can have the file as it is. `schema` is what
-/// Arrow makes of `file`.
+/// Arrow makes of `file`, and `local` are its timestamps without a zone.
 pub(super) fn reencode(
     schema: &Schema,
     file: &SchemaDescriptor,
+    local: &HashSet<ColumnPath>,
     format: Format,
 ) -> Option<Reencode> {
     let mut why = None;
     let schema = with_types(schema, file.columns(), |column, data_type, leaf| {
-        let (how, data_type) = other_form(data_type, leaf)?;
+        let (how, data_type) = other_form(data_type, leaf, local)?;
         why.get_or_insert_with(|| format!("column '{column}' uses {how}"));
         Some(data_type)
     });
@@ -42,31 +44,32 @@ pub(super) fn reencode(
     Some(Reencode { schema, why })
 }
 
-/// The types that the rows of a file are to be read with, where those that Arrow takes by itself can't hold them: it counts
-/// times of 96 bits in nanoseconds, and what lies before 1677 or after 2262 became another time.
-pub(super) fn to_read(schema: &Schema, leaves: &[ColumnDescPtr]) -> Option<Schema> {
-    let is_old = |leaf: &ColumnDescriptor| leaf.physical_type() == Physical::INT96;
-    let has_any = leaves.iter().any(|leaf| is_old(leaf));
-    has_any.then(|| with_types(schema, leaves, |_, _, leaf| is_old(leaf).then(moment)))
-}
-
-fn moment() -> DataType {
-    DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into()))
+/// The schema that the rows of a file are read with, if some of its `leaves` need `types` other than Arrow's own choice.
+pub(super) fn to_read(
+    schema: &Schema,
+    leaves: &[ColumnDescPtr],
+    types: &HashMap<ColumnPath, DataType>,
+) -> Option<Schema> {
+    let change = |_: &str, _: &DataType, leaf: &ColumnDescriptor| types.get(leaf.path()).cloned();
+    (!types.is_empty()).then(|| with_types(schema, leaves, change))
 }
 
 /// How a column of simple values is stored, if that is not as tables want it, and the type that it gets then: the next
 /// wider one, or microseconds.
-fn other_form(data_type: &DataType, leaf: &ColumnDescriptor) -> Option<(&'static str, DataType)> {
+fn other_form(
+    data_type: &DataType,
+    leaf: &ColumnDescriptor,
+    local: &HashSet<ColumnPath>,
+) -> Option<(&'static str, DataType)> {
     let physical = leaf.physical_type();
     let converted = leaf.converted_type();
-    let time = |zone: &Option<_>| match zone {
-        Some(_) => moment(),
-        None => DataType::Timestamp(TimeUnit::Microsecond, None),
-    };
+    let micros = |is_local| timestamp_type(TimeUnit::Microsecond, is_local);
+    let time = |zone: &Option<_>| micros(zone.is_none());
     let time_of_day = DataType::Time64(TimeUnit::Microsecond);
     Some(match data_type {
-        // They don't say so, but all who write them mean moments.
-        _ if physical == Physical::INT96 => ("INT96 timestamps", moment()),
+        _ if physical == Physical::INT96 => {
+            ("INT96 timestamps", micros(local.contains(leaf.path())))
+        }
         DataType::Timestamp(TimeUnit::Millisecond, zone) => ("millisecond timestamps", time(zone)),
         DataType::Timestamp(TimeUnit::Nanosecond, zone) => ("nanosecond timestamps", time(zone)),
         DataType::Time32(_) => ("millisecond times", time_of_day),
@@ -157,6 +160,10 @@ mod tests {
     use parquet::arrow::parquet_to_arrow_schema;
     use parquet::schema::parser::parse_message_type;
 
+    fn moment() -> DataType {
+        timestamp_type(TimeUnit::Microsecond, false)
+    }
+
     fn file(columns: &str) -> SchemaDescriptor {
         let schema = parse_message_type(&format!("message m {{ {columns} }}")).unwrap();
         SchemaDescriptor::new(Arc::new(schema))
@@ -165,7 +172,7 @@ mod tests {
     fn reencode_of(columns: &str, format: Format) -> Option<Reencode> {
         let file = file(columns);
         let schema = parquet_to_arrow_schema(&file, None).unwrap();
-        reencode(&schema, &file, format)
+        reencode(&schema, &file, &HashSet::new(), format)
     }
 
     #[test]
@@ -229,9 +236,10 @@ mod tests {
         assert!(why.contains("'a'") && !rendered.contains("field_id"), "{why} {rendered}");
         let file = file(columns);
         let by_itself = parquet_to_arrow_schema(&file, None).unwrap();
-        let read = to_read(&by_itself, file.columns()).unwrap();
+        let types = HashMap::from([(file.column(1).path().clone(), moment())]);
+        let read = to_read(&by_itself, file.columns(), &types).unwrap();
         assert_eq!(read.field(0).data_type(), schema.field(0).data_type());
-        assert!(to_read(&by_itself, &file.columns()[..1]).is_none());
+        assert!(to_read(&by_itself, file.columns(), &HashMap::new()).is_none());
     }
 
     #[test]

@@ -46,7 +46,8 @@ fn kind(value: &str) -> Kind {
     }
     let moment = temporal::parse(value, None, &[]);
     match moment.filter(|moment| value.as_bytes().get(4) == Some(&b'-') && !moment.is_truncated) {
-        Some(moment) if moment.has_time => Kind::Timestamp,
+        Some(moment) if moment.has_zone => Kind::Timestamp,
+        Some(moment) if moment.has_time => Kind::LocalTimestamp,
         Some(_) => Kind::Date,
         None => Kind::Text,
     }
@@ -58,10 +59,11 @@ mod tests {
 
     #[test]
     fn names_values_and_types() {
-        let path = "/d/y=1999/=x/m=01/my%20day=2024-03-05/r=a%2Fb+c=%/n=__HIVE_DEFAULT_PARTITION__/y=-3/k=v.csv";
+        let path = "/d/y=1999/=x/at=2024-03-05 23:30/m=01/my%20day=2024-03-05/r=a%2Fb+c=%/n=__HIVE_DEFAULT_PARTITION__/y=-3/k=v.csv";
         let found = partitions(Path::new(path));
         let found = found.iter().map(|p| (p.name.as_str(), p.value.as_deref(), &p.kind));
         let expected = [
+            ("at", Some("2024-03-05 23:30"), &Kind::LocalTimestamp),
             ("m", Some("01"), &Kind::Text),
             ("my day", Some("2024-03-05"), &Kind::Date),
             ("r", Some("a/b+c=%"), &Kind::Text),

@@ -5,7 +5,8 @@
 //! writer omits. A footer that older readers reject is written again in any case.
 //!
 //! The schemas that Arrow and pandas embed in the footer are removed. Clients built on Arrow would take ids from the first, and
-//! the second turns columns into an index, which Delta Sharing's Python client then returns as nulls.
+//! the second turns columns into an index, which Delta Sharing's Python client then returns as nulls. Any other entry that is
+//! not known to be harmless goes too: it may list categories or attributes of rows that the file does not have.
 
 use super::Content;
 use super::prepare::DataFile;
@@ -13,6 +14,7 @@ use super::problem::Problem;
 use crate::ImportError;
 use bytes::Bytes;
 use lakeport_table_read::low_level::{has_new_column_order, write_footer};
+use lakeport_table_write::low_level::is_harmless;
 use parquet::basic::LogicalType;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{
@@ -25,7 +27,7 @@ use std::sync::Arc;
 
 /// Files whose new ends are in memory at a time.
 pub(super) const FILES_AT_ONCE: usize = 256;
-/// The keys that are removed from the key-value metadata.
+/// The keys that are removed from the key-value metadata, whatever they hold.
 const EMBEDDED_SCHEMAS: [&str; 2] = ["ARROW:schema", "pandas"];
 
 /// What the table's schema adds to one node of a file's schema.
@@ -77,16 +79,20 @@ fn with_ids(file: &impl ChunkReader, size: u64, fields: &Value) -> Result<End> {
 fn without_ids(file: &impl ChunkReader, size: u64) -> Result<End> {
     let footer = Footer::read(file, size)?;
     let head = footer.metadata.file_metadata();
-    let has_schema = head.key_value_metadata().into_iter().flatten().any(is_embedded_schema);
-    if has_schema || has_ids(head.schema()) || has_new_column_order(&footer.metadata) {
+    let mut pairs = head.key_value_metadata().into_iter().flatten();
+    if pairs.any(|pair| !is_kept(head, pair))
+        || has_ids(head.schema())
+        || has_new_column_order(&footer.metadata)
+    {
         footer.with_marks(Vec::new())
     } else {
         Ok(End { start: size, bytes: Bytes::new() })
     }
 }
 
-fn is_embedded_schema(pair: &KeyValue) -> bool {
-    EMBEDDED_SCHEMAS.contains(&pair.key.as_str())
+fn is_kept(head: &FileMetaData, pair: &KeyValue) -> bool {
+    !EMBEDDED_SCHEMAS.contains(&pair.key.as_str())
+        && is_harmless(head, &pair.key, pair.value.as_deref().unwrap_or_default())
 }
 
 fn has_ids(node: &Type) -> bool {
@@ -113,7 +119,7 @@ impl Footer {
         let schema = marked(old.schema(), &mut marks.into_iter())?;
         let mut pairs = old.key_value_metadata().cloned();
         if let Some(pairs) = &mut pairs {
-            pairs.retain(|pair| !is_embedded_schema(pair));
+            pairs.retain(|pair| is_kept(old, pair));
         }
         let head = FileMetaData::new(
             old.version(),

@@ -5,6 +5,7 @@ use super::batch::{BATCH_ROWS, Batch, Sink};
 use super::footer::ParquetFile;
 use super::forms;
 use super::inputs::Input;
+use super::int96;
 use super::problem::Problem;
 use crate::ImportError;
 use arrow::array::{ArrayRef, Int64Array};
@@ -66,7 +67,8 @@ fn open(
         FileMetaData::new(head.version(), n_rows, created_by, None, head.schema_descr_ptr(), None);
     let metadata = Arc::new(ParquetMetaData::new(head, stored.row_groups().to_vec()));
     let mut found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), ArrowReaderOptions::new())?;
-    if let Some(schema) = forms::to_read(found.schema(), found.parquet_schema().columns()) {
+    let types = int96::exact_types(&file, stored)?;
+    if let Some(schema) = forms::to_read(found.schema(), found.parquet_schema().columns(), &types) {
         let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
         found = ArrowReaderMetadata::try_new(metadata, options)?;
     }

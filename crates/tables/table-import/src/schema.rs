@@ -3,13 +3,14 @@
 use super::columns::{Column, Kind, Required, check_names, find, fold_case};
 use super::hive::Partition;
 use super::notes::Notes;
-use super::problem::{Problem, printable, type_option};
+use super::problem::{Answer, Problem, printable, type_option};
 use super::source::Source;
 use super::text::shape::Inference;
 use super::types::Types;
 use crate::ImportError;
 use arrow::compute::can_cast_types;
 use arrow::datatypes::{Schema, SchemaRef};
+use lakeport_diagnostics::Advice;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -123,8 +124,10 @@ impl Target {
                 let known = listed(self.columns.iter().map(|c| c.name.as_str()));
                 let message =
                     format!("the table has no column '{}' (it has {known})", printable(name));
-                let remedy = format!("pass --add-columns to add it to the table, or {remedy}");
-                return Err(Problem::new(message, remedy).in_file(&source.input.name));
+                let answer = Answer::switch("add-columns", "add it to the table");
+                return Err(Problem::question(message, [answer])
+                    .or(remedy)
+                    .in_file(&source.input.name));
             }
         }
         for column in occurrences(sources, types)? {
@@ -135,10 +138,7 @@ impl Target {
             };
             let other = column.declared.iter().find(|(found, _)| !found.converts_to(kind));
             if let (Some((found, file)), None) = (other, given) {
-                let message =
-                    format!("column '{name}' is {found} in the file and {kind} in the table");
-                let remedy = mismatch_remedy(name, found, kind);
-                return Err(Problem::new(message, remedy).in_file(file));
+                return Err(mismatch(name, found, kind).in_file(file));
             }
         }
         self.check_missing(sources, notes)
@@ -170,7 +170,7 @@ impl Target {
                     "missing columns are filled with nulls: {}",
                     listed(missing.into_iter())
                 );
-                notes.warn_about(&source.input.name, text);
+                notes.warn_about(&source.input.name, Advice::ColumnsDiffer, text);
             }
         }
         Ok(())
@@ -216,24 +216,21 @@ impl Occurrences<'_> {
     fn conflict(&self, kind: &Kind, file: &str) -> ImportError {
         let mut earlier = self.declared.iter();
         let other = earlier.find(|(other, _)| other.widen(kind).is_none());
+        let is_about_zone = other.is_some_and(|(other, _)| differ_in_zone(other, kind));
         let other = other.map_or_else(
             || "another type in earlier files".to_owned(),
             |(kind, file)| format!("{kind} in {file}"),
         );
-        let remedy = match kind {
-            Kind::List(_) | Kind::Map(..) | Kind::Struct(_) => {
-                "import the files into separate tables".to_owned()
-            }
-            Kind::Timestamp | Kind::LocalTimestamp => {
-                format!(
-                    "pass {} to read timestamps without a zone as UTC",
-                    type_option(self.name, "timestamptz")
-                )
-            }
-            _ => format!("choose one type, such as {}", type_option(self.name, "string")),
+        let message = format!("column '{}' is {kind} here and {other}", self.name);
+        let as_text = Answer::typed(self.name, Kind::Text, "store all values as text");
+        let problem = if kind.data_type().is_nested() {
+            Problem::new(message, "import the files into separate tables")
+        } else if is_about_zone {
+            Problem::question(message, [in_utc(self.name), as_text])
+        } else {
+            Problem::question(message, [as_text]).or("choose another type that holds them all")
         };
-        Problem::new(format!("column '{}' is {kind} here and {other}", self.name), remedy)
-            .in_file(file)
+        problem.in_file(file)
     }
 
     fn explain_text_partition(&self, notes: &Notes) {
@@ -241,7 +238,7 @@ impl Occurrences<'_> {
         if values.clone().all(|value| value.parse::<i64>().is_ok())
             && let Some(value) = values.find(|value| value.len() > 1 && value.starts_with('0'))
         {
-            notes.warn(format!(
+            notes.warn(Advice::ColumnStaysText, format!(
                 "column '{}' stays text: the partition value '{value}' has a leading zero. Pass {} to convert the column",
                 self.name,
                 type_option(self.name, "long")
@@ -250,27 +247,46 @@ impl Occurrences<'_> {
     }
 }
 
+/// Whether one type is an instant, and the other a date or time without a zone.
+fn differ_in_zone(a: &Kind, b: &Kind) -> bool {
+    matches!(
+        (a, b),
+        (Kind::Timestamp, Kind::Date | Kind::LocalTimestamp)
+            | (Kind::Date | Kind::LocalTimestamp, Kind::Timestamp)
+    )
+}
+
+pub(super) fn in_utc(column: &str) -> Answer {
+    Answer::typed(column, Kind::Timestamp, "read the times without a zone as UTC")
+}
+
 /// For a column that has the type `found` in a Parquet file, and `kind` in the table.
-fn mismatch_remedy(name: &str, found: &Kind, kind: &Kind) -> String {
-    let option = |kind: &Kind| type_option(name, &kind.to_string());
+fn mismatch(name: &str, found: &Kind, kind: &Kind) -> Problem {
+    let message = format!("column '{name}' is {found} in the file and {kind} in the table");
     let is_nested = |kind: &Kind| kind.data_type().is_nested();
-    match kind {
+    let change = |to: &Kind| Answer::typed(name, to, "change the table's column");
+    let answers = match (found, kind) {
         _ if is_nested(kind) => {
-            "pass --add-columns if the file has new fields; otherwise change the column in the file"
-                .to_owned()
+            let answer = Answer::switch("add-columns", "add the new fields, if the file has any");
+            return Problem::question(message, [answer]).or("change the column in the file");
         }
-        Kind::Text => format!("pass {} to convert it", option(kind)),
-        _ if is_nested(found) => "change the column in the file".to_owned(),
-        Kind::Fixed(_) => format!("pass {} to change the table's column", option(&Kind::Binary)),
+        (_, Kind::Text) => vec![Answer::typed(name, kind, "convert it")],
+        _ if is_nested(found) => return Problem::new(message, "change the column in the file"),
+        (Kind::Date | Kind::LocalTimestamp, Kind::Timestamp) => {
+            let effect = "change the table's column to its times in UTC, without a zone";
+            vec![in_utc(name), Answer::typed(name, Kind::LocalTimestamp, effect)]
+        }
+        (Kind::Timestamp, Kind::LocalTimestamp) => vec![
+            Answer::typed(name, kind, "store the file's times in UTC, without a zone"),
+            Answer::typed(name, found, "change the table's column, reading its times as UTC"),
+        ],
+        (_, Kind::Fixed(_)) => vec![change(&Kind::Binary)],
         _ if *found == Kind::Text || can_cast_types(&found.data_type(), &kind.data_type()) => {
-            format!(
-                "pass {} to convert it if its values fit, or else {} to change the table's column",
-                option(kind),
-                option(&Kind::Text)
-            )
+            vec![Answer::typed(name, kind, "convert it if its values fit"), change(&Kind::Text)]
         }
-        _ => format!("pass {} to change the table's column", option(&Kind::Text)),
-    }
+        _ => vec![change(&Kind::Text)],
+    };
+    Problem::question(message, answers)
 }
 
 fn find_mut<'a>(columns: &'a mut [Column], name: &str) -> Option<&'a mut Column> {

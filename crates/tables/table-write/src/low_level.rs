@@ -1,5 +1,9 @@
-//! The building blocks of `lakeport-table-import`: Delta commits, and the rows of a table that is written anew.
+//! The building blocks of `lakeport-table-import`: Delta commits, the rows of a table that is written anew, and the check
+//! for values that no row has.
 
+pub use crate::data_file::surplus::{
+    has_exact_writer, in_pages as has_surplus_in_pages, is_harmless,
+};
 pub use crate::delta_commit::{
     AddFile, Change, CommitError, Committed, Committer, OldFile, Operation, metadata_action, owned,
 };

@@ -190,7 +190,7 @@ fn removal(add: &Value) -> Option<(Change, u64)> {
     let stats: Value = serde_json::from_str(add["stats"].as_str()?).ok()?;
     let change = Change {
         partition: serde_json::from_value(add["partitionValues"].clone()).ok()?,
-        removed: vec![OldFile { path, size, ..OldFile::default() }],
+        removed: vec![OldFile::plain(path, size)],
         added: Vec::new(),
     };
     Some((change, stats["numRecords"].as_u64()?))

@@ -3,8 +3,8 @@
 use super::super::columns::{Column, Kind};
 use super::super::notes::Notes;
 use super::super::partition_by::{PartitionBy, invalid};
-use super::super::problem::{printable, type_option};
-use super::super::schema::listed;
+use super::super::problem::{Problem, printable, type_option};
+use super::super::schema::{in_utc, listed};
 use crate::ImportError;
 use lakeport_table_read::low_level::Transform;
 use lakeport_table_read::{ColumnMapping, TableMetadata, TableProtocol, delta_schema};
@@ -135,19 +135,23 @@ fn extend(
     }
     let new = columns.get(fields.len()..).unwrap_or_default();
     if !allows_local_times && let Some(column) = new.iter().find(|c| has_local_times(&c.kind)) {
-        return Err(ImportError::usage(
-            format!(
-                "the new column '{}' has timestamps without a zone, and the table lacks the feature timestampNtz",
-                column.name
-            ),
-            format!(
-                "enable the feature with an engine, or read a top-level column as UTC with {}",
-                type_option(&column.name, "timestamptz")
-            ),
-        ));
+        return Err(lacks_local_times(column));
     }
     fields.extend(schema(new)?["fields"].as_array().into_iter().flatten().cloned());
     Ok(())
+}
+
+fn lacks_local_times(column: &Column) -> ImportError {
+    let message = format!(
+        "column '{}' cannot have timestamps without a zone, because the table lacks the feature timestampNtz",
+        printable(&column.name)
+    );
+    let enable = "enable the feature with an engine";
+    let problem = match column.kind {
+        Kind::LocalTimestamp => Problem::question(message, [in_utc(&column.name)]).or(enable),
+        _ => Problem::new(message, enable),
+    };
+    problem.into()
 }
 
 /// Gives a field of a simple type that of `column`.
@@ -157,13 +161,7 @@ fn retype(field: &mut Value, column: &Column, allows_local_times: bool) -> Resul
         return Ok(());
     }
     if !allows_local_times && has_local_times(&column.kind) {
-        return Err(ImportError::usage(
-            format!(
-                "column '{}' cannot have timestamps without a zone, because the table lacks the feature timestampNtz",
-                column.name
-            ),
-            format!("pass {} to read them as UTC", type_option(&column.name, "timestamptz")),
-        ));
+        return Err(lacks_local_times(column));
     }
     field["type"] = kind;
     if let Some(metadata) = field["metadata"].as_object_mut() {

@@ -13,6 +13,7 @@ use super::prepare::Preparation;
 use super::schema::Target;
 use super::{CatalogClient, ImportError, Mode, Outcome, prepare};
 use commit::Append;
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_env::Clock;
 use lakeport_table_read::TableStore;
 use serde_json::{Value, json};
@@ -58,11 +59,12 @@ impl Table<'_> {
         let append = Append::new(&self, &metadata, false)?.for_new_table();
         let imported = append.run(&prepared, &*reporter).await;
         if imported.is_err() {
-            reporter.warning(&format!(
+            let text = format!(
                 "table '{}' was created. If `lakeport table show` finds no rows in it, repeat the command with --append, or \
                  delete the table with `lakeport table remove --purge`",
                 self.name
-            ));
+            );
+            reporter.warning(&Warning::new(Advice::EmptyTableLeft, text));
         }
         Ok(prepared.summary(Some(imported?)))
     }

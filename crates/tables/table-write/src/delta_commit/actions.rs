@@ -33,7 +33,7 @@ pub struct AddFile {
 pub struct OldFile {
     pub path: String,
     pub size: u64,
-    pub(crate) modified_ms: i64,
+    pub modified_ms: i64,
     pub(crate) tags: BTreeMap<String, Option<String>>,
     pub(crate) vector: Option<OldVector>,
     pub(crate) base_row_id: Option<i64>,
@@ -209,6 +209,11 @@ pub fn owned(name: &str, value: Option<&str>) -> (String, Option<String>) {
 }
 
 impl OldFile {
+    /// A file without a deletion vector, tags or row ids.
+    pub fn plain(path: String, size: u64) -> Self {
+        Self { path, size, ..Self::default() }
+    }
+
     pub fn of(row: &FileRow<'_>) -> Self {
         Self {
             path: row.path().to_owned(),

@@ -8,6 +8,7 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
+pub use notes::is_harmless;
 pub(super) use notes::of_calendar as calendar_marks;
 
 use parquet::basic::Type;
@@ -52,7 +53,8 @@ pub(crate) fn by_footer(footer: &ParquetMetaData) -> Option<bool> {
     has_exact_writer(footer).then_some(false)
 }
 
-pub(super) fn has_exact_writer(footer: &ParquetMetaData) -> bool {
+/// Whether the file's writer is known to put no surplus in front of the footer.
+pub fn has_exact_writer(footer: &ParquetMetaData) -> bool {
     let writer = footer.file_metadata().created_by().unwrap_or_default();
     EXACT_WRITERS.iter().any(|name| writer.starts_with(name))
 }
@@ -69,10 +71,7 @@ pub(super) fn in_chunk(
 }
 
 /// Whether anything in front of the footer has surplus. Decodes the whole file, unless it finds some.
-pub(crate) fn in_pages(
-    file: &Arc<impl ChunkReader + 'static>,
-    footer: &ParquetMetaData,
-) -> Result<bool> {
+pub fn in_pages(file: &Arc<impl ChunkReader + 'static>, footer: &ParquetMetaData) -> Result<bool> {
     for group in footer.row_groups() {
         for chunk in group.columns() {
             if in_chunk(file, group, chunk)? {

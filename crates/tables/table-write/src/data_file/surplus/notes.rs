@@ -42,7 +42,8 @@ pub(super) fn describe_only_columns(head: &FileMetaData) -> bool {
     })
 }
 
-fn is_harmless(head: &FileMetaData, key: &str, value: &str) -> bool {
+/// Whether one entry of the key-value metadata is known to name no value.
+pub fn is_harmless(head: &FileMetaData, key: &str, value: &str) -> bool {
     let json = || serde_json::from_str::<Value>(value);
     match key {
         "pandas" => json().is_ok_and(|frame| is_own_frame(&frame, head.num_rows())),
