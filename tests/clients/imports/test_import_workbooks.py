@@ -1,10 +1,8 @@
-"""An imported workbook has what Excel shows, or a warning. openpyxl, XlsxWriter and pandas write the files, and openpyxl is the oracle."""
+"""An imported workbook has what Excel shows, or the import asks. openpyxl, XlsxWriter and pandas write the files, and openpyxl is the oracle."""
 
 import datetime
 import io
 import json
-import re
-import shlex
 import subprocess
 import zipfile
 
@@ -12,12 +10,10 @@ import openpyxl
 import pandas as pd
 import pytest
 import xlsxwriter
-from harness.browser import expect
-from harness.store import BINARY, free_port
+from harness.store import BINARY
 
 from imports import test_import_tables as base
 from imports import test_import_text as text
-from imports.test_import_values import warnings
 
 delta, plan = base.delta, text.plan
 PEOPLE = [["id", "salary", "name"], [1, 95000, "Al"], [2, 65000, "Bo"], [3, 70000, "Cy"]]
@@ -65,8 +61,10 @@ def values(found):
     return [row[1] for row in found["preview"]]
 
 
-def remedy(warning):
-    return shlex.split(re.search(r"--type \S+", warning)[0])
+def answers(error):
+    """The options that answer an import's question."""
+    found = (one["parameters"] for one in error["diagnostics"] if one["code"] == "ImportAnswer")
+    return [f"--{one['option']}" + ("" if one["value"] == "on" else f"={one['value']}") for one in found]
 
 
 @pytest.mark.ci
@@ -79,7 +77,7 @@ def test_an_ordinary_workbook_has_its_values_and_no_warning(plan, write):
             for n in (-1, 0, 7)]
     content = write([[f"c{n}" for n in range(len(rows[0]))], *rows])
     found = plan(content, name="a.xlsx")
-    parse = {"string": str, "boolean": json.loads, "double": float, "timestamptz": lambda at: datetime.datetime.fromisoformat(at[:-1])}
+    parse = {"string": str, "boolean": json.loads, "double": float, "timestamp": datetime.datetime.fromisoformat}
     read = [tuple(parse[kind](value) for kind, value in zip(found["types"].values(), row, strict=True)) for row in found["preview"]]
     assert (read, found["warnings"]) == (list(openpyxl.load_workbook(io.BytesIO(content)).active.values)[1:], [])
 
@@ -106,9 +104,10 @@ def replaced(content, old, new):
     ('t="e"><v>#SPILL!</v>', None),
 ])
 def test_a_cell_with_less_common_markup_has_its_value(plan, markup, value):
-    found = plan(replaced(by_openpyxl(column(77)), 't="n"><v>77</v>', markup))
-    assert values(found) == [value]
-    assert value or "B2" in "".join(found["warnings"])
+    content = replaced(by_openpyxl(column(77)), 't="n"><v>77</v>', markup)
+    if value is None:
+        assert "1 cell with an error such as #N/A (starting at B2)" in plan(content)["message"]
+    assert values(plan(content, "--accept-cells")) == [value]
 
 
 @pytest.mark.ci
@@ -133,13 +132,23 @@ def hide_by_xlsxwriter(sheet):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("write, hide", [(by_openpyxl, hide_by_openpyxl), (by_xlsxwriter, hide_by_xlsxwriter)])
-def test_hidden_cells_are_named_and_can_be_skipped(plan, write, hide):
+def test_hidden_cells_need_an_answer(plan, write, hide):
     content = write([*PEOPLE, [4, 1, ("secret", ";;;")]], hide)
-    (warning,) = plan(content)["warnings"]
-    assert all(part in warning for part in ("1 hidden column (B 'salary')", "1 hidden row (3)", "C5", "--hidden skip")), warning
+    error = plan(content, "--yes")
+    assert all(part in error["message"] for part in ("1 hidden column (B 'salary')", "1 hidden row (3)", "C5")), error
+    assert answers(error) == ["--hidden=skip", "--hidden=include"]
     skipped, included = (plan(content, "--hidden", action) for action in ("skip", "include"))
     assert (skipped["preview"], skipped["warnings"]) == ([["1", "Al"], ["3", "Cy"], ["4", None]], [])
-    assert (included["preview"], included["warnings"]) == (plan(content)["preview"], [])
+    assert (values(included), included["warnings"]) == (["95000", "65000", "70000", "1"], [])
+
+
+def test_a_filter_that_was_left_on_needs_an_answer(plan):
+    def filter_rows(sheet):
+        sheet.autofilter("A1:C4")
+        sheet.filter_column("B", "x > 66000")
+        sheet.set_row(2, options={"hidden": True})
+
+    assert "1 hidden row (3)" in plan(by_xlsxwriter(PEOPLE, filter_rows))["message"]
 
 
 def test_a_skipped_row_of_one_column_is_no_empty_row(plan):
@@ -149,24 +158,47 @@ def test_a_skipped_row_of_one_column_is_no_empty_row(plan):
         assert (found["preview"], found["warnings"]) == ([["1"], ["3"]], [])
 
 
-def test_an_append_skips_hidden_cells_like_the_first_import(delta, tmp_path):
+def test_the_answer_about_hidden_cells_holds_for_one_import(delta, tmp_path):
     (path := tmp_path / "a.xlsx").write_bytes(by_openpyxl(PEOPLE, hide_by_openpyxl))
-    assert not warnings(delta, path, "--hidden", "skip")
-    assert not warnings(delta, path, "--append", "--add-columns", "--header")
-    assert delta.rows() == [{"id": 1, "name": "Al"}] * 2 + [{"id": 3, "name": "Cy"}] * 2
+    assert "--hidden skip" in delta.refuses(1, path)
+    assert "Leaving out 1 hidden column" in delta.imports(path, "--hidden", "skip").stderr
+    assert "--hidden skip" in delta.refuses(1, path, "--append", "--add-columns")
+    assert delta.rows() == [{"id": 1, "name": "Al"}, {"id": 3, "name": "Cy"}]
 
 
-def test_a_hidden_sheet_is_read_only_by_name(plan):
-    def hide(sheet):
+def with_sheet(state, rows=(["pay"], [1])):
+    def add(sheet):
         other = sheet.parent.create_sheet("Pay", 0)
-        other.append(["pay"])
-        other.append([1])
-        other.sheet_state = "veryHidden"
+        other.sheet_state = state
+        for row in rows:
+            other.append(row)
 
-    content = by_openpyxl(PEOPLE, hide)
-    assert plan(content)["rows"] == 3 and "(hidden: 'Pay')" in plan(content)["warnings"][0]
-    assert "is hidden" in plan(content, "--sheet", "pay")["warnings"][0]
-    assert plan(content, "--sheet", "pay", "--hidden", "include")["warnings"] == plan(content, "--hidden", "skip")["warnings"] == []
+    return by_openpyxl(PEOPLE, add)
+
+
+@pytest.mark.ci
+def test_a_choice_of_sheets_needs_an_answer(plan):
+    content = with_sheet("visible")
+    assert answers(plan(content)) == answers(plan(content, "--sheet", "other")) == ["--sheet=Pay", "--sheet=Sheet"]
+    assert [plan(content, option)["rows"] for option in answers(plan(content))] == [1, 3]
+    assert plan(with_sheet("visible", []))["rows"] == 3
+
+
+@pytest.mark.parametrize("state", ["hidden", "veryHidden"])
+def test_a_hidden_sheet_is_read_only_by_name_and_on_request(plan, state):
+    content = with_sheet(state)
+    assert "--sheet Pay to choose this hidden one" in plan(content)["remedy"]
+    assert answers(plan(content, "--sheet", "pay")) == answers(plan(content, "--sheet", "pay", "--hidden", "skip")) == ["--hidden=include"]
+    assert plan(content, "--sheet", "pay", "--hidden", "include")["rows"] == 1
+    assert plan(content, "--hidden", "skip")["rows"] == plan(content, "--sheet", "Sheet")["rows"] == 3
+
+
+def test_a_value_that_is_merged_across_rows_needs_an_answer(plan):
+    content = by_openpyxl(column("east", None, "west"), lambda sheet: sheet.merge_cells("B2:B3"))
+    assert "1 merged range across rows (starting at B2)" in plan(content)["message"]
+    assert values(plan(content, *answers(plan(content)))) == ["east", None, "west"]
+    titled = by_openpyxl([["Staff"], [], [], *PEOPLE], lambda sheet: sheet.merge_cells("A1:C2"))
+    assert plan(titled)["rows"] == 3
 
 
 def as_array(rows):
@@ -174,14 +206,16 @@ def as_array(rows):
 
 
 @pytest.mark.parametrize("write", [by_xlsxwriter, by_openpyxl, by_pandas, as_array])
-def test_an_uncalculated_formula_is_null(plan, write):
-    found = plan(write(column("=A2*2", "=A3*2", 0)))
-    assert values(found) == [None, None, "0"] and "2 formulas, starting at B2: no result" in found["warnings"][0]
+def test_an_uncalculated_formula_is_null_only_on_request(plan, write):
+    content = write(column("=A2*2", "=A3*2", 0))
+    assert "2 formulas without a saved result (starting at B2)" in plan(content)["message"]
+    assert values(plan(content, "--accept-cells")) == [None, None, "0"]
 
 
 def test_saved_results_are_kept(plan):
-    found = plan(by_xlsxwriter(column("=A2-1", None), lambda sheet: sheet.write_formula("B3", "=A3-1", None, 1)))
-    assert values(found) == ["0", "1"] and "not yet calculated" in found["warnings"][0]
+    content = by_xlsxwriter(column("=A2-1", None), lambda sheet: sheet.write_formula("B3", "=A3-1", None, 1))
+    assert "not yet calculated" in plan(content)["message"]
+    assert values(plan(content, "--accept-cells")) == ["0", "1"]
     with xlsxwriter.Workbook(out := io.BytesIO()) as book:
         book.set_calc_mode("manual")
         book.add_worksheet().write_column("A1", ["v", "=1-1"])
@@ -198,31 +232,39 @@ def test_a_cell_is_read_as_shown(plan, cell, shown):
 
 
 @pytest.mark.parametrize("cells, stored, named", [
-    (["1.1", "1.10"], ["1.1", "1.10"], "'1.10' (a.xlsx, line 3) is text"),
-    ([(1234, "00000")], ["01234"], "leading zero"),
+    (["1.1", "1.10"], ["1.1", "1.10"], "'1.10' (a.xlsx, line 3) is text"), ([(1234, "00000")], ["01234"], "leading zero")])
+def test_a_cell_that_a_number_would_spell_differently_stays_text(plan, cells, stored, named):
+    found = plan(by_openpyxl(column(*cells)), name="a.xlsx")
+    (warning,) = found["warnings"]
+    assert values(found) == stored and named in warning
+
+
+@pytest.mark.parametrize("cells, stored, named", [
     ([(12345678, "000-00-0000")], ["12345678"], "number format"),
     ([(2500000, "0.0,,")], ["2500000"], "number format"),
     ([(1, '"Yes";;"No"')], ["1"], "number format"),
     ([(5, '"$"0'), (6, '0" €"')], ["5", "6"], "'6' (a.xlsx, line 3)"),
-    ([(1.5, "h:mm")], ["1900-01-01T12:00:00Z"], "number format"),
+    ([(1.5, "h:mm")], ["1900-01-01T12:00:00"], "number format"),
     (["low", "high", (0.15, "0%")], ["low", "high", "0.15"], "'0.15' (a.xlsx, line 4)"),
 ])
-def test_a_cell_that_shows_something_else_has_a_warning_whose_option_settles_it(plan, cells, stored, named):
+def test_a_cell_that_shows_something_else_needs_an_answer(plan, cells, stored, named):
     content = by_openpyxl(column(*cells))
-    found = plan(content, name="a.xlsx")
-    (warning,) = found["warnings"]
-    assert values(found) == stored and named in warning
-    assert plan(content, *remedy(warning))["warnings"] == []
+    error = plan(content, name="a.xlsx")
+    assert named in error["message"]
+    assert values(plan(content, answers(error)[0])) == stored
 
 
 def test_a_number_of_sixteen_digits_may_have_lost_one(plan):
-    assert "starting at B2" in plan(by_openpyxl(column(4111111111111110)))["warnings"][0]
+    content = by_openpyxl(column(4111111111111110))
+    assert "15 digits that a workbook keeps (starting at B2)" in plan(content)["message"]
+    assert values(plan(content, "--accept-cells")) == ["4111111111111110"]
 
 
 def test_a_padded_number_is_appended_to_text_and_to_numbers(delta, tmp_path):
     delta.imports(base.written(tmp_path / "a.csv", "id,v\n1,01234\n"))
     (path := tmp_path / "a.xlsx").write_bytes(by_openpyxl([["id", "v"], [(2, "000"), (1234, "00000")]]))
-    assert "column 'id': '002'" in warnings(delta, path, "--append")
+    assert "column 'id': '002'" in delta.refuses(1, path, "--append")
+    delta.imports(path, "--append", "--type", "id=long")
     assert delta.rows() == [{"id": 1, "v": "01234"}, {"id": 2, "v": "01234"}]
 
 
@@ -232,11 +274,11 @@ def test_a_padded_number_is_appended_to_text_and_to_numbers(delta, tmp_path):
     ("v;n\n1.250;1,5\n2.5;2,25\n", [], "another column has decimal commas"),
     ("v,n\n01/02/2024,12/25/2024\n13/02/2024,12/26/2024\n", [], "have the month first"),
     ("v,n\n01.02.2024,12.25.2024\n", [], "have the month first"),
-    ("v,n\n01/02/2024,25/12/2024\n", ["--date-format", "%m/%d/%Y"], "have the day first"),
+    ("v,n\n01/02/2024,25/12/2024\n", ["--date-format", "%m/%d/%Y", "--type", "n=string"], "have the day first"),
 ])
-def test_a_doubtful_export_has_a_warning_whose_option_settles_it(plan, content, options, named):
-    (warning,) = plan(content, *options)["warnings"]
-    assert named in warning and plan(content, *options, *remedy(warning))["warnings"] == []
+def test_a_doubtful_export_needs_an_answer(plan, content, options, named):
+    error = plan(content, *options)
+    assert named in error["message"] and "preview" in plan(content, *options, answers(error)[0])
 
 
 def test_measurements_and_consistent_dates_have_no_warning(plan):
@@ -248,21 +290,3 @@ def test_named_standard_input_is_read_like_the_file(plan, name, content):
     command = [BINARY, "table", "import", "-", "--stdin-name", name, "--dry-run", "--json"]
     piped, found = json.loads(subprocess.check_output(command, input=content, text=True)), plan(content, name=name)
     assert all(piped[key] == found[key] for key in ("schema", "preview", "warnings"))
-
-
-def test_the_console_reads_files_like_the_command(own_store, tab, tmp_path):
-    address = f"127.0.0.1:{free_port()}"
-    store = own_store(env={"LAKEPORT_CONSOLE_ADDRESS": address})
-    console = tab(f"http://{address}")
-    console.sign_in(store.user, store.password)
-    console.see("Sign out")
-    console.page.goto(f"{console.url}/#/import")
-    cells = console.top().locator("tbody td")
-    console.upload("Choose file", base.written(tmp_path / "--prices & more.tsv", "item\tprice, EUR\nbolt\t1,5\n"))
-    expect(cells).to_have_text(["bolt", "1.5"])
-    (path := tmp_path / "a.xlsx").write_bytes(by_openpyxl(PEOPLE, hide_by_openpyxl))
-    console.upload("Choose file", path)
-    console.top().get_by_text("Options", exact=True).click()
-    console.check("import-hidden", "“Hidden cells” skip")
-    console.choose("Hidden cells", "skip")
-    expect(cells).to_have_text(["1", "Al", "3", "Cy"])

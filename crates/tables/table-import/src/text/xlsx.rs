@@ -7,15 +7,15 @@
 mod formats;
 mod markup;
 mod package;
+mod sheets;
 mod survey;
 
 use super::TextOptions;
 use super::temporal::DAY_MICROS;
 use crate::inputs::Input;
 use crate::notes::Notes;
-use crate::problem::{Problem, printable};
-use crate::schema::listed;
-use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
+use crate::problem::Problem;
+use calamine::{DataRef, Reader, Xlsx};
 use chrono::{NaiveDate, TimeDelta};
 use formats::Format;
 use lakeport_diagnostics::counted;
@@ -86,10 +86,10 @@ impl Cells {
         self.first.get_or_insert(position);
     }
 
-    fn warning(&self, noun: &str, rest: &str) -> Option<String> {
+    fn describe(&self, noun: &str, rest: &str) -> Option<String> {
         let cells = counted(self.count, noun);
         let first = reference(self.first?);
-        Some(format!("{cells}, starting at {first}: {rest}"))
+        Some(format!("{cells} {rest} (starting at {first})"))
     }
 }
 
@@ -130,23 +130,25 @@ fn open(input: &Input) -> Result<Workbook, Problem> {
     }
 }
 
-/// Copies the sheet that the options name, or else the first visible one with values.
+/// Copies the sheet that the options name, or else the only one with values.
 pub(super) fn to_csv(
     input: &Input,
     options: &TextOptions,
     notes: &Notes,
 ) -> Result<LocalFile, Problem> {
     let mut workbook = open(input)?;
-    let warn = |text: String| notes.warn_about(&input.name, text);
-    let sheet = choose_sheet(&mut workbook, options, warn)?;
+    let sheet = sheets::choose(&mut workbook, options)?;
     let mut markup = Markup::open(&input.file, &sheet)?;
     let survey = Survey::of(&mut workbook, &mut markup, &sheet, options.hidden)?;
     markup.verify_checksums()?;
-    let merged = merged_rows(&mut workbook, &sheet)?.warning(
-        "merged range",
-        "only the first row of each has the value, and the others are null",
-    );
-    survey.warnings().chain(merged).for_each(warn);
+    // The answers decide which cells there are, and so what else is in question.
+    survey.check_hidden()?;
+    if !options.accepts_cells {
+        survey.check_cells()?;
+    }
+    if let Some(skipped) = survey.hidden_parts().filter(|_| options.hidden == Some(Hidden::Skip)) {
+        notes.info_about(&input.name, format!("Leaving out {skipped}"));
+    }
     let file = LocalFile::anonymous(&std::env::temp_dir()).map_err(unwritable)?;
     if !survey.columns.is_empty() {
         copy(&mut workbook, &mut markup, &sheet, &survey, &file)?;
@@ -161,55 +163,6 @@ fn unwritable(error: io::Error) -> Problem {
     )
 }
 
-fn choose_sheet(
-    workbook: &mut Workbook,
-    options: &TextOptions,
-    warn: impl Fn(String),
-) -> Result<String, Problem> {
-    let mut sheets = workbook.sheets_metadata().to_vec();
-    sheets.retain(|sheet| sheet.typ == SheetType::WorkSheet);
-    let names = listed(sheets.iter().map(|sheet| sheet.name.as_str()));
-    let hidden = sheets.iter().filter(|sheet| sheet.visible != SheetVisible::Visible);
-    let remedy = match listed(hidden.map(|sheet| sheet.name.as_str())).as_str() {
-        "" => format!("pass --sheet with one of {names}"),
-        hidden => format!("pass --sheet with one of {names} (hidden: {hidden})"),
-    };
-    if let Some(wanted) = &options.sheet {
-        let found =
-            sheets.into_iter().find(|sheet| sheet.name.to_lowercase() == wanted.to_lowercase());
-        let message = format!("the workbook has no sheet '{}'", printable(wanted));
-        let found = found.ok_or_else(|| Problem::new(message, remedy))?;
-        if found.visible != SheetVisible::Visible && options.hidden != Some(Hidden::Include) {
-            let name = printable(&found.name);
-            warn(format!(
-                "the sheet '{name}' is imported although it is hidden. Pass --hidden include to confirm"
-            ));
-        }
-        return Ok(found.name);
-    }
-    if options.hidden == Some(Hidden::Skip) {
-        sheets.retain(|sheet| sheet.visible == SheetVisible::Visible);
-    }
-    let mut filled = Vec::new();
-    for sheet in sheets {
-        // A sheet that cannot be read is an error only if it is the one to import.
-        if has_values(workbook, &sheet.name).unwrap_or(true) {
-            filled.push(sheet);
-        }
-    }
-    let mut visible = filled.iter().filter(|s| s.visible == SheetVisible::Visible);
-    let first = visible.next().map(|sheet| sheet.name.clone());
-    let first = first.ok_or_else(|| Problem::new("no visible sheet has values", &*remedy))?;
-    if filled.len() > 1 {
-        warn(format!(
-            "{} sheets have values, and only '{}' is imported. To choose, {remedy}",
-            filled.len(),
-            printable(&first)
-        ));
-    }
-    Ok(first)
-}
-
 fn is_empty(value: &DataRef<'_>) -> bool {
     match value {
         DataRef::Empty => true,
@@ -219,16 +172,6 @@ fn is_empty(value: &DataRef<'_>) -> bool {
     }
 }
 
-fn has_values(workbook: &mut Workbook, sheet: &str) -> Result<bool, XlsxError> {
-    let mut cells = workbook.worksheet_cells_reader(sheet)?;
-    while let Some(cell) = cells.next_cell()? {
-        if !is_empty(cell.get_value()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Also of a date: calamine misses some date formats, so only [`Format`] decides what is one.
 fn number(value: &DataRef<'_>) -> Option<f64> {
     match value {
@@ -236,16 +179,6 @@ fn number(value: &DataRef<'_>) -> Option<f64> {
         DataRef::DateTime(serial) => Some(serial.as_f64()),
         _ => None,
     }
-}
-
-fn merged_rows(workbook: &mut Workbook, sheet: &str) -> Result<Cells, Problem> {
-    let mut merged = Cells::default();
-    for range in workbook.merge_cells_by_sheet_name(sheet).map_err(Problem::damaged)? {
-        if range.end.0 > range.start.0 {
-            merged.add(range.start);
-        }
-    }
-    Ok(merged)
 }
 
 fn copy(

@@ -5,7 +5,7 @@ use super::markup::{Marks, Markup};
 use super::{
     CellPosition, Cells, Hidden, SHEET_SIZE, Workbook, column_name, is_empty, number, reference,
 };
-use crate::problem::{Problem, printable};
+use crate::problem::{Answer, Problem, printable};
 use calamine::DataRef;
 use lakeport_diagnostics::counted;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const CELLS_MAX: u64 = 1_000_000_000;
 /// Excel keeps and shows 15 digits.
 const SHOWN_MAX: f64 = 1e15;
-/// Most hidden rows, and most hidden columns, that a warning names.
+/// Most hidden rows, and most hidden columns, that a question names.
 const NAMED_MAX: usize = 10;
 
 #[derive(Default)]
@@ -23,6 +23,7 @@ pub(super) struct Survey {
     /// The columns of the copy, in order.
     pub(super) columns: Vec<u32>,
     errors: Cells,
+    merged: Cells,
     large_numbers: Cells,
     without_result: Cells,
     /// The formulas that Excel would calculate again, by column, and whether all have the result 0.
@@ -65,13 +66,13 @@ impl Survey {
         let mut first = u32::MAX;
         let mut last = 0_u32;
         let mut n_rows = 0_u64;
+        let mut rows = Vec::new();
         while let Some(cell) = cells.next_cell().map_err(Problem::damaged)? {
             let position @ (row, column) = cell.get_position();
             let value = cell.get_value();
             let marks = reader.read(position)?;
-            let is_new_row = survey.hidden_rows.last() < Some(&row);
-            if marks.is_in_hidden_row && is_new_row && !is_empty(value) {
-                survey.hidden_rows.push(row);
+            if !is_empty(value) {
+                survey.add_if_hidden(position, value, &marks);
             }
             if is_empty(value) && !marks.is_formula {
                 continue;
@@ -95,7 +96,10 @@ impl Survey {
                 *are_zero &= number(value) == Some(0.0);
             }
             if !is_empty(value) {
-                survey.add(position, value, &marks);
+                survey.add(position, value);
+                if rows.last() != Some(&row) {
+                    rows.push(row);
+                }
                 (first, last) = (first.min(column), last.max(column));
             }
         }
@@ -106,15 +110,40 @@ impl Survey {
             let message = format!("the sheet's values span more than {CELLS_MAX} cells");
             return Err(Problem::new(message, "clear the cells beside the table"));
         }
+        drop(cells);
+        survey.add_merged(workbook, sheet, &rows)?;
         Ok(survey)
     }
 
-    fn add(&mut self, position: CellPosition, value: &DataRef<'_>, marks: &Marks<'_>) {
-        let (_, column) = position;
+    /// Notes the merged ranges that reach down into one of the imported `rows`. A tall title does not.
+    fn add_merged(
+        &mut self,
+        workbook: &mut Workbook,
+        sheet: &str,
+        rows: &[u32],
+    ) -> Result<(), Problem> {
+        for range in workbook.merge_cells_by_sheet_name(sheet).map_err(Problem::damaged)? {
+            let below = rows.get(rows.partition_point(|row| *row <= range.start.0));
+            let is_imported = self.columns.binary_search(&range.start.1).is_ok();
+            if is_imported && below.is_some_and(|row| *row <= range.end.0) {
+                self.merged.add(range.start);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, position: CellPosition, value: &DataRef<'_>) {
         if matches!(value, DataRef::Error(_)) {
             self.errors.add(position);
         } else if number(value).is_some_and(|number| number.abs() >= SHOWN_MAX) {
             self.large_numbers.add(position);
+        }
+    }
+
+    fn add_if_hidden(&mut self, position: CellPosition, value: &DataRef<'_>, marks: &Marks<'_>) {
+        let (row, column) = position;
+        if marks.is_in_hidden_row && self.hidden_rows.last() < Some(&row) {
+            self.hidden_rows.push(row);
         }
         if marks.is_in_hidden_column {
             let headed = |text: &str| format!("{} '{}'", column_name(column), printable(text));
@@ -144,7 +173,8 @@ impl Survey {
         self.uncalculated.get(&column).is_some_and(|(_, are_zero)| *are_zero)
     }
 
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+    /// Asks about the cells that would not get the value that Excel shows, or that their author entered.
+    pub(super) fn check_cells(&self) -> Result<(), Problem> {
         let mut missing = self.without_result;
         let mut stale = Cells::default();
         for (formulas, are_zero) in self.uncalculated.values() {
@@ -152,36 +182,75 @@ impl Survey {
             all.count += formulas.count;
             all.first = all.first.into_iter().chain(formulas.first).min();
         }
-        let calculate = "Open and save the workbook in Excel; in LibreOffice, press Ctrl+Shift+F9 before you save";
-        let warnings = [
-            self.hidden_warning(),
-            self.errors.warning("error cell", "values such as #N/A and #DIV/0! are read as null"),
-            self.large_numbers.warning(
-                "very large number",
-                "a workbook keeps only about 15 digits of a number. Store identifiers as text",
+        let calculate = "open and save the workbook in Excel (in LibreOffice, press Ctrl+Shift+F9 before you save)";
+        let findings = [
+            (
+                self.errors.describe("cell", "with an error such as #N/A"),
+                "read errors as null",
+                "correct the errors",
             ),
-            missing.warning("formula", &format!("no result is saved, so the value is null. {calculate}")),
-            stale.warning("formula", &format!("the saved result is used, but the workbook marks it as not yet calculated. {calculate}")),
+            (
+                missing.describe("formula", "without a saved result"),
+                "read missing results as null",
+                calculate,
+            ),
+            (
+                stale.describe("formula", "marked as not yet calculated"),
+                "use the saved results",
+                calculate,
+            ),
+            (
+                self.merged.describe("merged range", "across rows"),
+                "give a merged value to its first row and null to the others",
+                "unmerge and fill the cells",
+            ),
+            (
+                self.large_numbers
+                    .describe("number", "with more than the 15 digits that a workbook keeps"),
+                "use the rounded numbers",
+                "enter identifiers as text",
+            ),
         ];
-        warnings.into_iter().flatten()
+        let mut causes = Vec::new();
+        let mut effects = Vec::new();
+        let mut repairs = Vec::new();
+        for (cause, effect, repair) in findings {
+            if let Some(cause) = cause {
+                causes.push(cause);
+                effects.push(effect);
+                repairs.push(repair);
+            }
+        }
+        if causes.is_empty() {
+            return Ok(());
+        }
+        repairs.dedup();
+        let message = format!("the sheet has {}", causes.join(" and "));
+        let answer = Answer::switch("accept-cells", effects.join(" and "));
+        Err(Problem::question(message, [answer]).or(repairs.join(" and ")))
     }
 
-    fn hidden_warning(&self) -> Option<String> {
+    /// Asks what to do with the values that Excel does not show.
+    pub(super) fn check_hidden(&self) -> Result<(), Problem> {
+        let Some(parts) = self.hidden_parts().filter(|_| self.hidden.is_none()) else {
+            return Ok(());
+        };
+        let answers = [
+            Answer::new("hidden", "skip", "import only what Excel shows"),
+            Answer::new("hidden", "include", "import the hidden values too"),
+        ];
+        Err(Problem::question(format!("the sheet has {parts}"), answers))
+    }
+
+    /// Names the values that Excel does not show. A filter hides rows too.
+    pub(super) fn hidden_parts(&self) -> Option<String> {
         let parts = [
             named("hidden column", self.hidden_columns.values().cloned()),
             named("hidden row", self.hidden_rows.iter().map(|row| (row + 1).to_string())),
-            self.blanked.first.map(|first| {
-                let cells = counted(self.blanked.count, "cell");
-                format!("{cells} hidden by a number format (starting at {})", reference(first))
-            }),
+            self.blanked.describe("cell", "hidden by a number format"),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
-        (self.hidden.is_none() && !parts.is_empty()).then(|| {
-            format!(
-                "the import includes what Excel does not show: {}. Pass --hidden skip to leave that out, or --hidden include to confirm",
-                parts.join(" and ")
-            )
-        })
+        (!parts.is_empty()).then(|| parts.join(" and "))
     }
 }
 
