@@ -21,7 +21,7 @@ const OF_CONSOLE: Files = files![
     "pages/cluster.js" "pages/groups.js" "pages/import.js" "pages/maintenance.js" "pages/object.js" "pages/overview.js"
     "pages/protection.js" "pages/recipients.js" "pages/settings.js" "pages/share-rules.js" "pages/share-tables.js"
     "pages/shares.js" "pages/sign-in.js" "pages/tables.js" "pages/tokens.js" "pages/properties.js" "changes.js" "permissions.js"
-    "pages/table-edits.js" "pages/table-restore.js" "summary.js" "consequences.js" "versions.js" "pages/dropped.js"
+    "pages/import-questions.js" "pages/table-edits.js" "pages/table-restore.js" "summary.js" "consequences.js" "versions.js" "pages/dropped.js"
     "pages/object-edits.js" "pages/recovery-window.js"
 ];
 const OF_PORTAL: Files =

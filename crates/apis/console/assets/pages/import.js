@@ -10,7 +10,8 @@ import { inClicks } from "../remedies.js";
 import { rowGrid } from "../rows.js";
 import { sendFile } from "../upload.js";
 import { shareNames, sharesByTable } from "./browser.js";
-import { TYPES, finish, sharedNotice } from "./table-edits.js";
+import { answerButtons, asksForEncoding, offerEncodings } from "./import-questions.js";
+import { TYPES, consequenceNotices, finish, sharedNotice } from "./table-edits.js";
 
 const BYTES_MAX = 1 << 30;
 const MODES = [["", "Create a table"], ["append", "Append rows"], ["overwrite", "Replace all rows"]];
@@ -18,8 +19,12 @@ const HEADERS = [["", "Detect"], ["header", "First row has names"], ["no-header"
 /** The options of `lakeport table import`, with their labels. */
 const TEXTS = [["delimiter", "Delimiter"], ["quote", "Quote"], ["escape", "Quote escape"], ["encoding", "Encoding"], ["decimal-separator", "Decimal separator"],
   ["date-format", "Date format"], ["null", "Null text"], ["sheet", "Sheet"], ["skip-rows", "Rows to skip"], ["skip-footer", "Footer rows"],
-  ["hidden", "Hidden cells", [["", "Include and warn"], ["skip", "Skip"], ["include", "Include"]]], ["columns", "Column names"], ["partition-by", "Partition by"], ["kms-key", "KMS key"]];
-const SWITCHES = [["keep-all-rows", "Keep total and empty rows"], ["pad-rows", "Pad short rows"], ["add-columns", "Add new columns"]];
+  ["hidden", "Hidden cells", [["", "Ask"], ["skip", "Skip"], ["include", "Include"]]], ["columns", "Column names"], ["partition-by", "Partition by"], ["kms-key", "KMS key"]];
+const SWITCHES = [["keep-all-rows", "Keep total and empty rows"], ["pad-rows", "Pad short rows"], ["accept-cells", "Accept error, merged and uncalculated cells"],
+  ["add-columns", "Add new columns"], ["yes", "Allow an empty table"]];
+const REPEATABLE = ["date-format", "null"];
+/** Options about the table. The others answer questions about one file, and do not hold for the next. */
+const KEPT = ["partition-by", "kms-key", "add-columns"];
 const LABELS = new Map([...MODES, ...HEADERS, ...TEXTS, ...SWITCHES, ["type", "Column types"]]);
 
 /** `source` is a file, or `{ name, object }`. The result or the error has `notes` to show. */
@@ -35,11 +40,9 @@ async function run(source, parameters, status, signal) {
   const [{ earlierWarnings = [], warnings = earlierWarnings, notes = [], diagnostics }, page] = [error ?? result, { labels: LABELS, fileName: source.name }];
   const worded = (text) => inClicks(text, diagnostics, page);
   const shown = [warnings.map((text) => notice("warn", worded(text))), notes.map((text) => h("p.muted", null, worded(text)))];
-  if (error) throw Object.assign(new ApiError(worded(error.message), { code: error.code, remedy: worded(error.remedy) }), { notes: shown });
+  if (error) throw Object.assign(new ApiError(worded(error.message), { code: error.code, remedy: worded(error.remedy), diagnostics: diagnostics ?? [] }), { notes: shown });
   return { ...result, notes: shown };
 }
-
-const explain = (error) => [errorNotice(error), error.notes];
 
 /** The columns of an existing table that can get another type. */
 async function simpleColumns(table) {
@@ -48,14 +51,15 @@ async function simpleColumns(table) {
   return schema.fields.filter(({ type }) => typeof type === "string");
 }
 
-/** Asks before an import replaces the rows of a table, or converts those of one that is or may be shared. `plan` is the result of its check. */
+/** Asks before an import replaces the rows of a table, or converts those of one that is or may be shared. `plan` is the result of its check. True if it asked. */
 async function confirmShared(table, plan, isOverwrite) {
   const shares = shareNames((await sharesByTable()).get(keyOf(table)));
-  if (plan.basedOn === "none" || (!isOverwrite && !shares.length && mayOpen("shares"))) return;
+  if (plan.basedOn === "none" || (!isOverwrite && !shares.length && mayOpen("shares") && !plan.consequences?.length)) return false;
   await ask(isOverwrite ? `Replace all rows of ${table.name}?` : `Change column types of ${table.name}?`, [
     isOverwrite && h("p", null, `The table will have only the ${plural(plan.rows, "row")} of this file. Its present rows are lost once their version is expired or vacuumed; until the next write, Undo last import brings them back.`), plan.changes.map((text) => h("p", null, text)),
-    sharedNotice(shares, "Recipients get the change as a new version, and the rules of each share are kept."),
+    sharedNotice(shares, "Recipients get the change as a new version, and the rules of each share are kept."), consequenceNotices(plan),
   ], isOverwrite ? "Replace all rows" : "Convert and append");
+  return true;
 }
 
 /** The names are joined into one path, in which a slash would move the rest of a name into the next one. */
@@ -84,6 +88,7 @@ async function createParents({ bucket, warehouse, namespace }) {
 export async function importPage(_, given) {
   const [warehouses, buckets] = (await Promise.all([listWarehouses(), unlessDenied(listBuckets(), [])])).map((all) => all.map(({ name }) => name));
   const [status, problem, typeFields, types, leaving] = [h("div.stack.tight"), h("div.stack.tight"), fields(), new Map(), new AbortController()];
+  const encodings = h("div.stack");
   let source, plan;
   const value = (name) => form.elements[name].value;
   const target = () => (value("format") === "delta" ? deltaTable(value("bucket"), value("table")) : icebergTable(value("bucket"), value("namespace"), value("table")));
@@ -93,7 +98,7 @@ export async function importPage(_, given) {
     const all = [
       ["format", value("format")],
       ...[isDry && "dry-run", value("mode"), value("first")].filter(Boolean).map((name) => [name, "on"]),
-      ...[...TEXTS, ...SWITCHES].map(([name]) => [name, data.get(name)]),
+      ...[...TEXTS, ...SWITCHES].flatMap(([name]) => data.getAll(name).map((text) => [name, text])),
       ...[...types].map(([column, type]) => ["type", type && `${column}=${type}`]),
       ["table", (!isDry || value("mode")) && [value("bucket"), namespace, value("table")].filter((part) => part != null).join("/")],
     ];
@@ -110,8 +115,29 @@ export async function importPage(_, given) {
     const others = [...new Set([...types.keys(), named])].filter((name) => name && !known.some((column) => column.name === name));
     if (signal.aborted) return;
     if (known.length || !typeFields.firstChild) showTypes([...known, ...others.map((name) => ({ name }))]);
+    if (encodings.firstChild || error.diagnostics?.some(({ code }) => code === "ImportAnswer")) return;
     typeFields.parentNode.open ||= Boolean(named);
     options.open ||= [...TEXTS, ...SWITCHES].some(([, label]) => error.remedy?.includes(`“${label}”`));
+  };
+  const answer = ({ option, value: text }) => {
+    const control = [...options.querySelectorAll(`[name="${option}"]`)].at(-1);
+    if (option === "type") {
+      const at = text.lastIndexOf("=");
+      types.set(text.slice(0, at), text.slice(at + 1));
+      fill(typeFields);
+    } else if (!control) form.elements.first.value = option;
+    else if (control.type === "checkbox") control.checked = true;
+    else if (control.value && REPEATABLE.includes(option)) {
+      const another = input(LABELS.get(option), option);
+      another.querySelector("input").value = text;
+      control.parentNode.after(another);
+    } else control.value = text;
+    check();
+  };
+  const explain = (error) => [errorNotice(error), answerButtons(error.diagnostics ?? [], LABELS, answer), error.notes];
+  const offer = async (error, signal) => {
+    if (!encodings.firstChild && asksForEncoding(error.diagnostics ?? [])) await offerEncodings(encodings, source, signal, (name) => (form.elements.encoding.value = name));
+    await offerTypes(error, signal);
   };
   const checked = live(async (signal) => run(source, parameters(true), status, AbortSignal.any([signal, leaving.signal])).then((result) => {
     const { schema, preview, rows, notes } = result;
@@ -120,7 +146,7 @@ export async function importPage(_, given) {
     submit.disabled = signal.aborted;
     return [h("strong", null, `${plural(rows, "row")} and ${plural(schema.length, "column")}`), notes,
       rowGrid({ columns: schema.map(({ name }) => name), types: schema.map(({ type }) => type), rows: preview, complete: preview.length === rows })];
-  }, (error) => offerTypes(error, signal).then(() => explain(error))));
+  }, (error) => offer(error, signal).then(() => explain(error))));
   const check = (event) => {
     form.elements.namespace.parentNode.hidden = form.elements.namespace.disabled = value("format") === "delta";
     form.elements["add-columns"].disabled = !value("mode");
@@ -134,6 +160,10 @@ export async function importPage(_, given) {
     source = file;
     types.clear();
     fill(typeFields);
+    fill(encodings);
+    for (const control of options.querySelectorAll("[name]")) {
+      if (!KEPT.includes(control.name)) Object.assign(control, control.type === "checkbox" ? { checked: false } : { value: "" });
+    }
     if (!value("mode")) form.elements.table.value = given.name ?? file.name.replace(/(\.[a-z]\w*)+$/i, "").toLowerCase().replace(/[^\p{L}\p{N}]+/gu, "_");
     fill(picker.firstChild, file.name, file.size != null && ` (${bytes(file.size)})`);
     picker.classList.add("chosen");
@@ -148,7 +178,7 @@ export async function importPage(_, given) {
       if (value("mode") === "overwrite" || plan.changes.length) {
         // Only the version that was checked is replaced.
         all.append("if-version", plan.basedOn);
-        await confirmShared(table, plan, value("mode") === "overwrite");
+        if (await confirmShared(table, plan, value("mode") === "overwrite")) all.set("yes", "on");
       }
       // It goes on when the user opens another page.
       const done = await run(file, all, problem, new AbortController().signal).finally(forgetInventory);
@@ -166,7 +196,7 @@ export async function importPage(_, given) {
   const submit = h("button.primary", { type: "submit" }, "Import");
   const isPlainBucket = buckets.includes(given.bucket) && !warehouses.includes(given.bucket);
   const form = h("form.stack", { hidden: true, onsubmit, onchange: (event) => event.target.type !== "search" && check(event) },
-    card("Check the data", [status, checked,
+    card("Check the data", [status, encodings, checked,
       h("details", null, h("summary", null, "Column types"), typeFields),
       h("details", null, h("summary", null, "Options"), h("div.stack", null,
         fields(select("Header", "first", HEADERS), TEXTS.map(([name, label, choices]) => (choices ? select(label, name, choices) : input(label, name, { placeholder: "Default" })))),

@@ -28,6 +28,7 @@ export const sharedNotice = (shares, text) => (may(sharing("ListShares"))
   ? shares.length > 0 && notice("warn", `This table is shared in ${shares.join(", ")}. ${text}`)
   : notice("warn", `You may not list shares, so this table may be shared. ${text}`));
 export const warningNotices = ({ warnings, diagnostics }) => warnings.map((text) => notice("warn", inClicks(text[0].toUpperCase() + text.slice(1), diagnostics)));
+export const consequenceNotices = ({ consequences = [], diagnostics }) => warningNotices({ warnings: consequences, diagnostics });
 
 /** Opens a page, after the user has read the warnings of `result`. */
 export function finish(text, result, address) {
@@ -41,8 +42,8 @@ async function changeRows(shown, options, title, verb) {
   const plan = await run("update", shown, [...options, ["dry-run", "on"]]);
   if (!plan.changes.length) throw new ApiError("the column already has this type", { remedy: "choose another type" });
   await ask(title, [plan.changes.map((text) => h("p", null, text)),
-    sharedNotice(plan.shares, "Recipients get the change as a new version, and the rules of each share are kept."), warningNotices(plan)], verb);
-  const done = await run("update", shown, options);
+    sharedNotice(plan.shares, "Recipients get the change as a new version, and the rules of each share are kept."), consequenceNotices(plan), warningNotices(plan)], verb);
+  const done = await run("update", shown, [...options, ["yes", "on"]]);
   finish(`Updated ${shown.table.name}.`, { ...done, warnings: done.warnings.filter((text) => !plan.warnings.includes(text)) });
 }
 
@@ -80,7 +81,7 @@ export async function dropTable(shown) {
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
     h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted." : "It is removed from the catalog."),
     undrop,
-    plan.consequences.map((text) => notice("warn", text)),
+    consequenceNotices(plan), warningNotices(plan),
     !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "Otherwise they stay in the warehouse and take space." }),
   ], "Drop table", async (data) => {
     const { filesKept, otherObjectsKept, undropUntil } = await run("remove", shown, [["yes", "on"], ...(isDelta(table) || data.has("purge") ? [purge] : [])]).finally(forgetInventory);

@@ -5,7 +5,7 @@ use http::StatusCode;
 
 /// The alias of the socket.
 pub(super) const ALIAS: &str = "store";
-const SWITCHES: [&str; 8] = [
+const SWITCHES: [&str; 9] = [
     "append",
     "overwrite",
     "add-columns",
@@ -14,6 +14,7 @@ const SWITCHES: [&str; 8] = [
     "no-header",
     "keep-all-rows",
     "pad-rows",
+    "accept-cells",
 ];
 const OPTIONS: [&str; 17] = [
     "format",
