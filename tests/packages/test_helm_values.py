@@ -11,11 +11,13 @@ CHART = Path(__file__).parents[2] / "deploy/helm/lakeport"
 
 
 @pytest.mark.skipif(not shutil.which("helm"), reason="needs Helm")
-@pytest.mark.parametrize("public", [{}, {"service": {"type": "LoadBalancer"}}, {"ingress": {"host": "share.example.com", "tlsSecret": "share"}}])
+@pytest.mark.parametrize("public", [
+    {}, {"service": {"type": "LoadBalancer"}}, {"ingress": {"host": "share.example.com", "tlsSecret": "share"}}])
 def test_a_public_listener_needs_tls_or_trusted_proxies(public):
     def render(own=None, **others):
         values = {"existingSecret": "root", "public": {"enabled": True} | public | (own or {})} | others
-        return subprocess.run(["helm", "template", "lake", CHART, "--values", "-"], input=json.dumps(values), capture_output=True, text=True)
+        command = ["helm", "template", "lake", CHART, "--values", "-"]
+        return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 
     def proxies(**source):
         return render(extraEnv=[{"name": "LAKEPORT_TRUSTED_PROXIES"} | source])

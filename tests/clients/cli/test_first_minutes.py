@@ -105,8 +105,9 @@ def test_buckets_are_made_and_removed(cli, s3, bucket):
 
 
 @pytest.mark.parametrize("name, value", [
-    pytest.param("MINIO_KMS_SECRET_KEY", "key:MARKER", marks=pytest.mark.ci), ("MINIO_SECRET_KEY", "MARKER"), ("MINIO_API_ROOT_ACCESS", "off"),
-    ("MINIO_OPTS", "--certs-dir /MARKER"), ("MINIO_AUDIT_WEBHOOK_ENDPOINT_logs", "http://localhost/MARKER")])
+    pytest.param("MINIO_KMS_SECRET_KEY", "key:MARKER", marks=pytest.mark.ci), ("MINIO_SECRET_KEY", "MARKER"),
+    ("MINIO_API_ROOT_ACCESS", "off"), ("MINIO_OPTS", "--certs-dir /MARKER"),
+    ("MINIO_AUDIT_WEBHOOK_ENDPOINT_logs", "http://localhost/MARKER")])
 def test_a_variable_of_minio_that_asks_for_a_protection_stops_the_start(tmp_path, request, name, value):
     store = Store(tmp_path, n_drives=1, env={name: value})
     request.addfinalizer(store.close)

@@ -80,6 +80,18 @@ def test_a_public_balancer_needs_tls_off_loopback(store, kind):
         assert done.returncode == 0 and "warning" not in done.stderr, done.stderr
 
 
+def test_the_path_of_a_balancer_is_not_guessed(store, tmp_path):
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "admin:ServerInfo"}]}
+    (tmp_path / "nodes.json").write_text(json.dumps(policy))
+    store.cli("admin", "policy", "create", "it/nodes", str(tmp_path / "nodes.json"))
+    store.cli("admin", "user", "create", "it/ann", "--policy", "nodes")
+    key = store.cli_json("admin", "key", "create", "it/ann")[0]
+    store.cli("alias", "set", "ann", store.endpoint, key["accessKey"], key["secretKey"])
+    refused = store.cli("admin", "lb-config", "haproxy", "ann", check=False)
+    assert (refused.returncode, refused.stdout) == (2, "") and "--path-prefix /" in refused.stderr
+    assert "bind :80" in store.cli("admin", "lb-config", "haproxy", "ann", "--path-prefix", "/").stdout
+
+
 @pytest.mark.parametrize("kind", ["haproxy", "nginx"])
 def test_a_balancer_behind_a_proxy_serves_only_what_came_over_tls(own_store, tmp_path, kind):
     store = own_store(n_drives=1, args=["--public-address", f":{free_port()}", "--trusted-proxies", "127.0.0.1,::1"], env=EXPLICIT_ROOT)
@@ -121,8 +133,8 @@ def test_the_default_root_needs_a_loopback_host(store, monkeypatch):
         del found["anonymous"]
         assert {name: status == 200 for name, status in found.items()} == dict.fromkeys(found, is_local)
     for domain, status in ("localhost", 200), ("example.net", 403):
-        s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{domain}:{store.port}", aws_access_key_id=ROOT, aws_secret_access_key=ROOT,
-                          config=Config(s3={"addressing_style": "virtual"}))
+        s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{domain}:{store.port}", aws_access_key_id=ROOT,
+                          aws_secret_access_key=ROOT, config=Config(s3={"addressing_style": "virtual"}))
         url = s3.generate_presigned_url("get_object", {"Bucket": "data", "Key": "k"})
         assert f"//data.{domain}" in url and requests.get(url).status_code == status
         form = s3.generate_presigned_post("data", "posted")
