@@ -14,7 +14,7 @@ from harness.browser import expect, signed_in
 from harness.recipient_tools import oidc_provider
 
 MARKUP = '<img src=x onerror=alert(1)><script>alert(2)</script>"'
-ORDERS = pa.table({"id": [1, 2, 3, 4], "region": ["emea", "emea", "apac", "emea"], MARKUP[:5]: ["=1+1", MARKUP, "hidden", None]})
+ORDERS = pa.table({"id": [1, 2, 3, 4], "region": ["emea", "emea", "apac", "emea"], MARKUP[:5]: ["=1+1;@a", MARKUP, "hidden", None]})
 
 
 def read(profile, table):
@@ -46,7 +46,7 @@ def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path
     ui.check("table-preview", MARKUP)
     with open(ui.download("Export CSV", tmp_path), encoding="utf-8-sig", newline="") as file:
         exported = {row["id"]: (row["region"], row[MARKUP[:5]]) for row in csv.DictReader(file)}
-    assert exported == {"1": ("emea", "'=1+1"), "2": ("emea", MARKUP), "3": ("apac", "hidden"), "4": ("emea", "")}
+    assert exported == {"1": ("emea", "'=1+1;'@a"), "2": ("emea", MARKUP), "3": ("apac", "hidden"), "4": ("emea", "")}
     for title, text in ("Snapshots", "WRITE"), ("Clients", "reads it"), ("Maintenance", "Not scheduled"):
         ui.follow(title)
         ui.see(text)
