@@ -41,15 +41,15 @@ pub(crate) fn restrict(folder: &Path) -> Result<()> {
     }
 }
 
-/// Makes the node's folders in a directory private; their names begin with one of `prefixes`. The directory itself
-/// follows if it is the node's alone. It may instead be shared, or be a mount point of another user.
-fn restrict_within(dir: &Path, prefixes: &[&str]) -> Result<()> {
+/// Makes the node's folders in a directory private. The directory itself follows if it is the node's alone. It may
+/// instead be shared, or be a mount point of another user.
+fn restrict_within(dir: &Path, is_own: fn(&str) -> bool) -> Result<()> {
     let mut is_shared =
         fs::metadata(dir).is_ok_and(|found| found.permissions().mode() & STICKY != 0);
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     for folder in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
         let name = folder.file_name().to_string_lossy().into_owned();
-        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+        if is_own(&name) {
             restrict(&folder.path())?;
         } else {
             is_shared |= name != "lost+found";
@@ -64,11 +64,19 @@ fn restrict_within(dir: &Path, prefixes: &[&str]) -> Result<()> {
 
 /// Makes the node's directories outside its drives private. Blocks. One that hangs is reported when it is opened.
 pub(crate) fn restrict_directories(meta: &[PathBuf], local_copies: &[PathBuf]) -> Result<()> {
-    let dirs = meta.iter().chain(local_copies).cloned().chain(state_dir());
-    let calls = dirs.map(|dir| {
-        DriveCall::start(dir.clone(), move || {
-            restrict_within(&dir, &["store-", "guard", "local-copies", "keys"])
-        })
-    });
+    let start = |dir: &PathBuf, is_own: fn(&str) -> bool| {
+        let dir = dir.clone();
+        DriveCall::start(dir.clone(), move || restrict_within(&dir, is_own))
+    };
+    let mut calls = Vec::new();
+    calls.extend(meta.iter().map(|dir| start(dir, is_metadata_folder)));
+    calls.extend(local_copies.iter().map(|dir| start(dir, |name| name == "local-copies")));
+    calls.extend(state_dir().map(|dir| start(&dir, |name| name == "keys")));
     wait_for_drives(calls).into_iter().flatten().collect()
+}
+
+/// Whether a folder in a `--meta-dir` is the vote guard or a metadata store.
+fn is_metadata_folder(name: &str) -> bool {
+    let is_number = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
+    name == "guard" || name.strip_prefix("store-").is_some_and(is_number)
 }
