@@ -24,8 +24,8 @@ ROWS = [
 ]
 CLEAN = "".join(",".join(row) + "\n" for row in [HEADER, *ROWS])
 SEMICOLONS = CLEAN.replace(",", ";")
-TYPES = dict(zip(HEADER, ["long", "string", "double", "date", "timestamptz", "boolean"], strict=True))
-VALUES = [[*row[:4], row[4].replace(" ", "T") + "Z", row[5]] for row in ROWS]
+TYPES = dict(zip(HEADER, ["long", "string", "double", "date", "timestamp", "boolean"], strict=True))
+VALUES = [[*row[:4], row[4].replace(" ", "T"), row[5]] for row in ROWS]
 RECORDS = [dict(zip(HEADER, [int(r[0]), r[1], float(r[2]), r[3], r[4], r[5] == "true"], strict=True)) for r in ROWS]
 JSON_LINES = "".join(json.dumps(record, ensure_ascii=False) + "\n" for record in RECORDS)
 
@@ -55,9 +55,7 @@ SAME_TABLE = {
     "crlf": CLEAN.replace("\n", "\r\n"),
     "cr": CLEAN.replace("\n", "\r"),
     "bom": CLEAN.encode("utf-8-sig"),
-    "windows-1252": CLEAN.encode("cp1252"),
     "excel-unicode-text": CLEAN.replace(",", "\t").encode("utf-16"),
-    "utf-16-without-bom": CLEAN.encode("utf-16-be"),
     "gzip": gzip.compress(CLEAN.encode()),
     "sep-line": "sep=;\r\n" + SEMICOLONS,
     "all-quoted": re.sub(r"[^,\n]+", r'"\g<0>"', CLEAN),
@@ -83,7 +81,6 @@ SAME_TABLE = {
     "month-first": dates("%m/%d/%Y"),
     "dotted-dates": dates("%d.%m.%Y"),
     "month-names": dates("%d %b %Y"),
-    "postgres-zone": re.sub(r":\d\d,", lambda found: found[0][:3] + "+00,", CLEAN),
 }
 SAME_JSON = {
     "lines": JSON_LINES,
@@ -113,15 +110,14 @@ def test_saved_differently_gives_the_same_table(plan, name, content):
     ('id\tt\n1\t"12 inch\n2\tb\n', "a.tsv", "long string", [["1", '"12 inch'], ["2", "b"]]),
     ('id\tt\n1\t"12 inch\n2\t5"\n', "a.tsv", "long string", [["1", '"12 inch'], ["2", '5"']]),
     ('id\tt\n1\t"a\tb ""c"""\n', "a.tsv", "long string", [["1", 'a\tb "c"']]),
-    ("n;price\n1.250;3,50\n980;4,20\n", "a.csv", "long double", [["1250", "3.5"], ["980", "4.2"]]),
-    ("n;price\n1.250;3.5\n", "a.csv", "double double", [["1.25", "3.5"]]),
-    ("n,m\n1.250,1\n", "a.csv", "double long", [["1.25", "1"]]),
+    ("n,m\n1.250,1.5\n", "a.csv", "double double", [["1.25", "1.5"]]),
+    ("at\n2024-03-05 10:00:00+01\n", "a.csv", "timestamptz", [["2024-03-05T09:00:00Z"]]),
+    ("film,year\nTotal Recall,1990\nUp,2009\nHeat,\n", "a.csv", "string long", [["Total Recall", "1990"], ["Up", "2009"], ["Heat", None]]),
+    ('id,t\n1,""\n2,\n', "a.csv", "long string", [["1", ""], ["2", None]]),
+    ("id,t\n1,\n2,\\N\n", "a.csv", "long string", [["1", ""], ["2", None]]),
     ("sku,code\n45E999,12E3\n123456,77\n", "a.csv", "string string", [["45E999", "12E3"], ["123456", "77"]]),
-    ("n,land\n1,NA\nNA,\\N\nnull, DE\n", "a.csv", "long string", [["1", "NA"], [None, None], [None, " DE"]]),
-    ("a,b\n01/02/2024,12/25/2024\n", "a.csv", "date date", [["2024-01-02", "2024-12-25"]]),
-    ("firm,n\nShell,5\nBP,6\nTotal,7\n", "a.csv", "string long", [["Shell", "5"], ["BP", "6"], ["Total", "7"]]),
+    ("n,land\n1,NA\nNA,\\N\nNA, DE\n", "a.csv", "long string", [["1", "NA"], [None, None], [None, " DE"]]),
     ('x\n1\n""\n2\n', "a.csv", "long", [["1"], [None], ["2"]]),
-    ("1,Al\n2,Jo\n", "a.csv", "long string", [["1", "Al"], ["2", "Jo"]]),
     ('{"a":"007","b":12345678901234567890.5,"c":""}', "a.jsonl", "string decimal(21,1) string", [["007", "12345678901234567890.5", ""]]),
     ('{"a":NaN,"b":"NaN"}\n{"a":1,"c":[]}', "a.jsonl", "long string list<string>", [[None, "NaN", None], ["1", None, "[]"]]),
     ('{"a":{"x":1}}\n{"a":"x"}', "a.jsonl", "string", [['{"x":1}'], ['"x"']]),
@@ -140,32 +136,106 @@ def test_column_names(plan, header, names):
     assert list(plan(f"{header}\n1,2,3\n")["types"]) == names
 
 
-# The file; what the message must name; the option that it offers; the last row with that option.
+# The file; what the error must name; an option that it offers; the last row with that option.
+@pytest.mark.ci
 @pytest.mark.parametrize("content, named, option, last_row", [
     ('id,note\n1,"12 inch\n2,b\n3,c\n', "line 2, column 'note'", "--quote none", ["3", "c"]),
     ('id,note\n1,"12 inch\n2,b\n3,5"\n', "line 2, column 'note'", "--quote none", ["3", '5"']),
-    ("id;n\n1;980\n2;1.250\n", "column 'n' stays text: '1.250' (a.csv, line 3)", "--decimal-separator ,", ["2", "1250"]),
-    ("id,d\n1,01/02/2024\n", "column 'd' stays text: '01/02/2024' (a.csv, line 2)", "--date-format '%d/%m/%Y'", ["1", "2024-02-01"]),
-    ("id,d\n1,12/25/24 1:30 PM\n", "column 'd' stays text", "--date-format '%m/%d/%y'", ["1", "2024-12-25T13:30:00Z"]),
+    ('id,note\n1,"12 inch\n2,5"\n', "line 2, column 'note'", "--quote '\"'", ["1", "12 inch\n2,5"]),
+    ("id;n\n1;980\n2;1.250\n", "'1.250' (a.csv, line 3)", "--decimal-separator ,", ["2", "1250"]),
+    ("n;price\n1.250;3,50\n", "'1.250' (a.csv, line 2)", "--decimal-separator ,", ["1250", "3.5"]),
+    ("id,n\n1,1.250\n", "'1.250' (a.csv, line 2)", "--decimal-separator .", ["1", "1.25"]),
+    ('id,v\n1,"205,310,411"\n', "line 2", "--type v=string", ["1", "205,310,411"]),
+    ('id,v\n1,"1,2"\n', "may be a list", "--decimal-separator ,", ["1", "1.2"]),
+    ("id,d\n1,01/02/2024\n", "'01/02/2024' (a.csv, line 2)", "--date-format '%d/%m/%Y'", ["1", "2024-02-01"]),
+    ("a,b\n01/02/2024,12/25/2024\n", "column 'a'", "--date-format '%m/%d/%Y'", ["2024-01-02", "2024-12-25"]),
+    ("id,d\n1,12/25/24 1:30 PM\n", "two-digit year", "--date-format '%m/%d/%y'", ["1", "2024-12-25T13:30:00"]),
+    ("id,day\n1,45356\n2,45651\n", "number of a date", "--type day=long", ["2", "45651"]),
+    ("id,n\n1,5\n2,\n3,NA\n", "'NA' (a.csv, line 4)", "--null NA", ["3", None]),
+    ("id,n\n1,2\n3,4\n(2 rows)\n", "line 4", "--skip-footer 1", ["3", "4"]),
+    ("id,n\n1,2\n3\n", "line 3", "--pad-rows", ["3", None]),
+    ("firm,n\nShell,5\nBP,6\nTotal,7\n", "line 4 ('Total')", "--skip-footer 0", ["Total", "7"]),
+    ("city,n\nA,10\nB,20\nSource: survey,\n", "line 4", "--skip-footer 1", ["B", "20"]),
+    ("city,n\nA,10\nB,20\n,30\n", "line 4", "--skip-footer 1", ["B", "20"]),
+    ("city,n\nA,1\nSubtotal,1\nB,2\nSubtotal,2\n", "line 3", "--keep-all-rows", ["Subtotal", "2"]),
+    ("price\n3,50\n", "line 2", "--delimiter '|'", ["3.5"]),
+    ("name;price, EUR\nA;1,5\n", "more than one delimiter", "--delimiter ';'", ["A", "1.5"]),
+    ("size,10\na,1\n", "line 1", "--header", ["a", "1"]),
+    ("1,Al\n2,Jo\n", "line 1", "--no-header", ["2", "Jo"]),
+    ("Al,Rome\nJo,Rome\n", "'Rome' looks like a value", "--no-header", ["Jo", "Rome"]),
+    ("city,n\n,kg\nA,1\nB,2\n", "line 2", "--keep-all-rows", ["B", "2"]),
+    ("Report,\nname,city\nAl,Rome\n", "line 1", "--skip-rows 1", ["Al", "Rome"]),
+])
+def test_an_ambiguity_is_a_question_that_its_option_settles(plan, content, named, option, last_row):
+    error = plan(content, "--yes")
+    assert named in error.get("message", "") and option in error["remedy"], error
+    settled = plan(content, *shlex.split(option))
+    assert settled.get("preview", [None])[-1] == last_row, settled
+
+
+@pytest.mark.parametrize("content, named, option, last_row", [
     ("id,n\n1,5\n2,#DIV/0!\n", "'#DIV/0!' (a.csv, line 3)", "--null '#DIV/0!'", ["2", None]),
     ("id,n\n1,5\n2,-\n", "'-' (a.csv, line 3)", "--null=-", ["2", None]),
     ('id,net price\n1,"$1,200.50"\n', "currency", "--type 'net price=double'", ["1", "1200.5"]),
     ("id,n\n1,12E3\n", "column 'n' stays text", "--type n=double", ["1", "12000.0"]),
-    ("id,n\n1,2\n3,4\n(2 rows)\n", "line 4", "--skip-footer 1", ["3", "4"]),
-    ("id,n\n1,2\n3\n", "line 3", "--pad-rows", ["3", None]),
-    ("id,n\n1,2\n2,3\nTotal,5\n", "line 4", "--keep-all-rows", ["Total", "5"]),
-    ("price\n3,50\n", "line 2", "--delimiter '|'", ["3.5"]),
-    ("size,10\na,1\n", "line 1", "--header", ["a", "1"]),
-    ("id,city\n1,Москва\n".encode("cp1251"), "line 2", "--encoding", None),
+    ("id,n\n1,5.0\n2,\n3,7.0\n", "whole number", "--type n=long", ["3", "7"]),
+    ("id,name\n1, Al \n", "spaces around it", "--type name=string", ["1", " Al "]),
 ])
-def test_doubt_is_reported_with_an_option_that_works(plan, content, named, option, last_row):
-    first = plan(content)
-    message = " ".join(first["warnings"]) if "warnings" in first else f"{first['message']} {first['remedy']}"
-    assert named in message and option in message, message
-    if option == "--encoding":
-        option, last_row = "--encoding windows-1251", ["1", "Москва"]
+def test_advice_names_an_option_that_works(plan, content, named, option, last_row):
+    (warning,) = plan(content)["warnings"]
+    assert named in warning and option in warning and warning.endswith("]"), warning
     second = plan(content, *shlex.split(option))
-    assert (second["preview"][-1], [w for w in second["warnings"] if option in w]) == (last_row, []), second
+    assert (second["preview"][-1], second["warnings"]) == (last_row, []), second
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("encoding, city, line", [
+    ("cp1250", "Wrocław", 2), ("cp1252", "Köln", 2), ("cp1251", "Москва", 2), ("utf-16-le", "Köln", 1), ("utf-16-be", "Köln", 1),
+])
+def test_other_encodings_than_utf8_must_be_given(plan, encoding, city, line):
+    for name, text in ("a.csv", f"id,city\n1,{city}\n"), ("a.jsonl", f'\n{{"id": 1, "city": "{city}"}}\n'):
+        error = plan(text.encode(encoding), "--yes", name=name)
+        assert f"line {line} " in error["message"] and "--encoding" in error["remedy"], error
+        given = encoding.replace("16-", "16")
+        assert plan(text.encode(encoding), "--encoding", given, name=name)["preview"] == [["1", city]]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("values", [
+    "1.1 1.9 1.10", "1 1.0", "1 01", "1 +1", "1e3 1000", "0.1 0.10000000000000001 1e-5", "true TRUE", "true yes", "inf Infinity 1",
+    "9007199254740992 9007199254740993", "0.1 0.10000000000000001", "2024-03-05T10:00:00.0000001 2024-03-05T10:00:00.0000002",
+])
+def test_two_spellings_stay_two_values(plan, values):
+    values = values.split()
+    files = {"a.csv": "v\n" + "\n".join(values)}
+    if all(re.fullmatch(r"(0|[1-9]\d*)(\.\d+)?(e-?\d)?", value) for value in values):
+        files["a.jsonl"] = "".join(f'{{"v": {value}}}\n' for value in values)
+        files["nested.jsonl"] = "".join(f'{{"v": {{"w": [{value}]}}}}\n' for value in values)
+    for name, content in files.items():
+        assert len({value for (value,) in plan(content, name=name)["preview"]}) == len(values), name
+
+
+@pytest.mark.ci
+def test_prices_in_mixed_styles_stay_numbers_until_two_are_one(plan):
+    prices = "id,price\n" + "".join(f"{n},{n}.5\n{n},{n}.25\n{n},{n}.10\n" for n in range(5_000))
+    assert plan(prices)["types"]["price"] == "double"
+    found = plan(prices + "0,7.50\n")
+    assert found["types"]["price"] == "string" and "line 15002" in found["warnings"][0]
+
+
+def test_one_error_lists_the_questions_of_all_columns(plan):
+    error = plan("n,d\n1.250,01/02/2024\n")
+    answers = {one["parameters"]["option"] for one in error["diagnostics"] if one["code"] == "ImportAnswer"}
+    assert answers == {"decimal-separator", "date-format", "type"}, error
+
+
+def test_a_data_file_with_an_underscore_is_not_left_out_unasked(plan, tmp_path):
+    (tmp_path / "in").mkdir()
+    for name in "b.csv", "_c.csv", "_manifest.json":
+        (tmp_path / "in" / name).write_text("id\n1\n")
+    assert "_c.csv" in plan("id\n1\n", "in")["message"]
+    assert plan("id\n1\n", "in", "in/_c.csv")["rows"] == 3
+    assert plan("id\n1\n", "in/**/[!_]*.*")["rows"] == 2
 
 
 @pytest.mark.parametrize("content, name, options, named", [
@@ -187,7 +257,9 @@ def test_broken_files_are_refused(plan, content, name, options, named):
 def test_a_late_value_decides_too(plan):
     """Encoding, quoting and types hold for the whole file, not for a sample of it."""
     rows = "".join(f"{n},{n},plain text of some length\n" for n in range(12_000))
-    found = plan(f'id,n,t\n{rows}12000,0.5,"Zoë \\"Z\\""\n'.encode("cp1252"))
+    content = f'id,n,t\n{rows}12000,0.5,"Zoë \\"Z\\""\n'
+    assert "line 12002 is not valid UTF-8" in plan(content.encode("cp1252"))["message"]
+    found = plan(content)
     assert (found["rows"], found["types"]) == (12_001, {"id": "long", "n": "double", "t": "string"})
 
 

@@ -51,7 +51,7 @@ def test_a_partitioned_table_is_overwritten_under_its_share(table, shared, tmp_p
     assert '"overwritten":true' in result.replace(" ", "")
     assert (ids(table), identity()) == ([7, 8], before)
     assert sorted(delta_sharing.load_as_pandas(address)["id"]) == [7, 8]
-    assert "leaves the table empty" in table.imports(written(tmp_path / "c.csv", "id,region\n"), "--overwrite").stderr
+    table.imports(written(tmp_path / "c.csv", "id,region\n"), "--overwrite", "--yes")
     assert ids(table) == []
 
 
@@ -122,7 +122,7 @@ def test_new_columns_and_fields(table, tmp_path):
     field = written(tmp_path / "c.jsonl", '{"id": 3, "at": {"x": 3, "y": "new"}}')
     for path in column, field, parquet(tmp_path / "d.parquet", id=[4], at=[{"x": 4, "y": "new"}]):
         assert "--add-columns" in table.refuses(1, path, "--append")
-    assert "no column in common" in table.refuses(1, written(tmp_path / "e.csv", "5,6\n7,8\n"), "--append", "--add-columns")
+    assert "no column in common" in table.refuses(1, written(tmp_path / "e.csv", "x,y\n7,8\n"), "--append", "--add-columns")
     table.imports(column, field, "--append", "--add-columns")
     assert table.rows() == [
         {"id": 1, "at": {"x": 1, "y": None}, "zip": None},

@@ -32,18 +32,16 @@ def test_append_checks_values_like_a_first_import(delta, tmp_path):
         ("x", "€7.25", "currency"),
         ("x", "9007199254740993", "lose digits"),
         ("f", "16777217", "lose digits"),
-    ]:
-        error = delta.refuses(1, written(path, f"id,{column}\n2,{value}\n"), "--append")
-        assert why in error and "line 2" in error and f"--type {column}=" in error, error
-    for column, value, why in [
         ("n", "1.23457E+15", "exponent"),
-        ("n", '"205,310,411"', "guess"),
+        ("n", '"205,310,411"', "ambiguous"),
         ("x", "1234567890123456.789", "lose digits"),
         ("ok", "1", "true or false"),
-        ("at", "2024-01-01 10:00+02:00", "offset"),
+        ("at", "2024-01-01 10:00+02:00", "has a time zone"),
     ]:
-        assert why in warnings(delta, written(path, f"id,{column}\n2,{value}\n"), "--append", "--dry-run")
-    assert "leading zero" in warnings(delta, written(tmp_path / "n=007" / "a.csv", "id\n2\n"), "--append", "--dry-run")
+        error = delta.refuses(1, written(path, f"id,{column}\n2,{value}\n"), "--append", "--yes")
+        assert why in error and "line 2" in error and f"--type {column}=" in error, error
+    assert "two spellings" in delta.refuses(1, written(path, "id,x\n2,1.1\n3,1.10\n"), "--append")
+    assert "leading zero" in delta.refuses(1, written(tmp_path / "n=007" / "a.csv", "id\n2\n"), "--append")
     delta.imports(written(path, "id,n\n2,01234\n"), "--append", "--type", "n=long")
     assert [row["n"] for row in delta.rows()] == [2, 1234]
 
@@ -52,7 +50,7 @@ def test_append_reuses_the_first_imports_choices(table, tmp_path):
     path, header = tmp_path / "a.tsv", "id\tprice\tday\tfee\tcity\n"
     path.write_bytes((header + "1\t1.250,50\t25/12/2024\t$5\tŁódź\n").encode("cp1250"))
     assert not warnings(table, path, "--null", "?", "--type", "fee=long", "--encoding", "windows-1250")
-    path.write_bytes((header + "2\t2.500\t01/02/2024\t$6\tŁeba\n3\t?\t?\t?\t?\n").encode("cp1250"))
+    path.write_bytes((header + "2\t2.500\t01/02/2024\t$6\tŁeba\n3\t?\t?\t?\t\n").encode("cp1250"))
     assert not warnings(table, path, "--append")
     assert [list(row.values()) for row in table.rows()[1:]] == [
         [2, 2500, datetime.date(2024, 2, 1), 6, "Łeba"],
@@ -60,51 +58,72 @@ def test_append_reuses_the_first_imports_choices(table, tmp_path):
     ]
     assert "currency" in table.refuses(1, written(path, "id\tfee\n4\t€5\n"), "--append")
     # Another delimiter suggests another program, whose conventions may differ.
-    found = warnings(table, written(tmp_path / "b.csv", "id,price,day\n4,2.500,01/02/2024\n"), "--append", "--dry-run")
-    assert found.count("which is a guess") == 2, found
+    error = table.refuses(1, written(tmp_path / "b.csv", "id,price,day\n4,2.500,01/02/2024\n"), "--append")
+    assert error.count("is ambiguous") == 2, error
+    table.imports(written(path, "id\tcity\n4\tŁódź\n"), "--append")
+    assert table.rows()[-1]["city"] == "Łódź"
 
 
-def test_append_reports_a_reused_layout(delta, tmp_path):
-    path = written(tmp_path / "a.csv", "1,a\nend,of file\n")
-    delta.imports(path, "--columns", "id,name", "--skip-footer", "1")
-    assert "--skip-footer 1" in warnings(delta, written(path, "2,b\nend,of file\n"), "--append")
-    assert not warnings(delta, written(path, "name,id\nc,3\n"), "--append", "--header")
+@pytest.mark.ci
+def test_what_the_first_import_left_out_is_asked_again(delta, tmp_path):
+    path = written(tmp_path / "a.csv", "id,total\n1,5\nprinted,today\n")
+    delta.imports(path, "--skip-footer", "1")
+    error = delta.refuses(1, written(path, "id,total\n2,6\n3,7\n"), "--append", "--yes")
+    assert "line 3" in error and "--skip-footer 0" in error, error
+    delta.imports(path, "--append", "--skip-footer", "0")
+    delta.imports(written(path, "id,total\n4,8\nTotal,8\n"), "--append")
+    assert [row["id"] for row in delta.rows()] == [1, 2, 3, 4]
+
+
+def test_skipped_lines_are_skipped_again_only_above_the_header(delta, tmp_path):
+    path = written(tmp_path / "a.csv", "from,to\nid,name\n1,a\n")
+    delta.imports(path, "--skip-rows", "1")
+    delta.imports(written(path, "from,to\nid,name\n2,b\n"), "--append")
+    delta.imports(written(path, "id,name\n3,c\n"), "--append")
+    assert "--skip-rows 0" in delta.refuses(1, written(path, "4,d\n5,e\n"), "--append", "--columns", "id,name")
     assert [row["name"] for row in delta.rows()] == ["a", "b", "c"]
 
 
-@pytest.mark.parametrize(
-    "content, named, option, n_rows",
-    [
-        ("id;v;version\n1;1.250;2.1\n", "'1.250' (a.csv, line 2) is read as 1.250", ["--decimal-separator", "."], 1),
-        ('id,v\n1,"101,102"\n2,"205,310,411"\n', "is read as 101102", ["--type", "v=string"], 2),
-        ("a,b\n01/02/2024,12/25/2024\n", "month/day/year, which is a guess", ["--date-format", "%m/%d/%Y"], 1),
-        ("1001,2024-01-05,12B\n1002,2024-01-06,14\n1003,2024-01-07,7\n", "--no-header", ["--no-header", "--type", "column2=string"], 3),
-        ("id,day\n1,45356\n2,45651\n", "spreadsheet's date", ["--type", "day=long"], 2),
-        ("id,n\n1,5.0\n2,\n3,7.0\n", "--type n=long", ["--type", "n=long"], 3),
-        ("id,name\n1, Al \n", "spaces around it", ["--type", "name=string"], 1),
-        ("Al,Rome\nJo,Rome\n", "'Rome' looks like a value", ["--no-header"], 2),
-        ("city,n\nA,10\nB,20\nSource: survey,\n", "--skip-footer 1", ["--skip-footer", "1"], 2),
-        ("city,n\nA,10\nB,20\n,30\n", "--skip-footer 1", ["--skip-footer", "1"], 2),
-        ("city,n\nA,1\nSubtotal,1\nB,2\nSubtotal,2\n", "2 rows labelled as a total", ["--keep-all-rows"], 4),
-    ],
-)
-def test_a_guess_is_a_warning_until_an_option_settles_it(plan, content, named, option, n_rows):
-    assert named in " ".join(plan(content)["warnings"])
-    settled = plan(content, *option)
-    assert (settled["warnings"], settled["rows"]) == ([], n_rows)
+def test_remembered_names_neither_drop_a_row_nor_import_a_header(table, tmp_path):
+    path = written(tmp_path / "a.csv", "Nr,Wer\n1,a\n")
+    table.imports(path, "--header", "--columns", "id,name")
+    table.imports(written(path, "Nr,Wer\n2,b\n"), "--append")
+    assert "--no-header" in table.refuses(1, written(path, "3,c\n4,d\n"), "--append")
+    table.imports(path, "--append", "--no-header")
+    table.imports(written(path, "name,id\ne,5\n"), "--append")
+    assert [row["name"] for row in table.rows()] == list("abcde")
+
+
+def test_a_remembered_null_does_not_replace_a_value_of_another_column(delta, tmp_path):
+    path = written(tmp_path / "a.csv", "id,note,land\n1,NA,DE\n")
+    delta.imports(path, "--null", "NA")
+    delta.imports(written(path, "id,note,land\n2,NA,FR\n"), "--append")
+    assert "column 'land'" in delta.refuses(1, written(path, "id,note,land\n3,x,NA\n"), "--append")
+    delta.imports(path, "--append", "--null", r"\N")
+    assert [(row["note"], row["land"]) for row in delta.rows()] == [(None, "DE"), (None, "FR"), ("x", "NA")]
+
+
+def test_an_append_asks_about_a_later_version_number_and_a_missing_zone(delta, tmp_path):
+    path = written(tmp_path / "a.csv", "id,release,at\n1,1.1,2024-01-01 10:00Z\n2,1.9,\n")
+    delta.imports(path)
+    assert "version number" in delta.refuses(1, written(path, "id,release\n3,1.10\n"), "--append")
+    assert "--type at=timestamptz" in delta.refuses(1, written(path, "id,at\n3,2024-01-01 10:00\n"), "--append")
+    delta.imports(path, "--append", "--type", "at=timestamptz")
+    assert len(delta.rows()) == 3
 
 
 @pytest.mark.ci
 def test_a_total_above_footnotes_is_no_row(plan):
     found = plan("city,n\nA,10\nB,20\nTotal,30\nSource: survey,\nProvisional\n")
-    assert found["preview"] == [["A", "10"], ["B", "20"]] and "2 notes" in found["warnings"][0]
+    assert found["preview"] == [["A", "10"], ["B", "20"]] and "2 notes" in found["notes"][0]
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("orient", ["columns", "index", "split", "table"])
-def test_a_table_in_one_json_object_is_reported(plan, orient):
-    found = plan(pd.DataFrame({"id": [1, 2], "name": ["a", "b"]}).to_json(orient=orient), name="a.json")
-    assert "orient='records'" in " ".join(found["warnings"])
+def test_a_table_in_one_json_object_is_a_question(plan, orient):
+    content = pd.DataFrame({"id": [1, 2], "name": ["a", "b"]}).to_json(orient=orient)
+    assert "orient='records'" in plan(content, name="a.json")["remedy"]
+    assert plan(content, "--keep-all-rows", name="a.json")["rows"] == 1
 
 
 def test_periods_and_durations_keep_their_meaning(plan):
@@ -119,7 +138,7 @@ def test_periods_and_durations_keep_their_meaning(plan):
     assert durations == ("PT90S", "-PT1.5S", None)
     assert plan(content, "--type", "M=long", name="a.parquet")["preview"][0][0] == "649"
     nested = pd.DataFrame({"laps": [[datetime.timedelta(seconds=1)]]}).to_parquet()
-    assert "plain integer" in plan(nested, name="a.parquet")["warnings"][0]
+    assert "column 'laps'" in plan(nested, name="a.parquet")["message"]
 
 
 def test_float16_with_a_signalling_nan(plan, tmp_path):
@@ -167,14 +186,15 @@ def test_a_sheet_gets_the_checks_of_a_csv_file(plan):
         [2, "99501", b't="e"><v>#DIV/0!</v>', None, day, False, b"><f>1+1</f><v></v>"],
         ["Total", None, 1.125],
     ]
-    found = plan(workbook(Empty=[], Sales=[[None, *row] for row in rows], Other=[["x"], [1]]), name="a.xlsx")
-    assert " ".join(found["types"].values()) == "long string double date timestamptz boolean string"
+    content = workbook(Empty=[], Sales=[[None, *row] for row in rows], Other=[["x"], [1]])
+    found = plan(content, "--sheet", "Sales", "--accept-cells", name="a.xlsx")
+    assert " ".join(found["types"].values()) == "long string double date timestamp boolean string"
     assert found["preview"] == [
-        ["1", "01234", "1.125", "2024-03-05", "2024-03-05T10:00:01Z", "true", 'a "b",\nc'],
-        ["2", "99501", None, None, "2024-03-05T00:00:00Z", "false", None],
+        ["1", "01234", "1.125", "2024-03-05", "2024-03-05T10:00:01", "true", 'a "b",\nc'],
+        ["2", "99501", None, None, "2024-03-05T00:00:00", "false", None],
     ]
-    expected = ["--sheet", "error cell, starting at D5", "formula, starting at H5", "above line 3", "line 6 ('Total')", "line 4) has a"]
-    assert [part in warning for part, warning in zip(expected, found["warnings"], strict=True)] == [True] * 6, found["warnings"]
+    assert ["line 4) has a leading zero" in warning for warning in found["warnings"]] == [True], found["warnings"]
+    assert all(part in " ".join(found["notes"]) for part in ["above line 3", "line 6 ('Total')"]), found["notes"]
 
 
 def repackaged(mistake):
@@ -224,7 +244,7 @@ def test_damage_is_found_in_parts_that_are_not_parsed_to_their_end(delta, tmp_pa
 def test_sheets_are_chosen_and_appended(table, tmp_path):
     path = tmp_path / "a.xlsx"
     path.write_bytes(workbook(A=[["id", "n"], [1, 1.125]], B=[["n", "id"], [2.125, 2]], C=[["id", "n"], [3, "007"]]))
-    assert "'A', 'B', 'C'" in table.refuses(1, path, "--sheet", "D")
+    assert "--sheet A, or --sheet B, or --sheet C" in table.refuses(1, path, "--sheet", "D")
     assert not warnings(table, path, "--sheet", "A", "--decimal-separator", ",")
     assert not warnings(table, path, "--sheet", "b", "--append")
     assert "leading zero" in table.refuses(1, path, "--sheet", "C", "--append")

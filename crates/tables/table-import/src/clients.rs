@@ -2,6 +2,7 @@
 
 use super::{RequestError, SchemaColumn};
 use async_trait::async_trait;
+use lakeport_diagnostics::Warning;
 use serde_json::Value;
 
 /// One table of an Iceberg REST catalog. Metadata and requests are the JSON of that API.
@@ -21,11 +22,11 @@ pub trait CatalogClient {
 
 /// Receives what the user should know during an import.
 pub trait Reporter: Send + Sync {
-    /// A decision that the import made.
+    /// A decision that the import made with certainty.
     fn note(&self, text: &str);
 
-    /// A doubt that the user should check.
-    fn warning(&self, text: &str);
+    /// Advice about the files.
+    fn warning(&self, warning: &Warning);
 
     /// The columns of the new table, before any file is converted.
     fn schema(&self, columns: &[SchemaColumn]);

@@ -5,10 +5,11 @@ use super::notes::Notes;
 use super::objects::Downloaded;
 use super::problem::Problem;
 use super::text::TextOptions;
-use super::text::decode::{evident_encoding, head};
+use super::text::decode::head;
 use crate::ImportError;
-use lakeport_diagnostics::Code;
+use lakeport_diagnostics::{Advice, Code};
 use lakeport_table_read::LocalFile;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -65,6 +66,8 @@ pub(super) struct Finder<'a> {
     pub(super) uses_partitions: bool,
     pub(super) options: &'a TextOptions,
     pub(super) notes: &'a Notes,
+    /// The extension and path of each skipped file whose name starts with `_`.
+    pub(super) underscored: RefCell<Vec<(String, String)>>,
 }
 
 impl Input {
@@ -127,7 +130,22 @@ impl Finder<'_> {
             )
             .into());
         }
+        self.ask_about_skipped(&inputs);
         Ok(inputs)
+    }
+
+    /// By Hadoop's convention, a name that starts with `_` is no data. With the extension of the data files, it may be.
+    fn ask_about_skipped(&self, inputs: &[Input]) {
+        for (kind, path) in self.underscored.take() {
+            let is_alike = inputs.iter().any(|input| input.extension() == kind);
+            if is_alike && inputs.iter().all(|input| *input.name != *path) {
+                let problem = Problem::new(
+                    "the name starts with '_', so the file may be data or not",
+                    "name it as an argument too, or select the other files with a quoted pattern, such as 'FOLDER/**/[!_]*.*'",
+                );
+                self.notes.ask_about(&path, problem);
+            }
+        }
     }
 
     fn add_named(&self, path: &Path, inputs: &mut Vec<Input>) -> Result<(), ImportError> {
@@ -191,13 +209,10 @@ impl Finder<'_> {
         if is_bookkeeping(name) {
             return;
         }
-        if name.starts_with('_') {
-            let text =
-                "skipped because the name starts with '_'. Name it as an argument to import it";
-            self.notes.warn_about(&path, text.to_owned());
-        } else {
-            self.notes.info_about(&path, "Skipped (hidden or not a data file)".to_owned())
+        if name.starts_with('_') && !extension(name).is_empty() {
+            self.underscored.borrow_mut().push((extension(name), path.clone()));
         }
+        self.notes.info_about(&path, "Skipped (hidden or not a data file)".to_owned());
     }
 
     fn add_stream(
@@ -229,7 +244,11 @@ impl Finder<'_> {
         let path = file.path();
         let metadata = std::fs::metadata(path).map_err(local(path))?;
         if metadata.len() == 0 {
-            self.notes.warn_about(name, "the file is empty and is skipped".to_owned());
+            self.notes.warn_about(
+                name,
+                Advice::EmptyInput,
+                "the file is empty and is skipped".to_owned(),
+            );
             return Ok(());
         }
         let mut magic = [0; 4];
@@ -262,7 +281,8 @@ impl Finder<'_> {
                 *remedy,
             ));
         }
-        let encoding = evident_encoding(&head).unwrap_or(encoding_rs::UTF_8);
+        // A byte-order mark takes precedence.
+        let encoding = self.options.encoding.unwrap_or(encoding_rs::UTF_8);
         let (text, ..) = encoding.decode(&head);
         let start = text.trim_start();
         let start = start.strip_prefix('[').unwrap_or(start).trim_start();
@@ -273,7 +293,7 @@ impl Finder<'_> {
             "parquet" => Err(Problem::damaged("it does not start like a Parquet file")),
             _ if text.contains('\0') => Err(Problem::new(
                 "the file is neither Parquet, CSV nor JSON",
-                "convert it to one of these formats",
+                "convert it to one of these formats, or pass --encoding if it is UTF-16 text",
             )),
             _ if start.starts_with('{') => Ok(InputFormat::Json),
             _ => Ok(InputFormat::Csv),

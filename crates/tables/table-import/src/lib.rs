@@ -6,7 +6,7 @@
 //!
 //! The crate has no HTTP client and prints nothing: callers provide the store, the catalog, the clock and the output.
 //!
-//! **Invariant:** nothing is uploaded before every file is checked, and one commit makes all rows visible.
+//! **Invariant:** nothing is uploaded before every file is checked and every question is answered (`notes`), and one commit makes all rows visible.
 
 mod batch;
 mod clients;
@@ -21,6 +21,7 @@ mod hive;
 mod iceberg;
 mod ids;
 mod inputs;
+mod int96;
 mod notes;
 mod objects;
 mod partition_by;
@@ -103,6 +104,8 @@ pub struct ImportOptions {
     pub if_version: Option<String>,
     /// Whether an existing table gets the columns and nested fields that only the files have.
     pub adds_columns: bool,
+    /// Whether files without rows may replace the rows of a table.
+    pub may_empty: bool,
     /// Whether the files are only checked and previewed.
     pub is_dry_run: bool,
     /// An empty folder for converted files. The caller removes it.
@@ -137,6 +140,7 @@ impl Import {
             effects: Effects::default(),
             stored: None,
             adds_columns: options.adds_columns,
+            may_empty: options.may_empty,
             properties: Properties::new(),
             spec_for: None,
             options: options.text,

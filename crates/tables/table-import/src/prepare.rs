@@ -9,7 +9,7 @@ use super::inputs::{Finder, local};
 use super::notes::Notes;
 use super::objects::{Downloaded, ObjectInput};
 use super::partition_by::PartitionBy;
-use super::problem::Problem;
+use super::problem::{Answer, Problem};
 use super::schema::{Target, listed};
 use super::source::{Content, Scanner, Source};
 use super::summary::{PREVIEW_ROWS, Preview, describe};
@@ -18,11 +18,13 @@ use super::text::{TextOptions, choices};
 use super::types::Types;
 use super::{Format, ImportError, Mode, Phase, Properties, Reporter, delta, iceberg};
 use arrow::array::RecordBatch;
+use lakeport_diagnostics::Warning;
 use lakeport_table_read::matching::Matcher;
 use lakeport_table_read::{LocalFile, SourceEncryption};
 use lakeport_table_write::{
     FileStats, Partition, PartitionedWriter, WriteError, WriteSpec, WrittenFile,
 };
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -59,6 +61,7 @@ pub(super) struct Preparation {
     /// Rows of the table that come before those of the files.
     pub(super) stored: Option<StoredRows>,
     pub(super) adds_columns: bool,
+    pub(super) may_empty: bool,
     pub(super) options: TextOptions,
     pub(super) types: Types,
     pub(super) uses_partitions: bool,
@@ -85,7 +88,7 @@ pub(super) struct Prepared {
     pub(super) n_rows: u64,
     /// Filled by a dry run.
     pub(super) preview: Preview,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) effects: Effects,
     /// The table properties that the commit sets.
     pub(super) properties: Properties,
@@ -94,7 +97,7 @@ pub(super) struct Prepared {
 }
 
 impl Preparation {
-    /// Stops at the first file that cannot be imported.
+    /// Stops at the first file that cannot be imported, or with the questions that the files leave open.
     pub(super) fn run(mut self) -> Result<Prepared, ImportError> {
         let notes = Notes::default();
         let mut prepared = Prepared::default();
@@ -107,6 +110,8 @@ impl Preparation {
         prepared.effects = std::mem::take(&mut self.effects);
         // They may explain an error too.
         prepared.warnings.extend(notes.report(&*self.reporter));
+        // An open question may be the cause of an error.
+        notes.check_answered()?;
         done.map(|()| prepared)
     }
 
@@ -117,18 +122,21 @@ impl Preparation {
             return self.copy_stored(target, prepared, notes);
         }
         for change in &self.effects.changes {
-            notes.warn(format!("--type alters the table. {change}"));
+            notes.info(format!("--type alters the table. {change}"));
         }
         let stored = self.properties.get(choices::PROPERTY);
-        self.options.reuse(stored.map(String::as_str));
+        let columns = self.table.as_ref().map_or(&[][..], |table| &table.columns[..]);
+        self.options.reuse(stored.map(String::as_str), columns);
         let mut fields = Fields::default();
         let sources = self.scan(&mut fields, notes)?;
         let text = Inference::new(&fields, &self.options, notes);
         let target = self.target(&sources, &text, notes)?;
         self.spec = self.write_spec(&target.columns)?;
         let is_empty = sources.iter().all(|source| source.n_rows() == 0);
-        if is_empty && self.mode == Mode::Overwrite && self.table.is_some() {
-            notes.warn("the files have no rows, so --overwrite leaves the table empty".to_owned());
+        if is_empty && self.mode == Mode::Overwrite && self.table.is_some() && !self.may_empty {
+            let message = "the files have no rows, so --overwrite would leave the table empty";
+            let confirm = Answer::switch("yes", "remove all its rows");
+            return Err(Problem::question(message, [confirm]).into());
         }
         let mut n_bytes = 0;
         for source in &sources {
@@ -138,7 +146,8 @@ impl Preparation {
             }
         }
         let inputs: Vec<_> = sources.iter().map(|source| &source.input).collect();
-        let resolved = text.resolve(&target.columns, &self.types, &inputs)?;
+        let resolved = text.resolve(&target.columns, &self.types, &inputs);
+        notes.check_answered()?;
         prepared.properties = match self.table {
             None => resolved.properties,
             Some(_) => (self.options.stored).with_new_columns(&resolved.properties, &target.added),
@@ -153,6 +162,7 @@ impl Preparation {
             matcher: Matcher::new(target.columns.iter().map(|c| c.name.as_str())),
             readings: resolved.readings,
             options: &self.options,
+            types: &self.types,
             progress: &*progress,
             notes,
         };
@@ -184,6 +194,7 @@ impl Preparation {
             matcher: Matcher::new(target.columns.iter().map(|c| c.name.as_str())),
             readings: Vec::new(),
             options: &self.options,
+            types: &self.types,
             progress: &*progress,
             notes,
         };
@@ -252,6 +263,7 @@ impl Preparation {
             uses_partitions: self.uses_partitions,
             options: &self.options,
             notes,
+            underscored: RefCell::default(),
         };
         let inputs = finder.find(&self.inputs)?;
         let n_bytes = inputs.iter().map(|input| input.size).sum();
@@ -265,6 +277,10 @@ impl Preparation {
         };
         let sources = inputs.into_iter().map(|input| scanner.scan(input));
         let sources: Vec<Source> = sources.collect::<Result<_, _>>()?;
+        drop(progress);
+        // The values depend on the layout, so its questions come first.
+        notes.check_answered()?;
+        self.compare(&sources, fields)?;
         if sources.iter().all(|source| source.columns().is_empty()) {
             let problem =
                 Problem::new("the file has no columns", "check that the export is complete");
@@ -279,6 +295,25 @@ impl Preparation {
             ));
         }
         Ok(sources)
+    }
+
+    /// Reads the text files again if only that can tell whether two spellings are one number.
+    fn compare(&self, sources: &[Source], fields: &mut Fields) -> Result<(), ImportError> {
+        let Some(mut copy) = fields.start_comparison() else {
+            return Ok(());
+        };
+        let texts = sources.iter().filter(|source| !matches!(source.content, Content::Parquet(_)));
+        let n_bytes = texts.map(|source| source.input.size).sum();
+        let progress = self.reporter.start(Phase::Reading, n_bytes);
+        let mut scanner = Scanner {
+            format: self.format,
+            options: &self.options,
+            // The first pass has said everything.
+            notes: &Notes::default(),
+            progress: &*progress,
+            fields: &mut copy,
+        };
+        sources.iter().try_for_each(|source| scanner.compare(source))
     }
 
     fn target(

@@ -125,7 +125,7 @@ pub fn printable(text: &str) -> String {
 
 /// A word as it must be typed in a shell.
 pub(crate) fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "_=-./".contains(c);
+    let is_plain = |c: char| c.is_alphanumeric() || "_=-./,".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
     } else {

@@ -56,14 +56,25 @@ impl Scanner<'_> {
             }
         };
         let content = content.map_err(|problem| problem.in_file(&input.name))?;
-        if let Content::Parquet(file) = &content {
-            for warning in &file.time_types.warnings {
-                notes.warn_about(&input.name, warning.clone());
-            }
-        }
         let mut source = Source { input, content };
         source.drop_stored_partitions(notes);
         Ok(source)
+    }
+
+    /// Reads a text file again, so that its numbers are compared.
+    pub(super) fn compare(&mut self, source: &Source) -> Result<(), ImportError> {
+        let input = &source.input;
+        let Self { options, notes, progress, .. } = *self;
+        let done = match source.content {
+            Content::Parquet(_) => Ok(()),
+            Content::Csv(_) => {
+                CsvFile::scan(input, options, self.fields, notes, progress).map(drop)
+            }
+            Content::Json(_) => {
+                JsonFile::scan(input, options, self.fields, notes, progress).map(drop)
+            }
+        };
+        done.map_err(|problem| problem.in_file(&input.name))
     }
 }
 
@@ -120,7 +131,10 @@ impl Source {
         } else if !target.required.is_empty() {
             "the table has required fields".to_owned()
         } else {
-            spec.objection(&file.footer.codecs, self.input.size)?
+            match spec.objection(&file.footer.codecs, self.input.size) {
+                Some(why) => why,
+                None => file.surplus(&self.input.file)?.to_owned(),
+            }
         };
         Some(format!("Rewriting Parquet because {reason}"))
     }

@@ -6,6 +6,7 @@ use super::prepare::Prepared;
 use super::problem::Problem;
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use lakeport_diagnostics::Warning;
 use uuid::Uuid;
 
 #[derive(Debug)]
@@ -16,7 +17,7 @@ pub struct Summary {
     pub n_rows: u64,
     /// After a dry run, the first rows as text; `None` is null.
     pub preview: Vec<Vec<Option<String>>>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     pub effects: Effects,
     /// The rows that were committed; `None` after a dry run.
     pub imported: Option<Imported>,

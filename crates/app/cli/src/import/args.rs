@@ -23,8 +23,8 @@ const VALUES: &str = "Value options";
   lakeport table import here/landing/events/ here/lake/web/events \\
       --partition-by \"day(at)\" --overwrite",
     after_help = "Columns are matched by name. Folders named KEY=VALUE become columns. The types of CSV and JSON columns \
-                  are inferred from all their values; a column whose values are ambiguous stays text, with a warning. \
-                  Timestamps without a zone are read as UTC."
+                  are inferred from all their values. Where a file is ambiguous, nothing is imported, and the error names the \
+                  options that settle it; --yes does not."
 )]
 pub(crate) struct ImportArgs {
     /// Parquet, CSV, JSON or xlsx file, folder, quoted pattern, ALIAS/BUCKET/KEY, or - for standard input
@@ -60,7 +60,7 @@ pub(crate) struct ImportArgs {
     /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
     #[arg(long, value_name = "VERSION", requires = "existing")]
     pub(super) if_version: Option<String>,
-    /// Do not ask on a terminal before the rows of a shared table are replaced
+    /// Confirm that --overwrite with no rows empties the table, as --yes does
     #[arg(long)]
     pub(super) force: bool,
     /// Do not turn folders named KEY=VALUE into columns
@@ -82,16 +82,19 @@ pub(crate) struct ImportArgs {
     /// strftime pattern of dates, such as %d/%m/%Y (default: auto-detect); repeatable
     #[arg(long = "date-format", value_name = "PATTERN", value_parser = parse_date_format, help_heading = VALUES)]
     date_formats: Vec<String>,
-    /// Character encoding, such as windows-1250 (default: auto-detect)
+    /// Character encoding, such as windows-1250 (default: UTF-8, or what a byte-order mark declares)
     #[arg(long, value_name = "NAME", value_parser = parse_encoding, help_heading = VALUES)]
     encoding: Option<&'static Encoding>,
 
-    /// Sheet of an Excel workbook (default: the first visible one with values)
+    /// Sheet of an Excel workbook (needed if several sheets have values)
     #[arg(long, value_name = "NAME", help_heading = CSV)]
     sheet: Option<String>,
-    /// What to do with a workbook's hidden rows and columns (default: include them, with a warning)
+    /// What to do with the rows, columns, cells and sheets that a workbook hides (needed if it has any)
     #[arg(long, value_enum, value_name = "ACTION", help_heading = CSV)]
     hidden: Option<Hidden>,
+    /// Import a workbook's merged, error and uncalculated cells as they are saved: as null where they have no value
+    #[arg(long, help_heading = CSV)]
+    accept_cells: bool,
     /// Field delimiter; \t is a tab (default: auto-detect)
     #[arg(long, value_name = "CHARACTER", value_parser = parse_character, help_heading = CSV)]
     delimiter: Option<u8>,
@@ -175,6 +178,7 @@ impl ImportArgs {
                 Hidden::Include => import::Hidden::Include,
                 Hidden::Skip => import::Hidden::Skip,
             }),
+            accepts_cells: self.accept_cells,
             stdin_name: self.stdin_name.clone(),
             ..TextOptions::default()
         }

@@ -1,12 +1,13 @@
 //! The passages of an import's messages that are worded for the command line.
 
-use lakeport_diagnostics::{Code, Diagnostic};
+use lakeport_diagnostics::{Code, Diagnostic, Warning};
 use std::collections::BTreeMap;
 
 /// One diagnostic for each way in which the messages name an option or standard input.
-pub(super) fn of<'a>(messages: impl Iterator<Item = &'a String>) -> Vec<Diagnostic> {
+pub(super) fn of(messages: &[String], warnings: &[Warning]) -> Vec<Diagnostic> {
     let mut found = BTreeMap::new();
-    for message in messages {
+    for message in messages.iter().map(String::as_str).chain(warnings.iter().map(Warning::message))
+    {
         for code in [Code::StandardInput, Code::TableClosed] {
             if message.contains(&code.advice()) {
                 found.insert(code.advice(), code);
@@ -44,7 +45,7 @@ mod tests {
             "standard input: 'ä--x' and '--y' are text. Pass --null=- or (--type a=int), -- ---",
             "--type: pass --date-format ää --q",
         ];
-        let found = of(messages.map(str::to_owned).iter());
+        let found = of(&messages.map(str::to_owned), &[]);
         let found = found.iter().map(|one| (one.code.as_str(), one.advice.as_str()));
         let expected = [
             ("ImportOption", "--q"),

@@ -71,6 +71,7 @@ async fn import_files(
         descriptions: Descriptions::default(),
         if_version: args.if_version.clone(),
         adds_columns: args.add_columns,
+        may_empty: args.force || context.change.yes,
         is_dry_run: args.dry_run,
         scratch: scratch.path().to_owned(),
     };
@@ -92,7 +93,7 @@ async fn import_files(
     report::result(&summary, &name, args.append, terminal)
 }
 
-/// Asks before the rows of a shared table are replaced, and warns of shares that a new type closes.
+/// Imports into the table, and warns of shares that a new type closes.
 async fn into_table(
     import: Import,
     format: Format,
@@ -102,33 +103,21 @@ async fn into_table(
 ) -> Result<Summary, ClientError> {
     let name = words.join("/");
     let kms_key = args.kms_key.clone();
-    let ask = async |(alias, table): (String, lakeport_admin_api::TableView)| {
-        if args.overwrite && !args.force && !args.dry_run && crate::confirm::can_ask(context) {
-            let uses = Uses::of(&alias, &table.source, context).await;
-            if uses.may_be_shared() {
-                uses.ask(&format!("Replace all rows of table '{name}'?")).await?;
-            }
-        }
-        Ok::<_, ClientError>((alias, table.source))
-    };
-    let ((alias, source), mut summary) = match format {
+    let ((alias, view), mut summary) = match format {
         Format::Iceberg => {
             let entry = parse_entry(words, "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE")?;
-            (
-                ask(table_path::view_of(&entry)).await?,
-                into_iceberg(import, &entry, kms_key, context).await?,
-            )
+            (table_path::view_of(&entry), into_iceberg(import, &entry, kms_key, context).await?)
         }
         Format::Delta => {
             let (alias, table) = parse_folder(&name)?;
             (
-                ask(table_path::delta_at(&name)?).await?,
+                table_path::delta_at(&name)?,
                 into_delta(import, &name, alias, table, kms_key, context).await?,
             )
         }
     };
     if !summary.effects.columns.is_empty() {
-        let uses = Uses::of(&alias, &source, context).await;
+        let uses = Uses::of(&alias, &view.source, context).await;
         for warning in uses.closures(&summary.effects.columns, args.dry_run, context).await {
             context.out.warning(&warning);
             summary.warnings.push(warning);

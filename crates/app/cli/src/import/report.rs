@@ -4,6 +4,7 @@ use super::{Progress, diagnostics};
 use crate::admin::human_bytes;
 use crate::output::table;
 use crate::{ClientError, Output};
+use lakeport_diagnostics::Warning;
 use lakeport_diagnostics::counted;
 use lakeport_table_import::{self as import, Phase, Reporter, SchemaColumn, Summary, printable};
 use parking_lot::Mutex;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 pub(super) struct Terminal {
     out: Output,
     notes: Mutex<Vec<String>>,
-    warnings: Mutex<Vec<String>>,
+    warnings: Mutex<Vec<Warning>>,
 }
 
 impl Terminal {
@@ -26,7 +27,7 @@ impl Terminal {
         let warnings = self.warnings.lock().clone();
         let own = [error.to_string(), error.remedy()];
         let mut diagnostics = error.diagnostics().to_vec();
-        diagnostics.extend(diagnostics::of(own.iter().chain(&warnings)));
+        diagnostics.extend(diagnostics::of(&own, &warnings));
         ClientError::Import { error: Box::new(error), warnings, diagnostics }
     }
 
@@ -37,7 +38,7 @@ impl Terminal {
         result["basedOn"] = json!(summary.effects.version);
         result["changes"] = json!(summary.effects.changes);
         result["notes"] = json!(*notes);
-        result["diagnostics"] = json!(diagnostics::of(notes.iter().chain(&summary.warnings)));
+        result["diagnostics"] = json!(diagnostics::of(&notes, &summary.warnings));
         result
     }
 }
@@ -48,9 +49,9 @@ impl Reporter for Terminal {
         self.notes.lock().push(text.to_owned());
     }
 
-    fn warning(&self, text: &str) {
-        self.out.warning(text);
-        self.warnings.lock().push(text.to_owned());
+    fn warning(&self, warning: &Warning) {
+        self.out.warning(warning);
+        self.warnings.lock().push(warning.clone());
     }
 
     fn schema(&self, columns: &[SchemaColumn]) {

@@ -1,8 +1,10 @@
 //! The parsing choices of a table's first import. They are stored in a table property, and later imports reuse them.
+//!
+//! **Invariant:** a choice that leaves rows out is not reused. It is only a reason to check the next file, or to ask.
 
 use super::temporal::DateOrder;
-use super::{DecimalMark, Escape, Hidden, TextOptions};
-use crate::columns::fold_case;
+use super::{DecimalMark, Escape, TextOptions};
+use crate::columns::{Column, fold_case};
 use crate::notes::Notes;
 use crate::problem::{printable, shell_word};
 use encoding_rs::Encoding;
@@ -27,9 +29,7 @@ pub struct Choices {
     #[serde(skip_serializing_if = "is_default")]
     date_formats: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
-    skip_hidden: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    layout: LayoutOptions,
+    pub(super) layout: LayoutOptions,
     /// By the column's path in lower case.
     #[serde(skip_serializing_if = "is_default")]
     columns: BTreeMap<String, ColumnChoice>,
@@ -38,14 +38,22 @@ pub struct Choices {
     reused_values: Vec<String>,
     #[serde(skip)]
     reused_layout: Vec<String>,
+    /// Whether the texts that mean null, and `--keep-all-rows`, come from the table.
+    #[serde(skip)]
+    pub(super) reuses_nulls: bool,
+    #[serde(skip)]
+    pub(super) reuses_all_rows: bool,
+    /// The table's columns, in lower case.
+    #[serde(skip)]
+    table_columns: BTreeSet<String>,
     #[serde(skip)]
     is_invalid: bool,
 }
 
-/// The options that select rows and fields. They depend on each other, so all are reused or none.
+/// The options that select rows and fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct LayoutOptions {
+pub(super) struct LayoutOptions {
     #[serde(skip_serializing_if = "is_default")]
     sheet: Option<String>,
     /// Empty for no quoting.
@@ -54,13 +62,13 @@ struct LayoutOptions {
     #[serde(skip_serializing_if = "is_default")]
     escape: Option<Escape>,
     #[serde(skip_serializing_if = "is_default")]
-    header: Option<bool>,
+    pub(super) header: Option<bool>,
     #[serde(skip_serializing_if = "is_default")]
-    columns: Vec<String>,
+    pub(super) columns: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
-    skip_rows: Option<u64>,
+    pub(super) skip_rows: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
-    skip_footer: Option<u16>,
+    pub(super) skip_footer: Option<u16>,
     #[serde(skip_serializing_if = "is_default")]
     keep_all_rows: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -78,9 +86,12 @@ pub(super) struct ColumnChoice {
     pub(super) grouped: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) date_order: Option<DateOrder>,
-    /// Whether the separator or order was a guess, which stays a warning.
+    /// Whether the separator or order was a guess, which an earlier release could store. It settles nothing.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) guessed: bool,
+    /// Whether every number had one decimal digit, as version numbers have up to `1.9`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) one_decimal: bool,
     /// The conversions that `--type` allowed: see [`super::doubts`].
     #[serde(skip_serializing_if = "is_default")]
     pub(super) conversions: BTreeSet<String>,
@@ -110,47 +121,46 @@ impl LayoutOptions {
         }
     }
 
-    fn apply(&self, options: &mut TextOptions) {
-        options.sheet.clone_from(&self.sheet);
-        options.quote = self.quote.as_ref().map(|quote| quote.bytes().next());
-        options.escape = self.escape;
-        // With names and without this option, a first row of exactly those names is still recognised.
-        options.has_header = self.header.filter(|has| *has || self.columns.is_empty());
-        options.columns.clone_from(&self.columns);
-        options.skip_rows = self.skip_rows;
-        options.skip_footer = self.skip_footer.map(usize::from);
-        options.keeps_all_rows = self.keep_all_rows;
-        options.pads_rows = self.pad_rows;
-    }
-
-    fn words(&self) -> Vec<String> {
-        let quote = self.quote.as_deref();
-        let words = [
-            self.sheet.as_ref().map(|name| option("sheet", name)),
-            quote.map(|quote| option("quote", if quote.is_empty() { "none" } else { quote })),
-            self.escape.map(|escape| match escape {
+    /// Fills the options that leave no row out, unless they were given. Returns them as they would be typed.
+    fn apply(&self, options: &mut TextOptions) -> Vec<String> {
+        let mut words = Vec::new();
+        if let (None, Some(sheet)) = (&options.sheet, &self.sheet) {
+            options.sheet = Some(sheet.clone());
+            words.push(option("sheet", sheet));
+        }
+        if let (None, Some(quote)) = (options.quote, &self.quote) {
+            options.quote = Some(quote.bytes().next());
+            words.push(option("quote", if quote.is_empty() { "none" } else { quote.as_str() }));
+        }
+        if let (None, Some(escape)) = (options.escape, self.escape) {
+            options.escape = Some(escape);
+            words.push(match escape {
                 Escape::Double => option("escape", "double"),
                 Escape::Backslash => option("escape", "backslash"),
-            }),
-            self.header.map(|has| if has { "--header" } else { "--no-header" }.to_owned()),
-            (!self.columns.is_empty()).then(|| option("columns", &self.columns.join(","))),
-            self.skip_rows.map(|n| format!("--skip-rows {n}")),
-            self.skip_footer.map(|n| format!("--skip-footer {n}")),
-            self.keep_all_rows.then(|| "--keep-all-rows".to_owned()),
-            self.pad_rows.then(|| "--pad-rows".to_owned()),
-        ];
-        words.into_iter().flatten().collect()
+            });
+        }
+        for (given, stored, word) in [
+            (&mut options.keeps_all_rows, self.keep_all_rows, "--keep-all-rows"),
+            (&mut options.pads_rows, self.pad_rows, "--pad-rows"),
+        ] {
+            if stored && !*given {
+                *given = true;
+                words.push(word.to_owned());
+            }
+        }
+        words
     }
 }
 
 impl TextOptions {
-    /// Fills the options that were not given from the value of a table's [`PROPERTY`].
-    pub(crate) fn reuse(&mut self, property: Option<&str>) {
-        let Some(property) = property else { return };
-        let Ok(mut stored) = serde_json::from_str::<Choices>(property) else {
-            self.stored.is_invalid = true;
-            return;
-        };
+    /// Fills the options that were not given from the value of the [`PROPERTY`] of a table with these columns.
+    pub(crate) fn reuse(&mut self, property: Option<&str>, columns: &[Column]) {
+        let stored = property.map_or_else(|| Ok(Choices::default()), serde_json::from_str);
+        let mut stored =
+            stored.unwrap_or_else(|_| Choices { is_invalid: true, ..Choices::default() });
+        stored.table_columns = columns.iter().map(|column| fold_case(&column.name)).collect();
+        stored.reuses_nulls = self.nulls.is_empty();
+        stored.reuses_all_rows = stored.layout.keep_all_rows && !self.keeps_all_rows;
         for (given, values, name) in [
             (&mut self.nulls, &stored.nulls, "null"),
             (&mut self.date_formats, &stored.date_formats, "date-format"),
@@ -161,15 +171,7 @@ impl TextOptions {
                 stored.reused_values.extend(words);
             }
         }
-        if is_default(&LayoutOptions::of(self)) {
-            stored.layout.apply(self);
-            stored.reused_layout = stored.layout.words();
-        }
-        // `include` is not reused: the next workbook may hide something else.
-        if stored.skip_hidden && self.hidden.is_none() {
-            self.hidden = Some(Hidden::Skip);
-            stored.reused_values.push(option("hidden", "skip"));
-        }
+        stored.reused_layout = stored.layout.apply(self);
         self.stored = stored;
     }
 }
@@ -182,19 +184,25 @@ impl Choices {
             delimiter: delimiter.map(char::from),
             nulls: options.nulls.clone(),
             date_formats: options.date_formats.clone(),
-            skip_hidden: options.hidden == Some(Hidden::Skip),
             layout: LayoutOptions::of(options),
             ..Self::default()
         }
     }
 
-    /// For files that are not UTF-8.
+    /// Only `--encoding` sets it, in every release.
     pub(super) fn encoding(&self) -> Option<&'static Encoding> {
         Encoding::for_label(self.encoding.as_ref()?.as_bytes())
     }
 
     pub(super) fn delimiter(&self) -> Option<u8> {
         u8::try_from(self.delimiter?).ok().filter(u8::is_ascii)
+    }
+
+    /// Whether most of these texts are names of the table's columns.
+    pub(super) fn are_columns<'a>(&self, texts: impl Iterator<Item = &'a str>) -> bool {
+        let known = texts.filter(|text| !text.is_empty());
+        let known = Vec::from_iter(known.map(|text| self.table_columns.contains(&fold_case(text))));
+        known.iter().filter(|is_known| **is_known).count() * 2 > known.len()
     }
 
     pub(super) fn column(&self, path: &str) -> Option<&ColumnChoice> {
@@ -242,23 +250,15 @@ impl Choices {
         if all == *self { BTreeMap::new() } else { all.into_properties() }
     }
 
-    /// Says what was reused. Layout options are a warning: in a file of another layout they drop or add rows.
+    /// Says what was reused. An invalid property is no hazard: whatever it settled is asked again.
     pub(super) fn report(&self, has_layout: bool, notes: &Notes) {
         if self.is_invalid {
-            notes.warn(format!(
-                "the table property {PROPERTY} is invalid and is ignored. Correct or remove it"
-            ));
+            notes.info(format!("The table property {PROPERTY} is invalid and is ignored"));
         }
-        if !self.reused_values.is_empty() {
-            let words = self.reused_values.join(" ");
-            notes.info(format!("Using {words} from the table's first import"));
-        }
-        if has_layout && !self.reused_layout.is_empty() {
-            notes.warn(format!(
-                "the files are read with {}, as in the table's first import. Pass these options to confirm them, or \
-                 others, such as --header, to replace them all",
-                self.reused_layout.join(" ")
-            ));
+        let layout = if has_layout { &self.reused_layout[..] } else { &[] };
+        let words = [&self.reused_values[..], layout].concat();
+        if !words.is_empty() {
+            notes.info(format!("Using {} from the table's first import", words.join(" ")));
         }
     }
 }

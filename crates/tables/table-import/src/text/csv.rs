@@ -3,7 +3,7 @@
 mod rows;
 mod totals;
 
-use super::decode::{Charset, Decoded, with_charset};
+use super::decode::{Decoded, encoding_of};
 use super::layout::{self, Layout, Sample, is_typed};
 use super::profile::Position;
 use super::shape::Fields;
@@ -15,17 +15,19 @@ use crate::Progress;
 use crate::batch::{BATCH_ROWS, Batch, Destination, Sink};
 use crate::inputs::{Input, InputFormat};
 use crate::notes::Notes;
-use crate::problem::{Problem, printable};
-use lakeport_diagnostics::counted;
+use crate::problem::{Answer, Problem, printable};
+use encoding_rs::Encoding;
+use lakeport_diagnostics::{Advice, counted};
 use lakeport_table_read::LocalFile;
 use rows::Rows;
 use std::collections::VecDeque;
+use totals::Total;
 
 /// A CSV file after the first pass.
 pub(crate) struct CsvFile {
     /// The copy that is read in place of a workbook.
     sheet: Option<LocalFile>,
-    charset: Charset,
+    encoding: &'static Encoding,
     layout: Layout,
     /// The fields that become columns, by position and name.
     columns: Vec<(usize, String)>,
@@ -37,7 +39,7 @@ struct Pass<'a> {
     input: &'a Input,
     file: &'a LocalFile,
     options: &'a TextOptions,
-    charset: Charset,
+    encoding: &'static Encoding,
     progress: Option<&'a dyn Progress>,
 }
 
@@ -47,6 +49,8 @@ struct Scan<'a> {
     layout: Layout,
     fields: Fields,
     names: Vec<String>,
+    /// What became of duplicate names.
+    renamed: Vec<String>,
     /// For each field of a row, its index in `fields` and whether it is known to be a column.
     slots: Vec<(usize, bool)>,
     n_rows: u64,
@@ -74,9 +78,9 @@ impl CsvFile {
         progress: &dyn Progress,
     ) -> Result<Self, Problem> {
         options.stored.report(true, notes);
-        let usual = match input.extension().as_str() {
-            "tsv" | "tab" => b'\t',
-            _ => options.stored.delimiter().unwrap_or(b','),
+        let expected = match input.extension().as_str() {
+            "tsv" | "tab" => Some(b'\t'),
+            _ => options.stored.delimiter(),
         };
         let mut options = options.clone();
         let mut sheet = None::<LocalFile>;
@@ -89,22 +93,32 @@ impl CsvFile {
         let options = &options;
         let is_sheet = sheet.is_some();
         let file = sheet.as_ref().unwrap_or(&input.file);
-        let scan = with_charset(file, &input.name, options, notes, |charset| {
-            let sample = Sample::read(Decoded::open(file, charset, None)?, is_sheet)?;
-            let pass =
-                Pass { input, file, options, charset, progress: (!is_sheet).then_some(progress) };
-            pass.scan(&layout::detect(&sample, usual, options)?, fields)
-        })?;
-        for warning in &scan.layout.warnings {
-            notes.warn_about(&input.name, warning.clone());
+        let encoding = encoding_of(file, &input.name, options, notes)?;
+        let sample = Sample::read(Decoded::open(file, encoding, None)?, is_sheet);
+        let layout = sample.and_then(|sample| layout::detect(&sample, expected, options));
+        let mut layout = layout.map_err(Fault::into_problem)?;
+        // They are asked first, because the wrong answer may be why the scan fails.
+        for question in std::mem::take(&mut layout.questions) {
+            notes.ask_about(&input.name, question);
+        }
+        let progress = (!is_sheet).then_some(progress);
+        let pass = Pass { input, file, options, encoding, progress };
+        let mut scan = pass.scan(&layout, fields).map_err(Fault::into_problem)?;
+        for question in std::mem::take(&mut scan.layout.questions) {
+            notes.ask_about(&input.name, question);
+        }
+        for note in std::mem::take(&mut scan.layout.notes) {
+            notes.info_about(&input.name, note);
+        }
+        for text in scan.renamed {
+            notes.warn_about(&input.name, Advice::ColumnsDiffer, text);
         }
         let columns = scan.names.into_iter().enumerate();
         let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
         *fields = scan.fields;
-        let charset = scan.pass.charset;
         let layout = scan.layout;
         let n_rows = scan.n_rows;
-        Ok(Self { sheet, charset, layout, columns, n_rows })
+        Ok(Self { sheet, encoding, layout, columns, n_rows })
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -139,7 +153,7 @@ impl CsvFile {
             input,
             file: self.sheet.as_ref().unwrap_or(&input.file),
             options: to.options,
-            charset: self.charset,
+            encoding: self.encoding,
             progress: self.sheet.is_none().then_some(to.progress),
         };
         let mut rows = Rows::open(pass, &self.layout).map_err(of_fault)?;
@@ -156,6 +170,10 @@ impl CsvFile {
                 break;
             }
             for ((at, name), values) in self.columns.iter().zip(&mut columns) {
+                if *at >= record.len() {
+                    values.push_null();
+                    continue;
+                }
                 let position = || format!("line {}, column '{name}'", record.line);
                 let pushed = values.push(record.cell(*at));
                 pushed.map_err(|problem| in_file(problem.at(position())))?;
@@ -190,6 +208,7 @@ impl<'a> Pass<'a> {
                 layout: Layout { dialect, ..layout.clone() },
                 fields: fields.clone(),
                 names: Vec::new(),
+                renamed: Vec::new(),
                 slots: Vec::new(),
                 n_rows: 0,
                 header_has_quotes: false,
@@ -238,7 +257,7 @@ impl Scan<'_> {
             return Ok(());
         };
         self.header_has_quotes = (0..first.len()).any(|at| first.cell(at).origin == Origin::Quoted);
-        for (name, is_named) in rows.names(&mut self.layout.warnings)? {
+        for (name, is_named) in rows.names(&mut self.renamed)? {
             self.slots.push((self.fields.index_of(&name), is_named));
             self.names.push(name);
         }
@@ -255,29 +274,48 @@ impl Scan<'_> {
             }
         }
         if options.skip_footer.is_none() {
-            self.add_last(held.make_contiguous(), &mut rows)?;
+            let question = self.add_last(held.make_contiguous(), &mut rows)?;
+            self.layout.questions.extend(question);
         }
-        if !options.keeps_all_rows {
-            self.layout.warnings.extend(self.odd_rows.warnings(self.n_rows));
+        if !options.keeps_all_rows && self.layout.questions.is_empty() {
+            let question = self.odd_rows.question(self.n_rows, options.skip_footer.is_some());
+            self.layout.questions.extend(question);
         }
-        self.layout.warnings.extend(rows.warnings());
+        self.layout.notes.extend(rows.notes());
         Ok(())
     }
 
-    /// Adds the last rows of the file, except for a total and the notes below it.
-    fn add_last(&mut self, last: &[Record], rows: &mut Rows<'_>) -> Result<(), Fault> {
+    /// Adds the last rows of the file, except for a total and the notes below it. Asks if others may be a footer.
+    fn add_last(&mut self, last: &[Record], rows: &mut Rows<'_>) -> Result<Option<Problem>, Fault> {
+        let options = self.pass.options;
+        let stored = &options.stored;
         let above_notes = last.iter().rposition(|row| !totals::is_note(row));
-        let candidate = above_notes.filter(|_| !self.pass.options.keeps_all_rows);
+        let candidate = above_notes.filter(|_| !options.keeps_all_rows || stored.reuses_all_rows);
+        let mut n_footer = 0;
         for (at, record) in last.iter().enumerate() {
             let n_below = last.len() - at - 1;
-            if candidate == Some(at) && totals::is_total(record, self)? {
-                self.layout.warnings.push(totals::skipped(record, n_below));
+            let total = if candidate == Some(at) { totals::total(record, self)? } else { None };
+            if total == Some(Total::Labelled) && !options.keeps_all_rows {
+                self.layout.notes.push(totals::skipped(record, n_below));
+                n_footer = n_below + 1;
                 break;
+            }
+            if total.is_some() {
+                let message = format!("line {} may be a total row", record.line);
+                return Ok(Some(totals::footer_question(message, n_below as u64 + 1)));
             }
             rows.check_width(record, n_below == 0)?;
             self.add(record);
         }
-        Ok(())
+        let earlier = stored.layout.skip_footer.filter(|n| usize::from(*n) > n_footer);
+        Ok(earlier.zip(last.last()).map(|(n_rows, last)| {
+            let message = format!(
+                "the table's first import skipped a footer of {}, and line {} may be a footer or data",
+                counted(n_rows.into(), "row"),
+                last.line
+            );
+            totals::footer_question(message, n_rows.into())
+        }))
     }
 
     fn add(&mut self, record: &Record) {
@@ -299,12 +337,13 @@ impl Scan<'_> {
                 }
             }
         }
-        if record.last_line > record.line && self.swallowed.is_none() {
+        let is_open = self.pass.options.quote.is_none() && self.swallowed.is_none();
+        if record.last_line > record.line && is_open {
             self.check_swallowed_rows(record);
         }
     }
 
-    /// Two stray quotes make valid CSV in which the rows between them are one value. Warns where a value looks like that.
+    /// Two stray quotes make valid CSV in which the rows between them are one value. Asks where a value looks like that.
     fn check_swallowed_rows(&mut self, record: &Record) {
         let delimiter = char::from(self.layout.dialect.delimiter);
         let width = record.len();
@@ -326,12 +365,17 @@ impl Scan<'_> {
             } else {
                 Swallowed::Perhaps
             });
-            self.layout.warnings.push(format!(
-                "line {}, column '{name}': a quoted value spans {} that look like rows. If the quotes are ordinary \
-                 characters, pass --quote none",
+            let message = format!(
+                "line {}, column '{}': a quoted value spans {} that look like rows",
                 record.line,
+                printable(name),
                 counted(record.last_line - record.line + 1, "line"),
-            ));
+            );
+            let answers = [
+                Answer::new("quote", "none", "read quotes as ordinary characters"),
+                Answer::new("quote", "\"", "read one value"),
+            ];
+            self.layout.questions.push(Problem::question(message, answers));
         }
     }
 }

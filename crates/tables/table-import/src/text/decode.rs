@@ -1,10 +1,10 @@
 //! Opens a text file as a stream of UTF-8: decompressed, decoded and without a byte-order mark.
 
-use super::{Fault, TextOptions};
+use super::TextOptions;
 use crate::Progress;
 use crate::notes::Notes;
 use crate::problem::Problem;
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 use lakeport_table_read::{LocalFile, LocalReader};
 use std::io::{self, BufRead, BufReader, Read};
@@ -13,18 +13,8 @@ const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 /// Bytes that are decoded at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Bytes by which the kind and encoding of a file are recognised.
+/// Bytes by which the kind of a file is recognised.
 const HEAD_BYTES: u64 = 1024;
-/// Western European words have shorter runs of non-ASCII letters than this; other scripts have longer ones.
-const FOREIGN_RUN: usize = 4;
-
-/// The encoding that a file is read with.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Charset {
-    encoding: &'static Encoding,
-    /// Windows-1252 accepts any byte. While it is only a guess, bytes that are implausible in it are errors.
-    is_guess: bool,
-}
 
 /// A file whose bytes count as progress.
 struct Counted<'a> {
@@ -67,61 +57,62 @@ pub(crate) fn head(file: &LocalFile) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// The encoding that the first bytes prove: by a byte-order mark, or by the zero bytes of UTF-16.
-pub(crate) fn evident_encoding(head: &[u8]) -> Option<&'static Encoding> {
-    if let Some((encoding, _)) = Encoding::for_bom(head) {
-        return Some(encoding);
-    }
-    let zeros = |start: usize| {
-        let bytes = head.iter().skip(start).step_by(2);
-        bytes.filter(|byte| **byte == 0).count()
-    };
-    let even = zeros(0);
-    let odd = zeros(1);
-    let half = head.len() / 4;
-    match (even > half, odd > half) {
-        (false, true) => Some(UTF_16LE),
-        (true, false) => Some(UTF_16BE),
-        _ => None,
-    }
-}
-
-/// Runs the first pass over a file with its encoding. A file that turns out not to be UTF-8 is tried as Windows-1252.
-pub(super) fn with_charset<T>(
+/// The encoding that a byte-order mark declares, or the one that was given, or else UTF-8.
+///
+/// The `--encoding` of the table's first import counts as given, except for a file that is written in UTF-8.
+pub(super) fn encoding_of(
     file: &LocalFile,
     name: &str,
     options: &TextOptions,
     notes: &Notes,
-    mut pass: impl FnMut(Charset) -> Result<T, Fault>,
-) -> Result<T, Problem> {
+) -> Result<&'static Encoding, Problem> {
     let head = head(file).map_err(Problem::damaged)?;
     let marked = Encoding::for_bom(&head).map(|(encoding, _)| encoding);
-    let known = marked.or(options.encoding).or(evident_encoding(&head));
-    let charset = |encoding, is_guess| Charset { encoding, is_guess };
-    let line = match pass(charset(known.unwrap_or(UTF_8), false)) {
-        Err(Fault::Encoding { line }) if known.is_none() => line,
-        other => return other.map_err(Fault::into_problem),
-    };
-    if let Some(stored) = options.stored.encoding().filter(|stored| *stored != UTF_8) {
-        let text = format!("Read as {}, like the table's first files", stored.name());
-        notes.info_about(name, text);
-        return pass(charset(stored, false)).map_err(Fault::into_problem);
+    if let Some(encoding) = marked.or(options.encoding) {
+        return Ok(encoding);
     }
-    match pass(charset(WINDOWS_1252, true)) {
-        Ok(found) => {
-            let text = format!(
-                "line {line} is not UTF-8, so the file is read as Windows-1252. If accented letters look wrong, pass \
-                 --encoding, such as --encoding windows-1250"
-            );
-            notes.warn_about(name, text);
-            Ok(found)
+    // UTF-16 can pass for UTF-8, but then a NUL is in the first line or follows its end.
+    let first_line = head.iter().take_while(|byte| !matches!(byte, b'\r' | b'\n')).count();
+    let has_nul = head.iter().take(first_line + 2).any(|byte| *byte == 0);
+    match options.stored.encoding() {
+        Some(stored) if is_utf16(stored) == has_nul && (has_nul || !is_utf8(file)?) => {
+            let text = format!("Read as {}, like the table's first files", stored.name());
+            notes.info_about(name, text);
+            Ok(stored)
         }
-        Err(Fault::Encoding { .. }) => Err(Problem::new(
-            format!("line {line} is not valid UTF-8, and the file does not look like Windows-1252"),
-            "name the encoding with --encoding (such as windows-1252, windows-1251, shift_jis, gbk or euc-kr), or convert \
-             the file to UTF-8",
+        _ if has_nul => Err(Problem::new(
+            "line 1 has NUL bytes, so it is not UTF-8 text",
+            "pass --encoding with the file's encoding, such as utf-16le or utf-16be, or save the file as UTF-8",
         )),
-        Err(other) => Err(other.into_problem()),
+        _ => Ok(UTF_8),
+    }
+}
+
+fn is_utf16(encoding: &'static Encoding) -> bool {
+    [encoding_rs::UTF_16LE, encoding_rs::UTF_16BE].contains(&encoding)
+}
+
+/// Whether the first line that is not plain ASCII is valid UTF-8. An invalid byte further down is then damage, and no
+/// reason to read the file in another encoding. Escape sequences of ISO-2022-JP are not plain ASCII.
+fn is_utf8(file: &LocalFile) -> Result<bool, Problem> {
+    let mut text = Decoded::open(file, UTF_8, None)?;
+    let mut has_letter = false;
+    loop {
+        let chunk = match text.fill_buf() {
+            Ok([]) => return Ok(true),
+            Ok(chunk) => chunk,
+            Err(error) if undecodable(&error).is_some() => return Ok(false),
+            Err(error) => return Err(Problem::damaged(error)),
+        };
+        for byte in chunk {
+            match byte {
+                b'\r' | b'\n' if has_letter => return Ok(true),
+                0x1b if !has_letter => return Ok(false),
+                _ => has_letter |= !byte.is_ascii(),
+            }
+        }
+        let n_used = chunk.len();
+        text.consume(n_used);
     }
 }
 
@@ -129,7 +120,6 @@ pub(super) fn with_charset<T>(
 pub(super) struct Decoded<'a> {
     input: Box<dyn BufRead + 'a>,
     decoder: Decoder,
-    is_guess: bool,
     text: Vec<u8>,
     start: usize,
     end: usize,
@@ -145,22 +135,22 @@ enum State {
 
 #[derive(Debug, thiserror::Error)]
 #[error("invalid character")]
-struct Undecodable;
+struct Undecodable(&'static Encoding);
 
-pub(super) fn is_undecodable(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|e| e.is::<Undecodable>())
+/// The encoding in which a byte was invalid, if that is the error.
+pub(super) fn undecodable(error: &io::Error) -> Option<&'static Encoding> {
+    Some(error.get_ref()?.downcast_ref::<Undecodable>()?.0)
 }
 
 impl<'a> Decoded<'a> {
     pub(super) fn open(
         file: &LocalFile,
-        charset: Charset,
+        encoding: &'static Encoding,
         progress: Option<&'a dyn Progress>,
     ) -> Result<Self, Problem> {
         Ok(Self {
             input: decompressed(file, progress).map_err(Problem::damaged)?,
-            decoder: charset.encoding.new_decoder_with_bom_removal(),
-            is_guess: charset.is_guess,
+            decoder: encoding.new_decoder_with_bom_removal(),
             text: vec![0; CHUNK_BYTES],
             start: 0,
             end: 0,
@@ -170,10 +160,6 @@ impl<'a> Decoded<'a> {
 
     fn decode_more(&mut self) -> io::Result<()> {
         let bytes = self.input.fill_buf()?;
-        if self.is_guess && !is_plausibly_western(bytes) {
-            self.state = State::Failed;
-            return Ok(());
-        }
         let is_last = bytes.is_empty();
         let (result, n_read, n_written) =
             self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
@@ -188,25 +174,14 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// Whether bytes can be Western European text: no UTF-8 sequence, no byte that Windows-1252 leaves undefined, and no long run
-/// of non-ASCII letters.
-fn is_plausibly_western(bytes: &[u8]) -> bool {
-    let is_undefined = |byte: &u8| matches!(byte, 0x81 | 0x8d | 0x8f | 0x90 | 0x9d);
-    let mut runs = bytes.split(u8::is_ascii);
-    runs.all(|run| {
-        let is_utf8 = !run.is_empty() && std::str::from_utf8(run).is_ok();
-        let is_repeated = run.windows(2).all(|pair| pair[0] == pair[1]);
-        !is_utf8 && (run.len() < FOREIGN_RUN || is_repeated) && !run.iter().any(is_undefined)
-    })
-}
-
 impl BufRead for Decoded<'_> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.start == self.end && self.state == State::Open {
             self.decode_more()?;
         }
         if self.start == self.end && self.state == State::Failed {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, Undecodable));
+            let cause = Undecodable(self.decoder.encoding());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
         }
         Ok(&self.text[self.start..self.end])
     }
@@ -226,27 +201,24 @@ impl Read for Decoded<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Fault;
     use super::*;
     use flate2::write::GzEncoder;
     use std::io::Write;
 
-    fn read(bytes: &[u8], encoding: Option<&'static Encoding>) -> Result<String, Problem> {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, bytes).unwrap();
-        let options = TextOptions { encoding, ..TextOptions::default() };
-        with_charset(
-            &LocalFile::at(file.path().into()),
-            "a",
-            &options,
-            &Notes::default(),
-            |charset| {
-                let mut text = String::new();
-                let read = Decoded::open(&LocalFile::at(file.path().into()), charset, None)?
-                    .read_to_string(&mut text);
-                read.map_err(|error| Fault::reading(&error, 1))?;
-                Ok(text)
-            },
-        )
+    fn read(bytes: &[u8], options: &TextOptions) -> Result<String, Problem> {
+        let temporary = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&temporary, bytes).unwrap();
+        let file = LocalFile::at(temporary.path().into());
+        let encoding = encoding_of(&file, "a", options, &Notes::default())?;
+        let mut text = String::new();
+        let read = Decoded::open(&file, encoding, None)?.read_to_string(&mut text);
+        read.map_err(|error| Fault::reading(&error, 1).into_problem())?;
+        Ok(text)
+    }
+
+    fn given(encoding: &'static Encoding) -> TextOptions {
+        TextOptions { encoding: Some(encoding), ..TextOptions::default() }
     }
 
     #[test]
@@ -266,33 +238,43 @@ mod tests {
             format!("\u{feff}{text}").into_bytes(),
             utf16(u16::to_le_bytes, "\u{feff}"),
             utf16(u16::to_be_bytes, "\u{feff}"),
-            utf16(u16::to_le_bytes, ""),
-            utf16(u16::to_be_bytes, ""),
-            WINDOWS_1252.encode(&text).0.into_owned(),
             [gzip(first), gzip(second)].concat(),
             zstd::encode_all(text.as_bytes(), 1).unwrap(),
         ]
         .iter()
         .enumerate()
         {
-            assert!(read(bytes, None).unwrap() == text, "case {at}");
+            assert!(read(bytes, &TextOptions::default()).unwrap() == text, "case {at}");
         }
     }
 
     #[test]
-    fn other_scripts_are_not_taken_for_western() {
-        for (encoding, text) in [
-            (encoding_rs::WINDOWS_1251, "id\nМосква\n"),
-            (encoding_rs::GBK, "id\n北京\n"),
-            (encoding_rs::SHIFT_JIS, "id\n東京都\n"),
-            (encoding_rs::EUC_KR, "id\n서울\n"),
-        ] {
-            let bytes = encoding.encode(text).0;
-            let problem = read(&bytes, None).unwrap_err();
+    fn other_encodings_must_be_given() {
+        let check = |bytes: &[u8], encoding, text: &str| {
+            let problem = read(bytes, &TextOptions::default()).unwrap_err();
             assert!(problem.remedy.contains("--encoding"), "{problem:?}");
-            assert_eq!(read(&bytes, Some(encoding)).unwrap(), text);
+            assert_eq!(read(bytes, &given(encoding)).unwrap(), text);
+        };
+        for (encoding, text) in [
+            (encoding_rs::WINDOWS_1252, "id\nMüller\n"),
+            (encoding_rs::WINDOWS_1250, "id\nWrocław\n"),
+            (encoding_rs::SHIFT_JIS, "id\n東京都\n"),
+        ] {
+            check(&encoding.encode(text).0, encoding, text);
         }
-        let mixed = ["Müller\n".as_bytes(), b"M\xfcller\n"].concat();
-        assert!(read(&mixed, None).is_err());
+        check(b"a\0\n\0", encoding_rs::UTF_16LE, "a\n");
+        check(b"\0a\0\n", encoding_rs::UTF_16BE, "a\n");
+        let invalid = read(b"id\n\x81\n", &given(encoding_rs::SHIFT_JIS)).unwrap_err();
+        assert!(invalid.message.contains("Shift_JIS"), "{invalid:?}");
+    }
+
+    #[test]
+    fn a_remembered_encoding_does_not_garble_utf8() {
+        let mut options = TextOptions::default();
+        options.reuse(Some(r#"{"encoding":"windows-1250"}"#), &[]);
+        let text = "id\nŁódź\n";
+        assert_eq!(read(&encoding_rs::WINDOWS_1250.encode(text).0, &options).unwrap(), text);
+        assert_eq!(read(text.as_bytes(), &options).unwrap(), text);
+        assert!(read(&[text.as_bytes(), b"\xc5"].concat(), &options).is_err());
     }
 }

@@ -3,7 +3,7 @@
 mod arrays;
 mod records;
 
-use super::decode::{Charset, Decoded, with_charset};
+use super::decode::{Decoded, encoding_of};
 use super::profile::Position;
 use super::shape::{Fields, Shape};
 use super::{BATCH_BYTES, Cell, Fault, Origin, TextOptions};
@@ -12,8 +12,9 @@ use crate::Progress;
 use crate::batch::{BATCH_ROWS, Batch, Destination, Sink};
 use crate::inputs::Input;
 use crate::notes::Notes;
-use crate::problem::{Problem, printable};
+use crate::problem::{Answer, Problem, printable};
 use arrays::{Converter, Item};
+use encoding_rs::Encoding;
 use records::{Record, Records};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -26,7 +27,7 @@ const NESTED_KEYS_MAX: usize = 500;
 
 /// A JSON file after the first pass.
 pub(crate) struct JsonFile {
-    charset: Charset,
+    encoding: &'static Encoding,
     pub(crate) names: Vec<String>,
     pub(crate) n_rows: u64,
 }
@@ -136,15 +137,18 @@ impl Observer<'_> {
         let node = Node::of(value)?;
         let Position { file, line, .. } = self.position;
         let irregular = |why: &str| Shape::Irregular(format!("{why} ({file}, line {line})"));
-        if matches!(shape, Shape::Empty) {
+        if matches!(shape, Shape::Empty | Shape::Nulls) {
             match node {
-                Node::Null => {}
+                Node::Null => *shape = Shape::Nulls,
                 Node::Array(_) => *shape = Shape::List(Box::default()),
                 Node::Object(_) => *shape = Shape::Struct(Fields::default()),
-                _ => *shape = Shape::Scalar(Box::default()),
+                _ => {
+                    shape.profile();
+                }
             }
         }
         match (&node, node.cell(), &mut *shape) {
+            (Node::Null, _, Shape::Scalar(profile)) => profile.nulls.add_json(),
             (Node::Null, ..) | (.., Shape::Irregular(_)) => {}
             (_, Some(cell), Shape::Scalar(profile)) => {
                 profile.add(cell, self.position, self.options)
@@ -181,33 +185,40 @@ impl JsonFile {
         progress: &dyn Progress,
     ) -> Result<Self, Problem> {
         options.stored.report(false, notes);
-        with_charset(&input.file, &input.name, options, notes, |charset| {
-            let mut records = Records::new(Decoded::open(&input.file, charset, Some(progress))?);
-            let mut file = Self { charset, names: Vec::new(), n_rows: 0 };
-            let mut found = fields.clone();
-            let mut known = HashSet::new();
-            let mut may_hold_rows = false;
-            while let Some(Record { line, value }) = records.next()? {
-                may_hold_rows = file.n_rows == 0 && holds_rows(&value);
-                let position = Position { file: &input.name, line, delimiter: None };
-                let observer = Observer { position, options };
-                let added = file.add(&value, &observer, &mut found, &mut known);
-                added.map_err(|problem| problem.at(format_args!("line {line}")))?;
-            }
-            if may_hold_rows {
-                let text = "the file is one object and is imported as one row. If the rows are inside it, write one \
-                            object per row: to_json(orient='records') in pandas, or jq -c '.KEY[]'";
-                notes.warn_about(&input.name, text.to_owned());
-            }
-            if let Some(line) = records.nan_line {
-                notes.warn_about(
-                    &input.name,
-                    format!("NaN (line {line}) is not JSON and is read as null"),
+        let encoding = encoding_of(&input.file, &input.name, options, notes)?;
+        let mut records = Records::new(Decoded::open(&input.file, encoding, Some(progress))?);
+        let mut file = Self { encoding, names: Vec::new(), n_rows: 0 };
+        let mut known = HashSet::new();
+        let mut may_hold_rows = false;
+        while let Some(Record { line, value }) = records.next().map_err(Fault::into_problem)? {
+            may_hold_rows = file.n_rows == 0 && !records.is_in_array && holds_rows(&value);
+            let position = Position { file: &input.name, line, delimiter: None };
+            let observer = Observer { position, options };
+            let added = file.add(&value, &observer, fields, &mut known);
+            added.map_err(|problem| problem.at(format_args!("line {line}")))?;
+        }
+        let is_by_line = matches!(input.extension().as_str(), "jsonl" | "ndjson");
+        if may_hold_rows && !is_by_line && !options.keeps_all_rows {
+            let question = Problem::question(
+                "the file is one object, which may be one row or hold the rows",
+                [Answer::switch("keep-all-rows", "import it as one row")],
+            );
+            let remedy =
+                "write one object per row: to_json(orient='records') in pandas, or jq -c '.KEY[]'";
+            notes.ask_about(&input.name, question.or(remedy));
+        }
+        if let Some(line) = records.nan_line {
+            if records.has_null && !options.nulls.iter().any(|null| null == "NaN") {
+                let question = Problem::question(
+                    format!("line {line}: NaN is not JSON, and the file has null too"),
+                    [Answer::new("null", "NaN", "read both as null")],
                 );
+                notes.ask_about(&input.name, question.or("write it as the string \"NaN\""));
+            } else {
+                notes.info_about(&input.name, format!("NaN (line {line}) is read as null"));
             }
-            *fields = found;
-            Ok(file)
-        })
+        }
+        Ok(file)
     }
 
     fn add(
@@ -244,7 +255,7 @@ impl JsonFile {
         sink: Sink<'_>,
     ) -> Result<(), ImportError> {
         let in_file = |problem: Problem| problem.in_file(&input.name);
-        let text = Decoded::open(&input.file, self.charset, Some(to.progress));
+        let text = Decoded::open(&input.file, self.encoding, Some(to.progress));
         let mut records = Records::new(text.map_err(in_file)?);
         loop {
             let mut batch = Vec::new();

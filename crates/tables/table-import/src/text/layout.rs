@@ -1,10 +1,11 @@
 //! Detects the layout of a CSV file from its first rows: delimiter, lines above the table, and whether there is a header.
 
+use super::header::{self, Header};
 use super::number::{DecimalMark, Number};
 use super::temporal::{self, DateOrder};
 use super::tokens::{Dialect, Escape, Record, Tokenizer};
-use super::{Fault, TextOptions, is_digits, is_nan, is_null_marker};
-use crate::problem::printable;
+use super::{Fault, TextOptions, is_nan, is_null_marker};
+use crate::problem::{Answer, Problem, printable};
 use std::io::BufRead;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -20,10 +21,14 @@ pub(super) struct Layout {
     /// Physical lines above the table.
     pub(super) skip_lines: u64,
     pub(super) has_header: bool,
+    /// The names that replace the header's, if any.
+    pub(super) columns: Vec<String>,
     /// Whether the table stands in a Markdown code fence.
     pub(super) is_fenced: bool,
-    /// What was decided that the user should know.
-    pub(super) warnings: Vec<String>,
+    /// What was left out with certainty.
+    pub(super) notes: Vec<String>,
+    /// What the file leaves open.
+    pub(super) questions: Vec<Problem>,
 }
 
 /// The beginning of a file.
@@ -42,7 +47,7 @@ struct Candidate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
+pub(super) enum Class {
     Blank,
     Null,
     Boolean,
@@ -96,12 +101,50 @@ impl Sample {
     }
 }
 
-/// `usual` is the delimiter that the table or the file's name suggests. It wins where another one fits as well.
-pub(super) fn detect(sample: &Sample, usual: u8, options: &TextOptions) -> Result<Layout, Fault> {
-    let declared = sample.declared_delimiter();
-    let given = options.delimiter.or(declared);
-    let usual = given.unwrap_or(usual);
-    let skip_lines = options.skip_rows.unwrap_or(declared.is_some().into());
+/// `expected` is the delimiter that the table or the file's name suggests. It wins where another one fits as well.
+pub(super) fn detect(
+    sample: &Sample,
+    expected: Option<u8>,
+    options: &TextOptions,
+) -> Result<Layout, Fault> {
+    let skip_lines = options.skip_rows.unwrap_or(sample.declared_delimiter().is_some().into());
+    let (mut layout, names_columns) = detect_below(sample, expected, skip_lines, options)?;
+    let earlier = options.stored.layout.skip_rows.filter(|n| *n > 0 && options.skip_rows.is_none());
+    let Some(earlier) = earlier.filter(|_| !names_columns) else {
+        return Ok(layout);
+    };
+    // The lines that the table's first import skipped are no rows if the table's header follows them.
+    let skipping = TextOptions { skip_rows: Some(earlier), ..options.clone() };
+    if let (mut below, true) = detect_below(sample, expected, earlier, &skipping)? {
+        below.notes.push(format!("Skipped the lines above the header in line {}", earlier + 1));
+        return Ok(below);
+    }
+    layout.questions = vec![Problem::question(
+        format!(
+            "the table's first import skipped the lines above line {}, which may be rows in this file",
+            earlier + 1
+        ),
+        skip_answers(earlier),
+    )];
+    Ok(layout)
+}
+
+fn skip_answers(n_lines: u64) -> [Answer; 2] {
+    [
+        Answer::new("skip-rows", n_lines.to_string(), format!("start at line {}", n_lines + 1)),
+        Answer::new("skip-rows", "0", "start at line 1"),
+    ]
+}
+
+/// The layout of what follows `skip_lines`, and whether its first row names the columns of the existing table.
+fn detect_below(
+    sample: &Sample,
+    expected: Option<u8>,
+    skip_lines: u64,
+    options: &TextOptions,
+) -> Result<(Layout, bool), Fault> {
+    let given = options.delimiter.or(sample.declared_delimiter());
+    let usual = given.or(expected).unwrap_or(b',');
     let split = |delimiter: u8| -> Result<Candidate, Fault> {
         let dialect = Dialect {
             delimiter,
@@ -118,14 +161,27 @@ pub(super) fn detect(sample: &Sample, usual: u8, options: &TextOptions) -> Resul
         Ok(Candidate { dialect, rows, start })
     };
     let mut best = split(usual)?;
+    let mut even = Vec::from_iter(best.is_even().then_some(usual));
     let others = DELIMITERS.into_iter();
     for delimiter in others.filter(|other| given.is_none() && *other != usual) {
         let other = split(delimiter)?;
+        even.extend(other.is_even().then_some(delimiter));
         if other.fit() > best.fit() {
             best = other;
         }
     }
-    Ok(best.into_layout(skip_lines, options))
+    let first = best.rows.get(best.start);
+    let names_columns = first.is_some_and(|row| options.stored.are_columns(row.trimmed()));
+    let mut layout = best.layout(skip_lines, names_columns, options);
+    if even.len() > 1 && Some(best.dialect.delimiter) != expected && !names_columns {
+        let texts = even.iter().map(|delimiter| printable(&char::from(*delimiter).to_string()));
+        let line = first.map_or(1, |row| row.line);
+        layout.questions = vec![Problem::question(
+            format!("line {line} and the rows below it fit more than one delimiter"),
+            texts.map(|text| Answer::new("delimiter", text, "")),
+        )];
+    }
+    Ok((layout, names_columns))
 }
 
 impl Candidate {
@@ -147,14 +203,21 @@ impl Candidate {
         (evenness, evenness > 0 && !self.has_title(), width)
     }
 
-    fn into_layout(self, skip_lines: u64, options: &TextOptions) -> Layout {
+    /// Whether there are several rows, all as wide as the first.
+    fn is_even(&self) -> bool {
+        matches!(self.fit(), (2, true, _)) && filled(&self.rows).len() > 1
+    }
+
+    fn layout(&self, skip_lines: u64, names_columns: bool, options: &TextOptions) -> Layout {
         let table = filled(&self.rows[self.start..]);
         let mut layout = Layout {
             dialect: self.dialect,
             skip_lines,
             has_header: options.has_header.unwrap_or(true),
+            columns: options.columns.clone(),
             is_fenced: false,
-            warnings: Vec::new(),
+            notes: Vec::new(),
+            questions: Vec::new(),
         };
         let Some((first, below)) = table.split_first() else {
             layout.dialect.trims = false;
@@ -163,23 +226,32 @@ impl Candidate {
         if options.has_header != Some(false) {
             layout.skip_lines = first.line - 1;
         }
-        if self.has_title() {
-            let above = filled(&self.rows[..self.start]);
-            layout.is_fenced = above.iter().any(|row| row.cell(0).text.starts_with("```"));
-            layout.warnings.push(format!(
-                "the lines above line {} look like a title and are skipped. Pass --skip-rows N to choose the first line",
-                first.line
-            ));
+        let Header { is_present, columns, question } =
+            header::decide(first, below, names_columns, options);
+        layout.has_header = is_present;
+        layout.columns = columns;
+        let above = filled(&self.rows[..self.start]);
+        let is_doubted = |row: &&&Record| !is_present || may_be_header(row, first);
+        if let Some(row) = above.iter().find(is_doubted).filter(|_| !names_columns) {
+            let message = format!("line {} may be a title or a part of the table", row.line);
+            layout.questions.push(Problem::question(message, skip_answers(first.line - 1)));
+        } else if !above.is_empty() {
+            layout.notes.push(format!("Skipped the title above line {}", first.line));
         }
-        if options.has_header.is_none() {
-            layout.has_header = match &options.columns[..] {
-                [] => decide_header(first, below, &mut layout.warnings),
-                names => first.trimmed().eq(names.iter().map(String::as_str)),
-            };
-        }
+        layout.is_fenced = above.iter().any(|row| row.cell(0).text.starts_with("```"));
+        let may_have_units = is_present && !options.keeps_all_rows;
+        let units = || may_have_units.then(|| header::units_question(below)).flatten();
+        layout.questions.extend(question.or_else(units));
         layout.dialect.trims = self.dialect.trims && first.is_padded();
         layout
     }
+}
+
+/// Whether a row above `header` may be the real header, with a few names missing.
+fn may_be_header(row: &Record, header: &Record) -> bool {
+    row.len() == header.len()
+        && row.n_filled() * 2 > header.n_filled()
+        && !row.trimmed().any(is_typed)
 }
 
 fn filled(rows: &[Record]) -> Vec<&Record> {
@@ -225,83 +297,12 @@ fn header_below_title(rows: &[Record], first: usize, is_usual: bool) -> Option<u
     })
 }
 
-/// The first row is data if it has a value of the column's type in every column that has a type.
-fn decide_header(first: &Record, below: &[&Record], warnings: &mut Vec<String>) -> bool {
-    let mut values = Vec::new();
-    let mut has_name = false;
-    for column in 0..first.len() {
-        let text = first.cell(column).text.trim();
-        let expected = match below {
-            [] => Some(class(text)).filter(|class| *class != Class::Text),
-            _ => column_class(below, column),
-        };
-        match (expected, class(text)) {
-            (None, _) | (_, Class::Blank | Class::Null) => {}
-            (Some(expected), found) if expected == found => values.push((column, text)),
-            _ => has_name = true,
-        }
-    }
-    if has_name || values.is_empty() {
-        warnings.extend(header_doubt(first, below));
-        return true;
-    }
-    let is_header = are_numeric_names(first, below, &values);
-    let line = first.line;
-    warnings.push(if is_header {
-format!("line {line} is used as the header although it has numbers. Pass --no-header if it is data")
-} else {
-format!(
-            "line {line} looks like data, so the file is read without a header. Name the columns with --columns A,B,..., or \
-             pass --header if the line is the header"
-        )
-});
-    is_header
-}
-
-/// Evidence against a row that is used as the header: it has a number or date, or a value that recurs in its column.
-fn header_doubt(first: &Record, below: &[&Record]) -> Option<String> {
-    let recurs = |column: usize, text: &str| {
-        let is_like = |row: &&Record| {
-            // A repeated header is no evidence. It may bring its byte-order mark along.
-            let fields = row.trimmed().map(|text| text.trim_start_matches('\u{feff}'));
-            row.cell(column).text.trim() == text && !fields.eq(first.trimmed())
-        };
-        !text.is_empty() && below.iter().any(is_like)
-    };
-    let mut cells = first.trimmed().enumerate();
-    let (_, text) = cells.find(|&(column, text)| is_typed(text) || recurs(column, text))?;
-    Some(format!(
-        "line {} is used as the header although '{}' looks like a value. Pass --no-header if it is data, or --header to \
-         confirm",
-        first.line,
-        printable(text)
-    ))
-}
-
-/// Whether the numbers of the first row, by column, look like names: pivot tables have years or ranks there, and pandas numbers
-/// unnamed columns from 0.
-fn are_numeric_names(first: &Record, below: &[&Record], values: &[(usize, &str)]) -> bool {
-    let numbers = values.iter().map(|(_, text)| text.parse::<u32>().ok());
-    let Some(numbers) = numbers.collect::<Option<Vec<u32>>>() else {
-        return false;
-    };
-    let cells = below.iter().flat_map(|row| values.iter().map(|(at, _)| row.cell(*at).text.trim()));
-    let cells: Vec<&str> = cells.collect();
-    if values.iter().all(|(_, text)| is_year(text)) {
-        return cells.iter().filter(|text| is_year(text)).count() * 2 <= cells.len();
-    }
-    let has_label = !is_typed(first.cell(0).text);
-    let counts_from = |start: u32| numbers.iter().copied().eq((start..).take(numbers.len()));
-    let heads_fractions = || cells.iter().all(|text| !is_digits(text)) && numbers.is_sorted();
-    numbers.len() > 1 && (counts_from(0) || (has_label && (counts_from(1) || heads_fractions())))
-}
-
 fn is_year(text: &str) -> bool {
     text.len() == 4 && text.parse().is_ok_and(|y: u16| (1900..=2100).contains(&y))
 }
 
 /// The class of more than half of a column's values, unless that is text.
-fn column_class(rows: &[&Record], column: usize) -> Option<Class> {
+pub(super) fn column_class(rows: &[&Record], column: usize) -> Option<Class> {
     let classes = rows.iter().map(|row| class(row.cell(column).text));
     let classes = classes.filter(|class| !matches!(class, Class::Blank | Class::Null));
     let classes: Vec<Class> = classes.collect();
@@ -309,7 +310,7 @@ fn column_class(rows: &[&Record], column: usize) -> Option<Class> {
     typed.find(|class| classes.iter().filter(|other| *other == class).count() * 2 > classes.len())
 }
 
-fn class(text: &str) -> Class {
+pub(super) fn class(text: &str) -> Class {
     let text = text.trim();
     let is_date = |order| temporal::parse(text, Some(order), &[]).is_some();
     if text.is_empty() {
@@ -338,7 +339,8 @@ mod tests {
 
     fn layout(text: &str, usual: u8) -> Layout {
         let sample = Sample::read(text.as_bytes(), false).unwrap();
-        detect(&sample, usual, &TextOptions::default()).unwrap()
+        let expected = (usual != b',').then_some(usual);
+        detect(&sample, expected, &TextOptions::default()).unwrap()
     }
 
     #[test]
@@ -368,33 +370,43 @@ mod tests {
     }
 
     #[test]
-    fn titles_and_headers() {
-        for (text, skip_lines, has_header) in [
-            ("id,name\n1,a\n", 0, true),
-            ("\n\nid,name\n1,a\n", 2, true),
-            ("Report\nid,name\n1,a\n", 1, true),
-            ("Report,\n,\nname,city\nAl,Rome\n", 2, true),
-            ("Report\na,b,c\nx,y,z\n", 1, true),
-            ("# a\n# b, c, d\nname,city\nAl,Rome\n", 2, true),
-            ("From,2024-01-01\n\na,b,c\n1,2,3\n", 2, true),
-            ("Who,,What\nid,name,n\n1,a,2\n", 1, true),
-            ("#id,name\n1,a\n", 0, true),
-            (",name,age\na,Bob,unknown\nb,Al,3\nc,Jo,4\n", 0, true),
-            ("name,\nAl,Smith\nJo,Doe\n", 0, true),
-            ("country,2022,2023\nDE,1,2\n", 0, true),
-            (",0,1\n0,5,6\n", 0, true),
-            ("sensor,2024-01-01\na,1.5\n", 0, true),
-            ("name,1,2,3\na,5,6,7\n", 0, true),
-            ("size,10,20\na,0.5,0.7\n", 0, true),
-            (",name,city\r\r\na,Al,Rome\r\r\nb,Jo,Oslo\r\r\n", 0, true),
-            ("1,Al,2.5\n2,Jo,3\n", 0, false),
-            ("2020,5\n2021,6\n", 0, false),
-            ("Al,2020\nJo,2021\n", 0, false),
-            ("1,2,3\n", 0, false),
+    fn titles_above_a_header() {
+        for (text, skip_lines) in [
+            ("id,name\n1,a\n", 0),
+            ("\n\nid,name\n1,a\n", 2),
+            ("Report\nid,name\n1,a\n", 1),
+            ("Report,\n,\nname,city\nAl,Rome\n", 2),
+            ("Report\na,b,c\nx,y,z\n", 1),
+            ("# a\n# b, c, d\nname,city\nAl,Rome\n", 2),
+            ("From,2024-01-01\n\na,b,c\n1,2,3\n", 2),
+            ("Who,,What,\nid,name,n,m\n1,a,2,3\n", 1),
+            ("#id,name\n1,a\n", 0),
+            (",name,age\na,Bob,unknown\nb,Al,3\nc,Jo,4\n", 0),
+            (",name,city\r\r\na,Al,Rome\r\r\nb,Jo,Oslo\r\r\n", 0),
         ] {
             let found = layout(text, b',');
-            let found = (found.skip_lines, found.has_header);
-            assert_eq!(found, (skip_lines, has_header), "{text:?}");
+            assert!(found.has_header && found.questions.is_empty(), "{text:?}: {found:?}");
+            assert_eq!(found.skip_lines, skip_lines, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn open_layouts_are_questions() {
+        for (text, option) in [
+            ("Who,,What\nid,name,n\n1,a,2\n", "--skip-rows 1"),
+            ("Report,\nname,city\nAl,Rome\n", "--skip-rows 1"),
+            ("name;price, EUR\nA;1,5\n", "--delimiter ';'"),
+            ("country,2022,2023\nDE,1,2\n", "--header"),
+            ("sensor,2024-01-01\na,1.5\n", "--header"),
+            ("1,Al,2.5\n2,Jo,3\n", "--no-header"),
+            ("Al,Rome\nJo,Rome\n", "--no-header"),
+            ("1,2,3\n", "--no-header"),
+        ] {
+            let found = layout(text, b',').questions;
+            assert!(
+                matches!(&found[..], [one] if one.remedy.contains(option)),
+                "{text:?}: {found:?}"
+            );
         }
     }
 }

@@ -1,22 +1,24 @@
 //! CSV, JSON and Excel files.
 //!
-//! A file is read twice. The first pass finds its encoding and layout and records what the values of each column look like
+//! A file is read twice. The first pass finds its layout and records what the values of each column look like
 //! ([`profile`]); the second converts the values ([`values`]). Neither holds more than one batch of rows in memory.
 //!
-//! **Invariant:** a column gets a type only if every value converts to it in one way. Otherwise it stays text, and the user is
-//! told why.
+//! **Invariant:** a column gets a type only if every value converts to it in one way. Otherwise it stays text, or the user is
+//! asked.
 
 mod cautions;
 pub(crate) mod choices;
 pub(crate) mod csv;
 pub(crate) mod decode;
 mod doubts;
+mod header;
 pub(crate) mod json;
 mod layout;
 mod number;
 pub(crate) mod profile;
 mod reading;
 pub(crate) mod shape;
+mod spellings;
 pub(crate) mod temporal;
 mod tokens;
 pub(crate) mod values;
@@ -40,7 +42,7 @@ const BATCH_BYTES: usize = 32 << 20;
 /// Most columns of a file.
 const COLUMNS_MAX: usize = 100_000;
 
-/// How text files are read. Whatever is not set is detected.
+/// How text files are read. Whatever is not set is detected, or asked for.
 #[derive(Clone, Debug, Default)]
 pub struct TextOptions {
     pub encoding: Option<&'static Encoding>,
@@ -65,8 +67,10 @@ pub struct TextOptions {
     /// strftime patterns of dates.
     pub date_formats: Vec<String>,
     pub sheet: Option<String>,
-    /// Without a choice, what a workbook hides is imported with a warning.
+    /// What is done with the cells that a workbook hides.
     pub hidden: Option<Hidden>,
+    /// Whether a workbook's merged, error and uncalculated cells are imported as they are saved.
+    pub accepts_cells: bool,
     /// The name of the file on standard input.
     pub stdin_name: Option<String>,
     /// How the table's first files were read. An import into an existing table fills it.
@@ -91,21 +95,32 @@ pub(crate) enum Origin {
     Literal,
 }
 
-/// Why a pass over a file stopped. The first two may be cured by reading the file differently.
+/// Why a pass over a file stopped. A bad quote may be cured by reading the file differently.
 #[derive(Debug)]
 enum Fault {
-    Encoding { line: u64 },
+    Encoding { line: u64, encoding: &'static Encoding },
     Quote(tokens::BadQuote),
     Other(Problem),
 }
 
 impl TextOptions {
-    /// Whether a value is null in a column of any type.
+    /// Whether a value is null in a column of any type, unless [`spellings::Empty`] keeps it.
     fn is_null(&self, cell: Cell<'_>) -> bool {
-        match (cell.origin, cell.text) {
-            (Origin::Bare | Origin::Quoted, "") | (Origin::Bare, r"\N") => true,
-            _ => self.nulls.iter().any(|null| null == cell.text.trim()),
-        }
+        cell.is_empty_or_mark() || self.declares_null(cell)
+    }
+
+    fn declares_null(&self, cell: Cell<'_>) -> bool {
+        self.nulls.iter().any(|null| null == cell.text.trim())
+    }
+}
+
+impl Cell<'_> {
+    /// Whether it is an empty CSV field or a bare `\N`.
+    fn is_empty_or_mark(self) -> bool {
+        matches!(
+            (self.origin, self.text),
+            (Origin::Bare | Origin::Quoted, "") | (Origin::Bare, r"\N")
+        )
     }
 }
 
@@ -127,18 +142,18 @@ fn is_digits(text: &str) -> bool {
 impl Fault {
     /// A read error while at `line`.
     fn reading(error: &io::Error, line: u64) -> Self {
-        if decode::is_undecodable(error) {
-            Self::Encoding { line }
-        } else {
-            Self::Other(Problem::damaged(error))
+        match decode::undecodable(error) {
+            Some(encoding) => Self::Encoding { line, encoding },
+            None => Self::Other(Problem::damaged(error)),
         }
     }
 
     fn into_problem(self) -> Problem {
         match self {
-            Self::Encoding { line } => Problem::new(
-                format!("line {line}: invalid character for the file's encoding"),
-                "name the encoding with --encoding, or convert the file to UTF-8",
+            Self::Encoding { line, encoding } => Problem::new(
+                format!("line {line} is not valid {}", encoding.name()),
+                "pass --encoding with the file's encoding, such as windows-1252, windows-1250, windows-1251, shift_jis or \
+                 gbk, or save the file as UTF-8",
             ),
             Self::Quote(quote) => quote.problem(&[]),
             Self::Other(problem) => problem,

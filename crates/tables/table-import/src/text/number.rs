@@ -110,6 +110,21 @@ impl<'a> Number<'a> {
         text + self.exponent
     }
 
+    /// The same without the zeros that do not change it.
+    pub(super) fn canonical(&self) -> String {
+        let whole = self.whole.trim_start_matches('0');
+        Self { whole, fraction: self.fraction.trim_end_matches('0'), ..*self }.plain()
+    }
+
+    /// Whether it has the fewest digits that give its double.
+    pub(super) fn is_shortest_double(&self) -> bool {
+        let digits: String = self.whole_digits().chain(self.fraction.chars()).collect();
+        self.to_double().is_some_and(|double| {
+            let shortest = format!("{:e}", double.abs()).replace('.', "");
+            shortest.split('e').next() == Some(digits.trim_matches('0'))
+        })
+    }
+
     /// The nearest double, unless the number is too large or too small for one.
     pub(super) fn to_double(self) -> Option<f64> {
         let value: f64 = self.plain().parse().ok()?;

@@ -3,6 +3,7 @@
 //! Numbers are tallied under both decimal marks and dates under both orders of day and month. [`super::verdict`] decides.
 
 use super::number::{DecimalMark, Number, Oddity, has_unit, infinity, is_shortened};
+use super::spellings::{Nulls, Style, Styles};
 use super::temporal::{self, DateOrder};
 use super::xlsx::Shown;
 use super::{Cell, Origin, TextOptions, is_nan, is_null_marker};
@@ -60,6 +61,10 @@ pub(super) struct Numbers {
     /// Values in [`SERIAL_DATES`], and values that end in `.0`.
     pub(super) n_serial_dates: u64,
     pub(super) n_point_zero: u64,
+    /// Values with one decimal digit, and the first one such as `1.10`.
+    pub(super) n_one_decimal: u64,
+    pub(super) tenth: Option<Example>,
+    pub(super) styles: Styles,
     /// Whether a fraction has other than two digits.
     pub(super) has_uneven_cents: bool,
     /// The first value with a decimal mark or separator.
@@ -84,7 +89,11 @@ pub(crate) struct Profile {
     pub(super) padded: Option<Example>,
     pub(super) marker: Option<Example>,
     pub(super) nan: Option<Example>,
+    pub(super) nulls: Nulls,
     pub(super) booleans: Tally,
+    /// The first spellings of true, false and the two infinities, and the first value that has another one.
+    words: [Option<String>; 4],
+    pub(super) respelled: Option<Example>,
     /// In the order of [`DecimalMark::BOTH`].
     pub(super) numbers: [Numbers; 2],
     /// The first value that is a different number under each mark.
@@ -94,6 +103,8 @@ pub(crate) struct Profile {
     /// In the order of [`DateOrder::BOTH`].
     pub(super) dates: [Tally; 2],
     pub(super) two_dates: Option<Example>,
+    /// Dates with a year of two digits, counted for as long as dates are tried.
+    pub(super) short_dates: Tally,
     /// Whatever the options say: a date that exists in both orders, and whether some date exists in only one.
     pub(super) either_order: Option<Example>,
     pub(super) seen_orders: [bool; 2],
@@ -105,6 +116,9 @@ pub(crate) struct Profile {
     pub(super) has_time: bool,
     /// A timestamp with digits below microseconds.
     pub(super) truncated: Option<Example>,
+    /// A date or timestamp with a zone, and one without.
+    pub(super) zoned: Option<Example>,
+    pub(super) local: Option<Example>,
     /// A timestamp with an offset from UTC.
     pub(super) offset: Option<Example>,
     pub(super) first: Option<Example>,
@@ -121,10 +135,11 @@ impl fmt::Display for Example {
     }
 }
 
+/// A value without the white space around it, and where it stands.
 #[derive(Clone, Copy)]
-struct Seen<'a> {
-    text: &'a str,
-    position: Position<'a>,
+pub(super) struct Seen<'a> {
+    pub(super) text: &'a str,
+    pub(super) position: Position<'a>,
 }
 
 impl Seen<'_> {
@@ -150,8 +165,17 @@ impl Seen<'_> {
         }
     }
 
+    /// Adds the value to `all` unless that has its text.
+    pub(super) fn note_once(self, all: &mut Vec<Example>) {
+        let is_it = |known: &Example| known.text == self.text;
+        let is_shown_as = |text: String| all.iter().any(|known| known.text == text);
+        if !all.iter().any(is_it) && !is_shown_as(printable(self.text)) {
+            all.push(self.example());
+        }
+    }
+
     /// Fills `slot` if this is the first value for which the condition holds.
-    fn note_if(self, condition: bool, slot: &mut Option<Example>) {
+    pub(super) fn note_if(self, condition: bool, slot: &mut Option<Example>) {
         if condition && slot.is_none() {
             *slot = Some(self.example());
         }
@@ -180,9 +204,20 @@ impl Numbers {
         self.fraction > 0 || self.needs_double
     }
 
-    fn add(&mut self, number: Option<Number<'_>>, origin: Origin, seen: Seen<'_>) {
+    /// Whether a column of these numbers is a double however many digits they have.
+    pub(super) fn has_exponents(&self) -> bool {
+        self.needs_double || self.code.is_some()
+    }
+
+    pub(super) fn needs_comparison(&self) -> bool {
+        let rounds = self.has_exponents() && self.beyond_double[1].is_some();
+        self.tally.is_unanimous() && self.styles.needs_comparison(rounds)
+    }
+
+    fn add(&mut self, number: Option<(Number<'_>, Style)>, origin: Origin, seen: Seen<'_>) {
         self.tally.add(number.is_some(), seen);
-        let Some(number) = number else { return };
+        let Some((number, style)) = number else { return };
+        self.styles.add(&number, style, seen);
         if let Some(oddity) = seen.oddity(number, origin)
             && self.odd.iter().all(|(known, _)| *known != oddity)
         {
@@ -197,6 +232,8 @@ impl Numbers {
         let is_serial = |days: u32| SERIAL_DATES.contains(&days) && !number.is_negative;
         self.n_serial_dates += u64::from(n_whole == 5 && number.whole.parse().is_ok_and(is_serial));
         self.n_point_zero += u64::from(number.fraction == "0");
+        self.n_one_decimal += u64::from(n_fraction == 1);
+        seen.note_if(matches!(number.fraction.as_bytes(), [b'1'..=b'9', b'0']), &mut self.tenth);
         self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
         self.has_fractions = self.has_fractions
             || (!is_shortened(seen.text)
@@ -229,17 +266,23 @@ impl Profile {
     }
 
     pub(super) fn add(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
-        if options.is_null(cell) {
-            return;
-        }
         let text = cell.text.trim();
         let seen = Seen { text, position };
+        if options.declares_null(cell) {
+            self.nulls.add_declared(seen);
+            return;
+        }
+        if cell.is_empty_or_mark() {
+            self.nulls.add(cell, seen);
+            return;
+        }
         let is_marker = is_null_marker(text);
         let is_nan = is_nan(text);
         seen.note_if(is_marker, &mut self.marker);
         seen.note_if(is_nan, &mut self.nan);
         self.has_blanks |= text.is_empty();
         if text.is_empty() || is_marker || is_nan {
+            self.nulls.add(cell, seen);
             return;
         }
         self.n_values += 1;
@@ -252,6 +295,9 @@ impl Profile {
         }
         let is_boolean = text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
         self.booleans.add(is_boolean && cell.origin != Origin::String, seen);
+        if is_boolean {
+            self.add_word(usize::from(text.starts_with(['f', 'F'])), seen);
+        }
         if !self.numbers.iter().all(|n| n.tally.is_hopeless()) {
             self.add_number(seen, cell.origin);
         }
@@ -268,8 +314,14 @@ impl Profile {
         seen.note_if(shown == Shown::Disguised, &mut self.disguised);
     }
 
+    fn add_word(&mut self, meaning: usize, seen: Seen<'_>) {
+        let first = self.words[meaning].get_or_insert_with(|| seen.text.to_owned());
+        seen.note_if(first.as_str() != seen.text, &mut self.respelled);
+    }
+
     fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
-        if infinity(seen.text).is_some() {
+        if let Some(value) = infinity(seen.text) {
+            self.add_word(2 + usize::from(value < 0.0), seen);
             for numbers in &mut self.numbers {
                 numbers.tally.add(true, seen);
                 numbers.n_infinite += 1;
@@ -277,14 +329,17 @@ impl Profile {
             }
             return;
         }
-        let point = Number::parse(seen.text, DecimalMark::Point);
+        let parse = |mark| {
+            Number::parse(seen.text, mark).map(|number| (number, Style::of(&number, seen.text)))
+        };
+        let point = parse(DecimalMark::Point);
         let comma = if origin != Origin::Literal && seen.text.contains(['.', ',']) {
-            Number::parse(seen.text, DecimalMark::Comma)
+            parse(DecimalMark::Comma)
         } else {
             point
         };
         self.units.add(point.or(comma).is_none() && has_unit(seen.text), seen);
-        let are_two = point.is_some() && comma.is_some() && point != comma;
+        let are_two = point.zip(comma).is_some_and(|(point, comma)| point.0 != comma.0);
         seen.note_if(are_two, &mut self.two_numbers);
         for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {
             numbers.add(number, origin, seen);
@@ -311,7 +366,14 @@ impl Profile {
         for (tally, moment) in self.dates.iter_mut().zip([day_first, month_first]) {
             tally.add(moment.is_some(), seen);
         }
-        if let Some(moment) = day_first.or(month_first) {
+        let moment = day_first.or(month_first);
+        if moment.is_none() && self.short_dates.first_miss.is_none() {
+            let formats = temporal::fitting_formats(seen.text);
+            self.short_dates.add(formats.iter().any(|format| format.contains('y')), seen);
+        }
+        if let Some(moment) = moment {
+            seen.note_if(moment.has_zone, &mut self.zoned);
+            seen.note_if(!moment.has_zone, &mut self.local);
             self.has_time |= moment.has_time;
             seen.note_if(moment.is_truncated, &mut self.truncated);
             let (_, time) = seen.text.split_once(':').unwrap_or_default();

@@ -1,124 +1,157 @@
 //! Decides how a column's values are read into its type, whether that was inferred, given, or is the table's.
 //!
-//! **Invariant:** a choice between two readings is a warning, unless an option, the column's own values or the table's first
+//! **Invariant:** a choice between two readings is a question, unless an option, the column's own values or the table's first
 //! import settle it.
 
 use super::choices::ColumnChoice;
+use super::layout::is_typed;
 use super::number::{DecimalMark, Number, Oddity};
 use super::temporal::DateOrder;
-use super::verdict::{Case, Reading, format_options, sentence};
+use super::verdict::{Case, Reading, format_answers, mark_answers};
 use crate::columns::Kind;
 use crate::notes::Notes;
-use crate::problem::{Problem, shell_word, type_option};
-
-/// What happens to a value that the column's type would change.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Policy {
-    /// `--type` names the column.
-    Convert,
-    /// An error if information is lost, or else a warning.
-    Refuse,
-    /// For folder names.
-    Warn,
-    /// A warning without an option: `--type` cannot name a nested field.
-    WarnNested,
-}
+use crate::problem::{Answer, Problem, shell_word, type_option};
+use lakeport_diagnostics::Advice;
 
 impl Case<'_> {
-    /// How to read the values as `kind`, and what to store for later imports. Fails if the values
-    /// can be read in two ways, or would lose information.
+    /// How to read the values as `kind`, and what to store for later imports. Asks if the values can be read in two ways, or
+    /// would change. `is_given` says that `--type` names the column, which allows a change.
     pub(super) fn reading(
         self,
         kind: &Kind,
-        policy: Policy,
+        is_given: bool,
         notes: &Notes,
-    ) -> Result<(Reading, ColumnChoice), Problem> {
+    ) -> (Reading, ColumnChoice) {
         let mut reading = Reading::default();
-        let mut choice = ColumnChoice::default();
-        let in_column = |problem: Problem| problem.at(format_args!("column '{}'", self.name));
-        if kind.is_number() {
-            reading.mark = self.mark().map_err(in_column)?;
-            choice = self.report_mark(reading.mark, notes);
+        let settled = if kind.is_number() {
+            self.mark().and_then(|mark| {
+                reading.mark = mark;
+                self.check_mark(mark, notes)
+            })
         } else if matches!(kind, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp) {
-            let order = self.order().map_err(in_column)?;
-            reading.order = Some(order);
-            choice = self.report_order(order, notes);
-        }
-        let allowed = self.stored().map(|stored| &stored.conversions);
+            self.order().and_then(|order| {
+                reading.order = Some(order);
+                self.check_order(order, notes)
+            })
+        } else {
+            reading.empty = self.profile.nulls.empty();
+            Ok(ColumnChoice::default())
+        };
+        let mut choice = match settled {
+            Ok(choice) => choice,
+            Err(question) => {
+                self.ask(notes, question);
+                return (reading, ColumnChoice::default());
+            }
+        };
+        let numbers = self.numbers(reading.mark);
+        choice.one_decimal = kind.is_number()
+            && !is_given
+            && reading.mark == DecimalMark::Point
+            && numbers.n_one_decimal == self.profile.n_values
+            && numbers.n_one_decimal > 1;
+        // Returns whether a conversion still needs an answer.
+        let mut is_open = |conversion: &str| {
+            if is_given {
+                choice.conversions.insert(conversion.to_owned());
+            }
+            !is_given && !self.allows(conversion)
+        };
         for doubt in self.doubts(kind, reading.mark) {
-            let Problem { message, remedy } = doubt.problem;
-            let text = format!("{message}, and the column is {kind}");
-            match policy {
-                Policy::Convert => {
-                    choice.conversions.insert(doubt.conversion);
-                }
-                _ if allowed.is_some_and(|allowed| allowed.contains(&doubt.conversion)) => {}
-                Policy::Refuse if doubt.is_lossy => {
-                    let remedy = format!(
-                        "correct the value, pass {} to keep it as text, or {remedy}",
-                        type_option(self.name, "string")
-                    );
-                    return Err(in_column(Problem::new(text, remedy)));
-                }
-                Policy::WarnNested => self.warn(notes, &format!("{text}, so it is converted")),
-                _ => self.warn(notes, &format!("{text}, so it is converted. To confirm, {remedy}")),
+            if is_open(&doubt.conversion) {
+                let message = format!("{}, and the column is {kind}", doubt.message);
+                self.ask(notes, self.type_question(message, kind, doubt.answer));
             }
         }
-        for (name, text) in self.cautions(kind, reading, choice.guessed) {
-            if policy == Policy::Convert {
-                choice.conversions.insert(name.to_owned());
-            } else if policy != Policy::WarnNested
-                && !allowed.is_some_and(|allowed| allowed.contains(name))
-            {
-                let option = type_option(self.name, &kind.to_string());
-                self.warn(notes, &format!("{text}, or pass {option} to confirm"));
+        for (name, Problem { message, remedy, .. }) in self.cautions(kind, reading) {
+            if !self.is_nested && is_open(name) {
+                let confirm = Answer::typed(self.name, kind, "import it so");
+                self.ask(notes, Problem::question(message, [confirm]).or(remedy));
             }
         }
-        self.report_losses(kind, reading.mark, notes);
-        Ok((reading, choice))
+        let padded =
+            self.profile.padded.as_ref().filter(|_| *kind == Kind::Text && !self.is_nested);
+        if let Some(example) = padded.filter(|_| is_open("spaces")) {
+            let text = format!(
+                "column '{}': {example} has spaces around it, which are kept. Pass {} to confirm",
+                self.name,
+                type_option(self.name, "string")
+            );
+            notes.warn(Advice::ValuesAsWritten, text);
+        }
+        self.check_currencies(kind, reading.mark, notes);
+        self.check_nulls(kind, &mut choice, notes);
+        (reading, choice)
+    }
+
+    /// Whether the table's first import allowed a conversion.
+    fn allows(self, conversion: &str) -> bool {
+        self.stored().is_some_and(|stored| stored.conversions.contains(conversion))
+    }
+
+    /// Asks whether values are converted to `kind`.
+    pub(super) fn type_question(
+        self,
+        message: String,
+        kind: &Kind,
+        other: Option<Answer>,
+    ) -> Problem {
+        let mut answers = Vec::from_iter(other);
+        if !self.is_nested {
+            let is_local = *kind == Kind::Timestamp && self.profile.local.is_some();
+            let effect = if is_local { "read such times as UTC" } else { "convert it" };
+            answers.push(Answer::typed(self.name, kind, effect));
+            if is_local && self.profile.zoned.is_none() {
+                let effect = "make it a column of times without a zone";
+                answers.push(Answer::typed(self.name, Kind::LocalTimestamp, effect));
+            }
+        }
+        self.question(message, answers)
+    }
+
+    /// A question that keeping the column as text answers too.
+    pub(super) fn question(self, message: String, mut answers: Vec<Answer>) -> Problem {
+        if !self.is_nested {
+            answers.push(Answer::typed(self.name, Kind::Text, "keep it as text"));
+        }
+        if answers.is_empty() {
+            return Problem::new(message, "correct the value: a nested field cannot be converted");
+        }
+        Problem::question(message, answers)
+    }
+
+    pub(super) fn ask(self, notes: &Notes, question: Problem) {
+        notes.ask(question.at(format_args!("column '{}'", self.name)));
     }
 
     fn tell(self, notes: &Notes, text: &str) {
         notes.info(format!("Column '{}': {text}", self.name));
     }
 
-    fn warn(self, notes: &Notes, text: &str) {
-        notes.warn(format!("column '{}': {text}", self.name));
-    }
-
-    /// Shows by example how separators other than a plain decimal point are read.
-    fn report_mark(self, mark: DecimalMark, notes: &Notes) -> ColumnChoice {
+    /// Fails if the mark is a guess. Shows by example how separators other than a plain decimal point are read.
+    fn check_mark(self, mark: DecimalMark, notes: &Notes) -> Result<ColumnChoice, Problem> {
         let profile = self.profile;
         let numbers = self.numbers(mark);
         let is_given = self.options.decimal_mark.is_some();
-        let guessed = !is_given && self.is_mark_guessed(mark);
-        let example = profile.two_numbers.as_ref().or(numbers.punctuated.as_ref());
-        let read = example.and_then(|example| {
-            let number = Number::parse(&example.text, mark)?.plain();
-            Some(format!("{example} is read as {number}"))
-        });
-        let (this, other) = mark.chars();
-        match read {
-            Some(read) if guessed => {
-                let text = format!(
-                    "{read}, which is a guess. Pass --decimal-separator {this} to confirm it, or else \
-                     --decimal-separator {other} or {}",
-                    type_option(self.name, "string")
-                );
-                self.warn(notes, &text);
+        if let Some(example) = profile.two_numbers.as_ref().or(numbers.punctuated.as_ref()) {
+            if !is_given && self.is_mark_guessed(mark) {
+                let message =
+                    format!("{example} is ambiguous: it can be read in more than one way");
+                return Err(self.question(message, mark_answers(example)));
             }
-            Some(read) if mark == DecimalMark::Comma || numbers.n_grouped > 0 => {
-                self.tell(notes, &read);
+            let number = Number::parse(&example.text, mark);
+            if let Some(number) =
+                number.filter(|_| mark == DecimalMark::Comma || numbers.n_grouped > 0)
+            {
+                self.tell(notes, &format!("{example} is read as {}", number.plain()));
             }
-            _ => {}
         }
         let is_known = is_given || profile.proves_mark() || profile.two_numbers.is_some();
-        ColumnChoice {
+        Ok(ColumnChoice {
             decimal_separator: is_known.then_some(mark),
             grouped: is_given || numbers.n_grouped > 0,
-            guessed,
             ..ColumnChoice::default()
-        }
+        })
     }
 
     fn is_mark_guessed(self, mark: DecimalMark) -> bool {
@@ -151,7 +184,8 @@ impl Case<'_> {
         }
     }
 
-    fn report_order(self, order: DateOrder, notes: &Notes) -> ColumnChoice {
+    /// Fails if the order is a guess.
+    fn check_order(self, order: DateOrder, notes: &Notes) -> Result<ColumnChoice, Problem> {
         let profile = self.profile;
         let is_proven = profile.dates[0].n_hits != profile.dates[1].n_hits;
         let stored = self.stored().and_then(|stored| stored.date_order);
@@ -162,42 +196,52 @@ impl Case<'_> {
             stored.is_some() && self.reliable().is_some() && !others_differ
         };
         if let Some(example) = &profile.two_dates {
-            let read = match order {
-                DateOrder::DayFirst => format!("{example} is read as day/month/year"),
-                DateOrder::MonthFirst => format!("{example} is read as month/day/year"),
-            };
-            let options = sentence(&format_options(example));
-            if is_certain {
-                self.tell(notes, &read)
-            } else {
-                self.warn(notes, &format!("{read}, which is a guess. {options}"))
+            if !is_certain {
+                let message =
+                    format!("{example} is ambiguous: the day or the month may come first");
+                return Err(self.question(message, format_answers(example)));
             }
+            let pattern = match order {
+                DateOrder::DayFirst => "day/month/year",
+                DateOrder::MonthFirst => "month/day/year",
+            };
+            self.tell(notes, &format!("{example} is read as {pattern}"));
         }
-        ColumnChoice {
+        Ok(ColumnChoice {
             date_order: (is_proven || profile.two_dates.is_some()).then_some(order),
-            guessed: profile.two_dates.is_some() && !is_certain,
             ..ColumnChoice::default()
-        }
+        })
     }
 
-    /// What the type drops even if it was given.
-    fn report_losses(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
-        let profile = self.profile;
-        let keep = type_option(self.name, "string");
-        let has_time =
-            matches!(kind, Kind::Date | Kind::Timestamp | Kind::LocalTimestamp | Kind::Time);
-        if let Some(example) = profile.truncated.as_ref().filter(|_| has_time) {
-            let text =
-                format!("{example} is truncated to microseconds. Pass {keep} to keep every digit");
-            self.warn(notes, &text);
-        }
+    /// Amounts in different currencies are never made plain numbers, even with `--type`.
+    fn check_currencies(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
         let odd = self.numbers(mark).odd.iter();
         let mut currencies = odd.filter(|(oddity, _)| matches!(oddity, Oddity::Currency(_)));
         if kind.is_number()
             && let (Some((_, one)), Some((_, other))) = (currencies.next(), currencies.next())
         {
-            let text = format!("{one} and {other} have different currencies, which are dropped");
-            self.warn(notes, &text);
+            let message = format!("{one} and {other} have different currencies");
+            self.ask(notes, self.question(message, Vec::new()));
+        }
+    }
+
+    /// A remembered `--null` applies where its text can be no value, or where the column had it in the first import.
+    fn check_nulls(self, kind: &Kind, choice: &mut ColumnChoice, notes: &Notes) {
+        let profile = self.profile;
+        let is_text = matches!(kind, Kind::Text | Kind::Binary);
+        for example in profile.nulls.declared.iter().filter(|one| is_text || is_typed(&one.text)) {
+            let conversion = format!("null-{}", example.text);
+            if !self.options.stored.reuses_nulls {
+                choice.conversions.insert(conversion);
+            } else if !self.allows(&conversion) {
+                let message =
+                    format!("{example} may be a value, or null as in the table's first import");
+                let answers = [
+                    Answer::new("null", example.text.as_str(), "read it as null"),
+                    Answer::new("null", r"\N", "keep it"),
+                ];
+                self.ask(notes, Problem::question(message, answers));
+            }
         }
         let keeps_nan = matches!(kind, Kind::Float | Kind::Double);
         let nan = profile.nan.as_ref().filter(|_| !keeps_nan);

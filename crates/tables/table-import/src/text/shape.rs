@@ -1,23 +1,25 @@
 //! The columns of all text files by name, with the nesting that JSON files give them.
 
 use super::choices::Choices;
-use super::profile::{Position, Profile};
-use super::reading::Policy;
+use super::profile::{Numbers, Position, Profile};
+use super::spellings::COMPARED_MAX;
 use super::verdict::{Case, Conventions, Reading};
 use super::{Cell, Origin, TextOptions};
 use crate::columns::{Column, Kind, fold_case};
 use crate::inputs::Input;
 use crate::notes::Notes;
-use crate::problem::Problem;
 use crate::types::Types;
+use lakeport_diagnostics::Advice;
 use std::collections::{BTreeMap, HashMap};
 
 /// What the values of a column, list element or struct field look like.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Shape {
-    /// Only nulls so far.
+    /// No value so far.
     #[default]
     Empty,
+    /// Only JSON's `null` so far.
+    Nulls,
     Scalar(Box<Profile>),
     List(Box<Shape>),
     Struct(Fields),
@@ -50,6 +52,15 @@ pub(crate) struct Resolved {
     pub(crate) properties: BTreeMap<String, String>,
 }
 
+/// Where a value stands, which decides what `--type` does for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// In a column that `--type` names.
+    Given,
+    Top,
+    Nested,
+}
+
 /// Decides about the columns once all files are read.
 pub(crate) struct Inference<'a> {
     fields: &'a Fields,
@@ -75,16 +86,50 @@ impl Fields {
         &mut self.shapes[index].1
     }
 
+    /// Prepares the columns whose numbers must be compared. Returns the copy into which the files are then read again, or
+    /// `None` if there are none.
+    pub(crate) fn start_comparison(&mut self) -> Option<Self> {
+        let mut all = Vec::new();
+        for (_, shape) in &mut self.shapes {
+            shape.find_uncompared(&mut all);
+        }
+        let limit = COMPARED_MAX.checked_div(all.len())?;
+        for numbers in all {
+            let is_by_double = numbers.has_exponents();
+            numbers.styles.start_comparison(limit, is_by_double);
+        }
+        Some(self.clone())
+    }
+
     fn get(&self, name: &str) -> Option<&Shape> {
         Some(&self.shapes[*self.index.get(&fold_case(name))?].1)
     }
 }
 
 impl Shape {
+    fn find_uncompared<'a>(&'a mut self, found: &mut Vec<&'a mut Numbers>) {
+        match self {
+            Self::Scalar(profile) => {
+                found.extend(profile.numbers.iter_mut().filter(|one| one.needs_comparison()));
+            }
+            Self::List(element) => element.find_uncompared(found),
+            Self::Struct(fields) => {
+                for (_, shape) in &mut fields.shapes {
+                    shape.find_uncompared(found);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// The profile for a scalar value, unless the shape is nested.
     pub(super) fn profile(&mut self) -> Option<&mut Profile> {
-        if matches!(self, Self::Empty) {
-            *self = Self::Scalar(Box::default());
+        if matches!(self, Self::Empty | Self::Nulls) {
+            let mut profile = Box::<Profile>::default();
+            if matches!(self, Self::Nulls) {
+                profile.nulls.add_json();
+            }
+            *self = Self::Scalar(profile);
         }
         match self {
             Self::Scalar(profile) => Some(profile),
@@ -104,45 +149,41 @@ impl<'a> Inference<'a> {
         Self { fields, conventions, options, notes }
     }
 
-    fn case<'b>(&'b self, name: &'b str, profile: &'b Profile) -> Case<'b> {
-        Case { name, profile, conventions: self.conventions, options: self.options }
+    fn case<'b>(&'b self, name: &'b str, is_nested: bool, profile: &'b Profile) -> Case<'b> {
+        Case { name, is_nested, profile, conventions: self.conventions, options: self.options }
     }
 
     /// The type that the text files' values suggest for a column.
     pub(crate) fn kind(&self, name: &str) -> Kind {
         let shape = self.fields.get(name);
-        shape.map_or(Kind::Unknown, |shape| self.kind_of(name, shape))
+        shape.map_or(Kind::Unknown, |shape| self.kind_of(name, false, shape))
     }
 
-    fn kind_of(&self, path: &str, shape: &Shape) -> Kind {
+    fn kind_of(&self, path: &str, is_nested: bool, shape: &Shape) -> Kind {
         match shape {
-            Shape::Empty => Kind::Unknown,
-            Shape::Scalar(profile) => self.case(path, profile).infer(self.notes),
-            Shape::List(element) => Kind::List(Box::new(self.kind_of(path, element))),
+            Shape::Empty | Shape::Nulls => Kind::Unknown,
+            Shape::Scalar(profile) => self.case(path, is_nested, profile).infer(self.notes),
+            Shape::List(element) => Kind::List(Box::new(self.kind_of(path, true, element))),
             // Parquet has no struct without fields.
             Shape::Struct(fields) if fields.shapes.is_empty() => Kind::Text,
             Shape::Struct(fields) => {
                 let columns = fields.shapes.iter().map(|(name, shape)| Column {
                     name: name.clone(),
-                    kind: self.kind_of(&format!("{path}.{name}"), shape),
+                    kind: self.kind_of(&format!("{path}.{name}"), true, shape),
                 });
                 Kind::Struct(columns.collect())
             }
             Shape::Irregular(why) => {
-                self.notes.warn(format!("column '{path}' is stored as JSON text: {why}"));
+                let text = format!("column '{path}' is stored as JSON text: {why}");
+                self.notes.warn(Advice::ColumnStaysText, text);
                 Kind::Text
             }
         }
     }
 
     /// Checks the values of text files and folder names against the table's columns, and decides
-    /// how they are read. Fails if they can be read in two ways, or would lose information.
-    pub(crate) fn resolve(
-        &self,
-        columns: &[Column],
-        types: &Types,
-        inputs: &[&Input],
-    ) -> Result<Resolved, Problem> {
+    /// how they are read. Asks if they can be read in two ways, or would change.
+    pub(crate) fn resolve(&self, columns: &[Column], types: &Types, inputs: &[&Input]) -> Resolved {
         let mut shapes = self.fields.shapes.iter();
         let delimiter = shapes.find_map(|(_, shape)| match shape {
             Shape::Scalar(profile) => profile.delimiters.first().copied(),
@@ -153,17 +194,16 @@ impl<'a> Inference<'a> {
         let folders = self.folder_profiles(inputs);
         for Column { name, kind } in columns {
             let is_given = types.get(name).is_some();
-            let policy = |or| if is_given { Policy::Convert } else { or };
-            if let Some(profile) = folders.get(&fold_case(name)).filter(|_| kind.is_number()) {
-                let case = self.case(name, profile);
-                let (_, choice) = case.reading(kind, policy(Policy::Warn), self.notes)?;
+            let is_text = matches!(kind, Kind::Text | Kind::Binary);
+            if let Some(profile) = folders.get(&fold_case(name)).filter(|_| !is_text) {
+                let (_, choice) =
+                    self.case(name, false, profile).reading(kind, is_given, self.notes);
                 choices.set_column(name, choice);
             }
-            let shape = self.fields.get(name);
-            let policy = policy(Policy::Refuse);
-            readings.push(self.readings_of(name, kind, shape, policy, &mut choices)?);
+            let place = if is_given { Place::Given } else { Place::Top };
+            readings.push(self.readings_of(name, kind, self.fields.get(name), place, &mut choices));
         }
-        Ok(Resolved { readings, properties: choices.into_properties() })
+        Resolved { readings, properties: choices.into_properties() }
     }
 
     /// The values of `KEY=VALUE` folders, by key.
@@ -191,13 +231,13 @@ impl<'a> Inference<'a> {
         path: &str,
         kind: &Kind,
         shape: Option<&Shape>,
-        policy: Policy,
+        place: Place,
         choices: &mut Choices,
-    ) -> Result<Readings, Problem> {
+    ) -> Readings {
         let mut nested = |path: &str, kind: &Kind, shape: Option<&Shape>| {
-            self.readings_of(path, kind, shape, Policy::WarnNested, choices)
+            self.readings_of(path, kind, shape, Place::Nested, choices)
         };
-        Ok(match (kind, shape) {
+        match (kind, shape) {
             (Kind::Struct(columns), _) => {
                 let fields = columns.iter().map(|Column { name, kind }| {
                     let shape = match shape {
@@ -206,29 +246,29 @@ impl<'a> Inference<'a> {
                     };
                     nested(&format!("{path}.{name}"), kind, shape)
                 });
-                Readings::Nested(fields.collect::<Result<_, _>>()?)
+                Readings::Nested(fields.collect())
             }
             (Kind::List(kind), Some(Shape::List(element))) => {
-                Readings::Nested(vec![nested(path, kind, Some(element))?])
+                Readings::Nested(vec![nested(path, kind, Some(element))])
             }
             (Kind::List(kind) | Kind::Map(_, kind), _) => {
                 // The values of a map were profiled by key.
                 if let Some(Shape::Struct(fields)) = shape {
                     for (key, shape) in &fields.shapes {
-                        nested(&format!("{path}.{key}"), kind, Some(shape))?;
+                        nested(&format!("{path}.{key}"), kind, Some(shape));
                     }
                 }
-                Readings::Nested(vec![nested(path, kind, None)?])
+                Readings::Nested(vec![nested(path, kind, None)])
             }
             (_, Some(Shape::Scalar(profile))) => {
-                let (reading, choice) =
-                    self.case(path, profile).reading(kind, policy, self.notes)?;
+                let case = self.case(path, place == Place::Nested, profile);
+                let (reading, choice) = case.reading(kind, place == Place::Given, self.notes);
                 choices.set_column(path, choice);
                 Readings::Scalar(reading)
             }
             (Kind::Text, Some(Shape::Irregular(_))) => Readings::Verbatim,
             _ => Readings::Scalar(Reading::default()),
-        })
+        }
     }
 }
 

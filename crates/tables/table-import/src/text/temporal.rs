@@ -29,12 +29,13 @@ pub(crate) enum DateOrder {
     MonthFirst,
 }
 
-/// A date or timestamp. Without a zone it is taken as UTC.
+/// A date or timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
-    /// Since 1970, UTC.
+    /// Since 1970: in UTC if it has a zone, and otherwise as its clock shows.
     pub(crate) micros: i64,
     pub(crate) has_time: bool,
+    pub(crate) has_zone: bool,
     /// Whether it had digits below microseconds, which tables do not store.
     pub(crate) is_truncated: bool,
 }
@@ -83,6 +84,7 @@ fn with_format(text: &str, format: &str) -> Option<Moment> {
     Some(Moment {
         micros: local.and_utc().timestamp_micros() - offset * 1_000_000,
         has_time: true,
+        has_zone: parsed.offset().is_some() || format.ends_with('Z') || !rest.trim().is_empty(),
         is_truncated: !local.nanosecond().is_multiple_of(1_000),
     })
 }
@@ -165,11 +167,17 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
 /// A date, and what follows it in the value.
 fn with_time(date: NaiveDate, rest: &str) -> Option<Moment> {
     let midnight = date.and_time(NaiveTime::MIN).and_utc().timestamp_micros();
-    let mut moment = Moment { micros: midnight, has_time: !rest.is_empty(), is_truncated: false };
+    let mut moment = Moment {
+        micros: midnight,
+        has_time: !rest.is_empty(),
+        has_zone: false,
+        is_truncated: false,
+    };
     if moment.has_time {
         let rest = rest.strip_prefix(['T', ' ', ','])?.trim_start();
         let (micros, is_truncated, rest) = clock(rest)?;
         moment.micros += micros - zone(rest)? * 1_000_000;
+        moment.has_zone = !rest.trim().is_empty();
         moment.is_truncated = is_truncated;
     }
     (0..=9_999).contains(&date.year()).then_some(moment)
@@ -214,7 +222,7 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
     is_valid.then_some((seconds * 1_000_000 + micros, is_truncated, rest))
 }
 
-/// The offset from UTC in seconds of `Z`, `UTC`, `+01`, `+0100` or `+01:00`. No zone is UTC.
+/// The offset from UTC in seconds of `Z`, `UTC`, `+01`, `+0100` or `+01:00`. It is 0 without a zone.
 fn zone(text: &str) -> Option<i64> {
     let text = text.trim_start();
     let mut names = ["Z", "UTC", "GMT"].iter();

@@ -243,7 +243,7 @@ impl<R: BufRead> Tokenizer<R> {
         }
         machine.had_escapes = machine.has_escapes;
         let text = String::from_utf8(std::mem::take(&mut machine.bytes));
-        record.text = text.map_err(|_| Fault::Encoding { line: record.line })?;
+        record.text = text.map_err(Problem::damaged)?;
         record.fields = std::mem::take(&mut machine.fields);
         Ok(true)
     }

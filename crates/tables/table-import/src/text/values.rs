@@ -77,7 +77,8 @@ impl<'a> Values<'a> {
             Builder::Real(_) => text.is_empty() || is_null_marker(text),
             _ => text.is_empty() || is_null_marker(text) || is_nan(text),
         };
-        if is_missing || self.options.is_null(cell) {
+        let is_empty_text = self.reading.empty.keeps(cell) && !self.options.declares_null(cell);
+        if is_missing || (self.options.is_null(cell) && !is_empty_text) {
             self.push_null();
             return Ok(());
         }
@@ -176,8 +177,15 @@ fn real(number: Number<'_>, data_type: &DataType) -> Option<f64> {
     (value.is_finite() && (value != 0.0 || number.is_zero())).then_some(value.into())
 }
 
-/// Days for a date, otherwise microseconds. Arrow's parsers add forms that are read only when the type is given: `20240305`,
-/// and zones by name.
+/// The microseconds of the forms that are read only when the type is given: `20240305`, and zones by name.
+pub(super) fn other_moment(text: &str) -> Option<i64> {
+    if text.len() == 8 && is_digits(text) {
+        return Some(i64::from(Date32Type::parse(text)?) * DAY_MICROS);
+    }
+    Some(string_to_datetime(&Utc, text).ok()?.timestamp_micros())
+}
+
+/// Days for a date, otherwise microseconds.
 fn moment(
     text: &str,
     data_type: &DataType,
@@ -188,12 +196,7 @@ fn moment(
         return temporal::time_of_day(text).map(|(micros, _)| micros);
     }
     let moment = temporal::parse(text, reading.order, &options.date_formats);
-    let micros = moment.map(|moment| moment.micros).or_else(|| {
-        if text.len() == 8 && is_digits(text) {
-            return Some(i64::from(Date32Type::parse(text)?) * DAY_MICROS);
-        }
-        Some(string_to_datetime(&Utc, text).ok()?.timestamp_micros())
-    })?;
+    let micros = moment.map(|moment| moment.micros).or_else(|| other_moment(text))?;
     match data_type {
         DataType::Date32 => (micros % DAY_MICROS == 0).then_some(micros / DAY_MICROS),
         _ => Some(micros),

@@ -2,12 +2,14 @@
 
 use super::TextOptions;
 use super::choices::ColumnChoice;
-use super::number::DecimalMark;
+use super::number::{DecimalMark, Number};
 use super::profile::{Example, Numbers, Profile, Tally};
+use super::spellings::Empty;
 use super::temporal::{DateOrder, fitting_formats};
 use crate::columns::{DIGITS_MAX, Kind};
 use crate::notes::Notes;
-use crate::problem::{Problem, shell_word, type_option};
+use crate::problem::{Answer, Problem, type_option};
+use lakeport_diagnostics::Advice;
 use std::cmp::Ordering;
 
 /// The decimal marks and date orders that some column proves. They settle columns that fit both.
@@ -25,18 +27,19 @@ pub(crate) struct Reading {
     pub(super) mark: DecimalMark,
     /// Without one, dates such as 01/02/2024 are errors.
     pub(super) order: Option<DateOrder>,
+    pub(super) empty: Empty,
 }
 
 impl Default for Reading {
     fn default() -> Self {
-        Self { mark: DecimalMark::Point, order: None }
+        Self { mark: DecimalMark::Point, order: None, empty: Empty::None }
     }
 }
 
 impl Reading {
     /// For values that were not profiled.
     pub(crate) fn given(options: &TextOptions) -> Self {
-        Self { mark: options.decimal_mark.unwrap_or(DecimalMark::Point), order: None }
+        Self { mark: options.decimal_mark.unwrap_or(DecimalMark::Point), ..Self::default() }
     }
 }
 
@@ -44,9 +47,19 @@ impl Reading {
 #[derive(Clone, Copy)]
 pub(super) struct Case<'a> {
     pub(super) name: &'a str,
+    /// Whether it is inside a column, where `--type` cannot name it.
+    pub(super) is_nested: bool,
     pub(super) profile: &'a Profile,
     pub(super) conventions: Conventions,
     pub(super) options: &'a TextOptions,
+}
+
+/// Why a new column does not get the type that its values nearly have.
+enum Obstacle {
+    /// The type would change a value, which text does not.
+    Change(Problem),
+    /// The values have the type, but can be read in more than one way.
+    Ambiguity(Problem),
 }
 
 impl Conventions {
@@ -71,40 +84,62 @@ impl Profile {
 }
 
 impl<'a> Case<'a> {
-    /// The narrowest type that holds every value. If the column stays text although it nearly has a type, says why.
+    /// The narrowest type that holds every value. If the column stays text although it nearly has a type, says why or asks.
     pub(super) fn infer(self, notes: &Notes) -> Kind {
         let profile = self.profile;
         if profile.n_values == 0 {
             let has_text = profile.has_blanks || profile.marker.is_some() || profile.nan.is_some();
             return if has_text { Kind::Text } else { Kind::Unknown };
         }
-        let numbers = &profile.numbers;
+        match self.typed(notes) {
+            Ok(kind) => return kind,
+            Err(Obstacle::Ambiguity(question)) if !self.is_nested => self.ask(notes, question),
+            Err(Obstacle::Ambiguity(problem) | Obstacle::Change(problem)) => {
+                let Problem { message, remedy, .. } = problem;
+                let text =
+                    format!("column '{}' stays text: {message}. {}", self.name, sentence(&remedy));
+                notes.warn(Advice::ColumnStaysText, text.trim_end().to_owned());
+            }
+        }
+        Kind::Text
+    }
+
+    fn typed(self, notes: &Notes) -> Result<Kind, Obstacle> {
+        let profile = self.profile;
+        let mut mark = DecimalMark::Point;
         let kind = if profile.booleans.is_unanimous() {
-            Ok(Kind::Boolean)
+            Kind::Boolean
         } else if profile.dates.iter().any(Tally::is_unanimous) {
-            self.order().map(|_| {
-                if profile.has_time {
-                    // Timestamps without a zone are taken as UTC: few recipients of a share can read local ones.
-                    Kind::Timestamp
-                } else {
-                    Kind::Date
-                }
-            })
-        } else if numbers.iter().any(|n| n.tally.is_unanimous()) {
-            self.mark().and_then(|mark| {
-                let kind = self.number_kind(mark)?;
-                self.report_other_type(&kind, mark, notes);
-                Ok(kind)
-            })
+            self.order().map_err(Obstacle::Ambiguity)?;
+            match (profile.has_time, &profile.zoned) {
+                (false, _) => Kind::Date,
+                (true, None) => Kind::LocalTimestamp,
+                (true, Some(_)) => Kind::Timestamp,
+            }
+        } else if profile.numbers.iter().any(|n| n.tally.is_unanimous()) {
+            mark = self.mark().map_err(Obstacle::Ambiguity)?;
+            self.number_kind(mark).map_err(Obstacle::Change)?
         } else {
-            self.near_miss().map_or(Ok(Kind::Text), Err)
+            return self.near_miss().map_or(Ok(Kind::Text), Err);
         };
-        kind.unwrap_or_else(|Problem { message, remedy }| {
-            let text =
-                format!("column '{}' stays text: {message}. {}", self.name, sentence(&remedy));
-            notes.warn(text.trim_end().to_owned());
-            Kind::Text
-        })
+        // A doubt that keeps the column text makes the others moot.
+        let doubts = self.doubts(&kind, mark).into_iter();
+        match doubts.min_by_key(|doubt| doubt.answer.is_some()) {
+            Some(doubt) if doubt.answer.is_some() => {
+                Err(Obstacle::Ambiguity(self.type_question(doubt.message, &kind, doubt.answer)))
+            }
+            Some(doubt) if self.is_nested => Err(Obstacle::Change(Problem::new(doubt.message, ""))),
+            Some(doubt) => {
+                let convert = Answer::typed(self.name, &kind, "convert the column");
+                Err(Obstacle::Change(Problem::question(doubt.message, [convert])))
+            }
+            None => {
+                if kind.is_number() && !self.is_nested {
+                    self.check_other_type(&kind, mark, notes);
+                }
+                Ok(kind)
+            }
+        }
     }
 
     /// How the table's first import read the column.
@@ -157,9 +192,9 @@ impl<'a> Case<'a> {
             _ => None,
         };
         mark.ok_or_else(|| {
-            Problem::new(
+            self.question(
                 format!("{example} is ambiguous: its separator may mark decimals or thousands"),
-                "pass --decimal-separator . or --decimal-separator ,",
+                mark_answers(example),
             )
         })
     }
@@ -174,9 +209,9 @@ impl<'a> Case<'a> {
             (Ordering::Less, ..) | (Ordering::Equal, Some(_), [false, true]) => {
                 Ok(DateOrder::MonthFirst)
             }
-            (Ordering::Equal, Some(example), [false, false] | [true, true]) => Err(Problem::new(
+            (Ordering::Equal, Some(example), [false, false] | [true, true]) => Err(self.question(
                 format!("{example} is ambiguous: the day or the month may come first"),
-                format_options(example),
+                format_answers(example),
             )),
             _ => Ok(DateOrder::DayFirst),
         }
@@ -198,8 +233,8 @@ impl<'a> Case<'a> {
         }
         let precision = u8::try_from((numbers.whole + numbers.fraction).max(1));
         let fits_double = numbers.beyond_double.iter().all(Option::is_none);
-        let kind = match (precision, u8::try_from(numbers.fraction)) {
-            _ if numbers.needs_double || numbers.code.is_some() => Kind::Double,
+        Ok(match (precision, u8::try_from(numbers.fraction)) {
+            _ if numbers.has_exponents() => Kind::Double,
             _ if numbers.fraction == 0 && !numbers.exceeds_long => Kind::Long,
             _ if !numbers.exceeds_long && fits_double => Kind::Double,
             (Ok(precision), Ok(scale)) if precision <= DIGITS_MAX => {
@@ -210,38 +245,36 @@ impl<'a> Case<'a> {
                 let option = type_option(self.name, "double");
                 return Err(Problem::new(message, format!("pass {option} to round them")));
             }
-        };
-        match self.doubts(&kind, mark).into_iter().next() {
-            Some(doubt) => Err(doubt.problem),
-            None => Ok(kind),
-        }
+        })
     }
 
     /// Exports lose types: spreadsheets write dates as numbers of days, and pandas writes integers beside nulls as `1.0`.
-    fn report_other_type(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
+    fn check_other_type(self, kind: &Kind, mark: DecimalMark, notes: &Notes) {
         let numbers = self.numbers(mark);
         let n_values = self.profile.n_values;
         let Some(first) = &self.profile.first else {
             return;
         };
-        let (what, remedy) = if numbers.n_serial_dates == n_values {
-            let remedy = "Format the column as dates and export it again".to_owned();
-            ("may be a spreadsheet's date", remedy)
+        if numbers.n_serial_dates == n_values && names_date(self.name) {
+            let question = Problem::question(
+                format!("every value, such as {first}, may be a spreadsheet's number of a date"),
+                [Answer::typed(self.name, kind, "import the numbers")],
+            );
+            self.ask(notes, question.or("format the column as dates and export it again"));
         } else if numbers.n_point_zero == n_values && n_values > 1 && !numbers.exceeds_long {
-            let remedy = format!("Pass {} for integers", type_option(self.name, "long"));
-            ("is a whole number", remedy)
-        } else {
-            return;
-        };
-        notes.warn(format!(
-            "column '{}' is {kind}, but every value, such as {first}, {what}. {remedy}, or pass {} to confirm",
-            self.name,
-            type_option(self.name, &kind.to_string())
-        ));
+            let text = format!(
+                "column '{}' is {kind}, but every value, such as {first}, is a whole number. Pass {} for integers, or {} \
+                 to confirm",
+                self.name,
+                type_option(self.name, "long"),
+                type_option(self.name, &kind.to_string())
+            );
+            notes.warn(Advice::ValuesAsWritten, text);
+        }
     }
 
     /// The value that keeps a column from having the type that at least half of its values have.
-    fn near_miss(self) -> Option<Problem> {
+    fn near_miss(self) -> Option<Obstacle> {
         let profile = self.profile;
         let [point, comma] = &profile.numbers;
         let [day_first, month_first] = &profile.dates;
@@ -256,36 +289,46 @@ impl<'a> Case<'a> {
         let (tally, what) = tallies.into_iter().max_by_key(|(tally, _)| tally.n_hits)?;
         if tally.n_hits * 2 >= profile.n_values {
             let example = tally.first_miss.as_ref()?;
-            let remedy = if example.text.starts_with('-') {
-                format!("if it means null, pass --null={}", shell_word(&example.text))
-            } else {
-                format!("if it means null, pass --null {}", shell_word(&example.text))
-            };
-            return Some(Problem::new(format!("{example} is not {what}"), remedy));
+            let null = Answer::new("null", example.text.as_str(), "read it as null");
+            let message = format!("{example} is not {what}");
+            return Some(Obstacle::Change(Problem::question(message, [null])));
         }
         let first = profile.first.as_ref().filter(|_| tally.n_hits == 0)?;
         if profile.units.is_unanimous() {
             let remedy = "export the values without it to get numbers";
-            return Some(Problem::new(format!("{first} has a unit"), remedy));
+            return Some(Obstacle::Change(Problem::new(format!("{first} has a unit"), remedy)));
         }
-        let message = format!("{first} may be a date with a two-digit year");
-        let is_date =
-            self.options.date_formats.is_empty() && !fitting_formats(&first.text).is_empty();
-        is_date.then(|| Problem::new(message, format_options(first)))
+        profile.short_dates.is_unanimous().then(|| {
+            let message = format!("{first} may be a date with a two-digit year");
+            Obstacle::Ambiguity(self.question(message, format_answers(first)))
+        })
     }
 }
 
-pub(super) fn format_options(example: &Example) -> String {
+/// Whether a column's name says that it holds dates.
+fn names_date(name: &str) -> bool {
+    let mut words = name.split(|c: char| !c.is_alphabetic());
+    let is_it =
+        |word: &str| ["date", "day", "datum"].iter().any(|one| one.eq_ignore_ascii_case(word));
+    name.ends_with("Date") || words.any(is_it)
+}
+
+/// Each decimal separator under which the value is a number.
+pub(super) fn mark_answers(example: &Example) -> Vec<Answer> {
+    let answers = DecimalMark::BOTH.into_iter().filter_map(|mark| {
+        let effect = format!("read {}", Number::parse(&example.text, mark)?.plain());
+        Some(Answer::new("decimal-separator", mark.chars().0, effect))
+    });
+    answers.collect()
+}
+
+/// Each pattern under which the value is a date.
+pub(super) fn format_answers(example: &Example) -> Vec<Answer> {
     let formats = fitting_formats(&example.text).into_iter();
-    let options: Vec<String> = formats.map(|f| format!("--date-format '{f}'")).collect();
-    if options.is_empty() {
-        "pass --date-format with the pattern of the dates, such as '%d/%m/%Y'".to_owned()
-    } else {
-        format!("pass {}", options.join(" or "))
-    }
+    formats.map(|format| Answer::new("date-format", format, "")).collect()
 }
 
-pub(super) fn sentence(text: &str) -> String {
+fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     let first = chars.next().map(|c| c.to_ascii_uppercase());
     first.into_iter().chain(chars).collect()
@@ -297,7 +340,7 @@ mod tests {
     use super::super::{Cell, Origin};
     use super::*;
 
-    /// The type of a column with these values, and the warning if there is one.
+    /// The type of a column with these values, and the question or warning if there is one.
     fn infer(values: &[&str], delimiter: u8) -> (String, String) {
         let mut profile = Profile::default();
         let options = TextOptions::default();
@@ -310,8 +353,13 @@ mod tests {
         let mut conventions = Conventions::default();
         let notes = Notes::default();
         conventions.learn(&profile);
-        let case = Case { name: "x", profile: &profile, conventions, options: &options };
-        (case.infer(&notes).to_string(), notes.warnings().concat())
+        let case =
+            Case { name: "x", is_nested: false, profile: &profile, conventions, options: &options };
+        let kind = case.infer(&notes).to_string();
+        let question = notes.check_answered().err();
+        let question = question.map(|one| format!("? {}: {}", one.message, one.remedy));
+        let warning = notes.warnings().first().map(ToString::to_string);
+        (kind, question.or(warning).unwrap_or_default())
     }
 
     #[test]
@@ -319,7 +367,8 @@ mod tests {
         let longest: &str = &"1".repeat(DIGITS_MAX.into());
         for (values, expected) in [
             (&["True", "FALSE", "NULL"][..], "boolean"),
-            (&["0", " -17 ", "NA", r"\N", "NaN", ""], "long"),
+            (&["0", " -17 ", "NA", "NA"], "long"),
+            (&["0.5", "NaN", ""], "double"),
             (&["1.50", "1.250", "-inf"], "double"),
             (&["1e-3", "12E3"], "double"),
             (&["1e5", "2"], "double"),
@@ -337,7 +386,8 @@ mod tests {
             (&["1.0", "1.5"], "double"),
             (&[longest], "decimal(38,0)"),
             (&["1996-01-02", "13/01/2024"], "date"),
-            (&["1996-01-02", "1996-01-02T03:04:05Z"], "timestamptz"),
+            (&["1996-01-02", "1996-01-02 03:04"], "timestamp"),
+            (&["1996-01-02 03:04+01", "1996-01-02T03:04:05Z"], "timestamptz"),
             (&["NA", "DE"], "string"),
             (&["Infinity"], "string"),
             (&["1.2.10", "größe"], "string"),
@@ -361,7 +411,11 @@ mod tests {
             (&["555 123 456"], b',', "identifier"),
             (&["5%", "1,5 kg"], b';', "has a unit"),
             (&["$5.50"], b',', "--type x=double"),
-            (&["01/02/2024"], b',', "--date-format '%d/%m/%Y' or --date-format '%m/%d/%Y'"),
+            (&["01/02/2024"], b',', "--date-format '%d/%m/%Y', or --date-format '%m/%d/%Y'"),
+            (&["1", "NA", ""], b',', "? column 'x': 'NA' (a.csv, line 3) would become null"),
+            (&["true", "TRUE"], b',', "two spellings"),
+            (&["1996-01-02 03:04", "1996-01-02 03:04Z"], b',', "has no time zone"),
+            (&["1996-01-02 03:04:05.1234567"], b',', "below microseconds"),
             (&["13/01/2024", "01/13/2024"], b',', "line 3"),
             (&["12/25/24"], b',', "--date-format '%m/%d/%y'"),
             (&["1", "2", "#DIV/0!"], b',', "--null '#DIV/0!'"),

@@ -4,6 +4,7 @@ use crate::client::{Client, CommitFault};
 use crate::faulty::{Fault, Faulty};
 use crate::iceberg_table::{Table, schema};
 use crate::support::{Lake, add, metadata_with, protocol};
+use lakeport_diagnostics::Warning;
 use lakeport_env::SystemClock;
 use lakeport_table_import::{
     DeltaRemoval, Import, ImportError, ImportOptions, Mode, Phase, Progress, Reporter, SchemaColumn,
@@ -17,7 +18,7 @@ struct Quiet;
 
 impl Reporter for Quiet {
     fn note(&self, _: &str) {}
-    fn warning(&self, _: &str) {}
+    fn warning(&self, _: &Warning) {}
     fn schema(&self, _: &[SchemaColumn]) {}
     fn start(&self, _: Phase, _: u64) -> Box<dyn Progress> {
         Box::new(Self)

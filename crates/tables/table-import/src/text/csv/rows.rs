@@ -6,7 +6,7 @@ use super::super::layout::Layout;
 use super::super::tokens::{Record, Tokenizer};
 use super::{Pass, rendered};
 use crate::columns::fold_case;
-use crate::problem::{Problem, printable};
+use crate::problem::{Answer, Problem, printable};
 use lakeport_diagnostics::counted;
 use std::collections::HashSet;
 
@@ -15,6 +15,8 @@ pub(super) struct Rows<'a> {
     tokenizer: Tokenizer<Decoded<'a>>,
     delimiter: u8,
     is_fenced: bool,
+    /// The names that replace the header's.
+    columns: Vec<String>,
     header: Option<Record>,
     /// The first row of a file without a header, until it is taken.
     pending: Option<Record>,
@@ -43,7 +45,7 @@ impl Skipped {
 
 impl<'a> Rows<'a> {
     pub(super) fn open(pass: Pass<'a>, layout: &Layout) -> Result<Self, Fault> {
-        let input = Decoded::open(pass.file, pass.charset, pass.progress)?;
+        let input = Decoded::open(pass.file, pass.encoding, pass.progress)?;
         let mut tokenizer = Tokenizer::new(input, layout.dialect);
         tokenizer.skip_lines(layout.skip_lines)?;
         let mut rows = Self {
@@ -51,6 +53,7 @@ impl<'a> Rows<'a> {
             tokenizer,
             delimiter: layout.dialect.delimiter,
             is_fenced: layout.is_fenced,
+            columns: layout.columns.clone(),
             header: None,
             pending: None,
             width: 0,
@@ -63,7 +66,7 @@ impl<'a> Rows<'a> {
         if rows.next(&mut first)? {
             (rows.width, rows.least_width) = (first.len(), first.len());
             if layout.has_header {
-                rows.least_width = first.filled_len().max(pass.options.columns.len());
+                rows.least_width = first.filled_len().max(layout.columns.len());
                 rows.header = Some(first);
             } else {
                 rows.pending = Some(first);
@@ -79,8 +82,8 @@ impl<'a> Rows<'a> {
 
     /// A distinct name for each field, and whether the user or the file gave it. A field without a name is a column only if
     /// it has values.
-    pub(super) fn names(&self, warnings: &mut Vec<String>) -> Result<Vec<(String, bool)>, Problem> {
-        let given = &self.pass.options.columns;
+    pub(super) fn names(&self, renamed: &mut Vec<String>) -> Result<Vec<(String, bool)>, Problem> {
+        let given = &self.columns;
         let n_filled = self.first().map_or(0, Record::filled_len);
         if !given.is_empty() && !(n_filled..=self.width).contains(&given.len()) {
             let n_names = given.len();
@@ -113,7 +116,7 @@ impl<'a> Rows<'a> {
                 name = format!("{base}_{n}");
             }
             if is_named && name != base {
-                warnings.push(format!(
+                renamed.push(format!(
                     "duplicate column '{}' (names are case-insensitive) is renamed to '{}'",
                     printable(&base),
                     printable(&name)
@@ -171,12 +174,22 @@ impl<'a> Rows<'a> {
         if fits {
             return Ok(());
         }
+        let expected = if found == width { data_width } else { width };
+        let message = format!(
+            "line {} has {} instead of {expected} (delimiter {})",
+            record.line,
+            counted(found as u64, "field"),
+            rendered(self.delimiter)
+        );
+        let pad = Answer::switch("pad-rows", "fill short rows with nulls");
         let remedy = match (is_short, is_last) {
             (true, true) => {
-                "pass --skip-footer 1 if the line is a footer, or --pad-rows to fill short rows with nulls"
+                let skip = Answer::new("skip-footer", "1", "skip the line");
+                return Err(Problem::question(message, [skip, pad]));
             }
             (true, false) => {
-                "pass --pad-rows to fill short rows with nulls, or --skip-footer N if the last N rows are a footer"
+                let question = Problem::question(message, [pad]);
+                return Err(question.or("--skip-footer N if the last N rows are a footer"));
             }
             (false, _) if width == 1 => {
                 "if the file has one column, pass a delimiter that it does not contain, such as --delimiter '|'; if it starts \
@@ -190,24 +203,17 @@ impl<'a> Rows<'a> {
                 "put values that contain the delimiter in quotes, or name the right delimiter with --delimiter"
             }
         };
-        let expected = if found == width { data_width } else { width };
-        let message = format!(
-            "line {} has {} instead of {expected} (delimiter {})",
-            record.line,
-            counted(found as u64, "field"),
-            rendered(self.delimiter)
-        );
         Err(Problem::new(message, remedy))
     }
 
     /// What was left out.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let all = [(&self.empty_rows, "empty row"), (&self.repeated_headers, "repeated header")];
         all.into_iter().filter_map(|(skipped, what)| {
             let line = skipped.first_line?;
             let rows = counted(skipped.count, what);
             Some(format!(
-                "skipped {rows}, starting at line {line}. Pass --keep-all-rows to import such rows"
+                "Skipped {rows}, starting at line {line}. Pass --keep-all-rows to import such rows"
             ))
         })
     }

@@ -6,14 +6,15 @@ use super::super::number::{DecimalMark, Number};
 use super::super::tokens::Record;
 use super::rows::Rows;
 use super::{Pass, Scan};
-use crate::problem::printable;
+use crate::problem::{Answer, Problem, printable};
 use lakeport_diagnostics::counted;
 
 /// Most rows of a total and the notes below it.
 pub(super) const FOOTER_ROWS_MAX: usize = 10;
 
-const LABELS: [&str; 14] = [
+const LABELS: [&str; 19] = [
     "total",
+    "subtotal",
     "totals",
     "grand total",
     "sum",
@@ -24,70 +25,103 @@ const LABELS: [&str; 14] = [
     "totale",
     "totalt",
     "total général",
+    "summa",
+    "suma",
+    "razem",
+    "celkem",
     "итого",
     "合计",
     "合計",
 ];
 
-/// Rows that are imported although they may not be data.
+/// What shows that the last row is a total.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Total {
+    /// Its label does, together with its sums or the column that the label is in.
+    Labelled,
+    /// Only its sums do, which may be chance.
+    Unlabelled,
+}
+
+/// Rows that may not be data.
 #[derive(Default)]
 pub(super) struct OddRows {
-    /// The rows that are labelled as a total, and the first of them: its index, line and label.
+    /// The position of the first value in the first row, and whether that is a number, date or boolean.
+    start: usize,
+    starts_typed: bool,
+    /// The rows that look like a total, and the first of them.
     n_totals: u64,
-    total: Option<(u64, u64, String)>,
-    /// The index and line of the first row that has only a text, and of the first whose first field is empty.
-    note: Option<(u64, u64)>,
-    unlabelled: Option<(u64, u64)>,
+    total: Option<OddRow>,
+    /// The last full row whose label only has the word, as "North Total" and "Total Recall" do.
+    named: Option<OddRow>,
+    /// The first row that has only a text, and whether one of those reads like a footnote.
+    note: Option<OddRow>,
+    has_footnote: bool,
     /// Whether a row with values follows the first note.
     has_inner_notes: bool,
 }
 
+struct OddRow {
+    index: u64,
+    line: u64,
+    label: String,
+}
+
 impl OddRows {
     pub(super) fn add(&mut self, row: &Record, index: u64) {
-        let mut filled = row.trimmed().filter(|text| !text.is_empty());
-        let Some(label) = filled.next() else { return };
-        if has_label(label) && filled.any(is_typed) {
-            self.n_totals += 1;
-            self.total.get_or_insert_with(|| (index, row.line, printable(label)));
-        } else if row.cell(0).text.trim().is_empty() {
-            self.unlabelled.get_or_insert((index, row.line));
+        let mut filled = row.trimmed().enumerate().filter(|(_, text)| !text.is_empty());
+        let Some((at, label)) = filled.next() else { return };
+        let odd = || OddRow { index, line: row.line, label: printable(label) };
+        if index == 0 {
+            self.start = at;
+            self.starts_typed = is_typed(label);
+        }
+        if has_label(label) && filled.any(|(_, text)| is_typed(text)) {
+            if is_label(label) || self.start + row.n_filled() < row.len() {
+                self.n_totals += 1;
+                self.total.get_or_insert_with(odd);
+            } else {
+                self.named = Some(odd());
+            }
         }
         if row.len() > 1 && is_note(row) {
-            self.note.get_or_insert((index, row.line));
+            self.note.get_or_insert_with(odd);
+            self.has_footnote |= self.starts_typed || !label.chars().all(char::is_alphanumeric);
         } else {
             self.has_inner_notes |= self.note.is_some();
         }
     }
 
-    /// `n_rows` counts all rows that are imported.
-    pub(super) fn warnings(&self, n_rows: u64) -> Vec<String> {
-        let footer = |index: u64, what: &str| {
-            let n_footer = n_rows - index;
-            format!("is imported as data. Pass --skip-footer {n_footer} if it is {what}")
-        };
-        let total = self.total.as_ref().map(|(index, line, label)| {
-            if self.n_totals == 1 && n_rows - index <= FOOTER_ROWS_MAX as u64 {
-format!("line {line} ('{label}') {}", footer(*index, "a total row that ends the table"))
-} else {
-format!(
-                    "imported {} labelled as a total, starting at line {line} ('{label}'). Remove totals from the \
-                     file, or pass --keep-all-rows to confirm",
-                    counted(self.n_totals, "row")
-                )
-}
-        });
-        let note = self.note.filter(|(index, _)| *index > 0 && !self.has_inner_notes);
-        let note = note.map(|(index, line)| {
-            format!("line {line} has only a text and {}", footer(index, "a footnote"))
-        });
-        let n_above_notes = self.note.filter(|_| !self.has_inner_notes);
-        let n_above_notes = n_above_notes.map_or(n_rows, |(index, _)| index);
-        let is_last = |(index, _): &(u64, u64)| *index > 1 && index + 1 == n_above_notes;
-        let unlabelled = self.unlabelled.filter(is_last).map(|(index, line)| {
-            format!("line {line} alone has no first field and {}", footer(index, "a total row"))
-        });
-        [total, note, unlabelled].into_iter().flatten().collect()
+    /// `n_rows` counts all rows that are imported. `knows_end` says that the user has said where the table ends.
+    pub(super) fn question(&self, n_rows: u64, knows_end: bool) -> Option<Problem> {
+        let note = self.note.as_ref().filter(|note| note.index > 0 && !self.has_inner_notes);
+        let end = note.map_or(n_rows, |note| note.index);
+        let is_last = |row: &&OddRow| row.index + 1 == end;
+        if let Some(total) = self.total.as_ref().filter(|row| !is_last(row)) {
+            let message = format!(
+                "line {} ('{}') may be a total row, among {} with such a label",
+                total.line,
+                total.label,
+                counted(self.n_totals, "row")
+            );
+            let keep = Answer::switch("keep-all-rows", "import such rows");
+            return Some(Problem::question(message, [keep]).or("--skip-footer N if the last N rows are a footer, or remove the totals from the file"));
+        }
+        let total = self.total.as_ref().or(self.named.as_ref()).filter(is_last);
+        let footnote = note.filter(|_| self.has_footnote).map(|row| (row, "a footnote"));
+        let (row, what) = total.map(|row| (row, "a total row")).or(footnote)?;
+        let message = format!("line {} ('{}') may be {what}", row.line, row.label);
+        (!knows_end).then(|| footer_question(message, n_rows - row.index))
     }
+}
+
+pub(super) fn footer_question(message: String, n_rows: u64) -> Problem {
+    let skip = format!("leave out {} at the end", counted(n_rows, "row"));
+    let answers = [
+        Answer::new("skip-footer", n_rows.to_string(), skip),
+        Answer::new("skip-footer", "0", "import every row"),
+    ];
+    Problem::question(message, answers)
 }
 
 /// Whether a row holds one text and nothing else, like "Source: survey".
@@ -96,7 +130,7 @@ pub(super) fn is_note(row: &Record) -> bool {
     matches!((filled.next(), filled.next()), (Some(text), None) if !is_typed(text))
 }
 
-/// The warning for a total row that is left out, with the notes below it.
+/// The note about a total row that is left out, with the notes below it.
 pub(super) fn skipped(total: &Record, n_notes: usize) -> String {
     let label = total.trimmed().find(|text| !text.is_empty());
     let line = total.line;
@@ -106,21 +140,24 @@ pub(super) fn skipped(total: &Record, n_notes: usize) -> String {
         n => format!(", with {} below it", counted(n as u64, "note")),
     };
     format!(
-        "line {line} ('{label}') is a total row and is skipped{notes}. Pass --keep-all-rows to import it"
+        "Skipped the total in line {line} ('{label}'){notes}. Pass --keep-all-rows to import it"
     )
 }
 
 /// Whether the row after those that `scan` has is a total. A label is not enough, since "Total" is also a name: the label must
 /// stand in a column of numbers or dates, or the row must hold the sums of the rows above it.
-pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
-    let mut cells = last.trimmed().enumerate().filter(|(_, text)| !text.is_empty());
-    let Some((label_at, _)) = cells.next().filter(|(_, text)| is_label(text)) else {
-        return Ok(false);
+pub(super) fn total(last: &Record, scan: &Scan<'_>) -> Result<Option<Total>, Fault> {
+    let cells = last.trimmed().enumerate().filter(|(_, text)| !text.is_empty());
+    let cells = Vec::from_iter(cells);
+    let (label_at, kind) = match cells.first() {
+        Some((at, text)) if is_label(text) => (*at, Total::Labelled),
+        Some((at, _)) if *at > scan.odd_rows.start => (*at, Total::Unlabelled),
+        _ => return Ok(None),
     };
-    let totals = cells.filter(|(_, text)| readings(text) != [None; 2]);
+    let totals = cells.into_iter().filter(|(_, text)| readings(text) != [None; 2]);
     let totals: Vec<(usize, &str)> = totals.collect();
     if totals.is_empty() || scan.n_rows == 0 {
-        return Ok(false);
+        return Ok(None);
     }
     let pass = Pass { progress: None, ..scan.pass };
     let mut rows = Rows::open(pass, &scan.layout)?;
@@ -138,19 +175,21 @@ pub(super) fn is_total(last: &Record, scan: &Scan<'_>) -> Result<bool, Fault> {
     }
     let n_sums = totals.iter().zip(&sums);
     let n_sums = n_sums.filter(|((_, text), sums)| is_sum(text, **sums)).count();
-    Ok(n_typed * 2 > scan.n_rows || (scan.n_rows > 1 && n_sums * 2 >= totals.len()))
+    let is_out_of_place = kind == Total::Labelled && n_typed * 2 > scan.n_rows;
+    let has_sums = scan.n_rows > 1 && n_sums * 2 >= totals.len();
+    Ok((is_out_of_place || has_sums).then_some(kind))
 }
 
 fn is_label(text: &str) -> bool {
     LABELS.contains(&text.trim_end_matches(':').trim().to_lowercase().as_str())
 }
 
-/// Also "Subtotal", "Total 2024" and "North Total". It runs on every row, so it does not allocate.
+/// Also "Total 2024" and "North Total". It runs on every row, so it does not allocate.
 fn has_label(text: &str) -> bool {
     let mut words = text.trim_end_matches(':').split(' ');
     let mut ends = [words.next(), words.next_back()].into_iter().flatten();
     ends.any(|word| {
-        let mut labels = LABELS.iter().chain(&["subtotal", "Итого"]);
+        let mut labels = LABELS.iter().chain(&["Итого"]);
         labels.any(|label| label.eq_ignore_ascii_case(word))
     })
 }

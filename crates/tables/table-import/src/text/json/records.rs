@@ -19,14 +19,22 @@ pub(super) struct Records<R> {
     input: R,
     line: u64,
     follows_cr: bool,
-    is_in_array: bool,
+    pub(super) is_in_array: bool,
+    pub(super) has_null: bool,
     /// The first line with a bare `NaN`, which Python writes for missing values.
     pub(super) nan_line: Option<u64>,
 }
 
 impl<R: BufRead> Records<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, line: 1, follows_cr: false, is_in_array: false, nan_line: None }
+        Self {
+            input,
+            line: 1,
+            follows_cr: false,
+            is_in_array: false,
+            has_null: false,
+            nan_line: None,
+        }
     }
 
     fn byte(&mut self) -> Result<Option<u8>, Fault> {
@@ -85,6 +93,7 @@ impl<R: BufRead> Records<R> {
                 _ if is_in_string => {}
                 b'{' | b'[' => depth += 1,
                 b'}' | b']' => depth -= 1,
+                b'l' if text.ends_with(b"null") => self.has_null = true,
                 b'N' if replace_end(&mut text, "NaN", "null") => {
                     self.nan_line.get_or_insert(self.line);
                 }
