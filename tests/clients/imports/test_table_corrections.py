@@ -46,7 +46,7 @@ class Table(Owner):
         self.target, self.page = f"it/{place}", f"{store.console}/#/tables/{'delta' if self.is_delta else 'iceberg'}/{place}"
 
     def correct(self, *words):
-        return self.store.cli_json("table", "update", self.target, *words)[-1]
+        return self.store.cli_json("table", "update", self.target, *words, "--yes")[-1]
 
     def refuses(self, *words, command="update"):
         before, done = self.version(), self.store.cli("table", command, *words, self.target, check=False)
@@ -112,7 +112,7 @@ def test_all_clients_read_each_step(store, name, partition):
         table.correct("--undo-import")
         table.check(reader, first)
     table.imports("id,region,note\n3,eu,x\n", "--append", "--add-columns")
-    assert "history" in table.correct("--undo-import")["warnings"][0]
+    assert "history" in table.correct("--undo-import")["consequences"][0]
     table.check(reader, first)
     for words in ["--type=amount=int"], ["--type=amount=long"], ["--undo-import"]:
         table.correct(*words)
@@ -151,7 +151,8 @@ def test_other_columns_and_deleted_rows_stay_as_they_are(store, name):
 def test_a_rule_that_would_mean_something_else_closes_the_table(store, name, rule, change):
     table = Table(store, name).share(rule)
     reader = table.recipient("r", "most=6")
-    assert "filtered or masked" in table.correct("--type", change, "--dry-run")["warnings"][0]
+    assert "filtered or masked" in table.correct("--type", change, "--dry-run")["consequences"][0]
+    assert "--yes" in table.refuses("--type", change)
     assert "closed" in table.correct("--type", change)["warnings"][0]
     assert reader.ask(name).status_code == 400
 
@@ -240,7 +241,7 @@ def test_the_remedies_for_a_type_mismatch_work(store, name):
     for column, value in ("small", "007"), ("small", "3000000000"), ("amount", "5.5"), ("amount", "much"), ("zip", "01234"), ("flag", None):
         file = table.file(f"id,{column}\n2,{value}\n") if value else str(store.home / "flag.parquet")
         said = table.refuses(file, "--append", command="import")
-        kind = re.findall(rf"(?:such as |--type {column}=)(\w+)", said)[0 if column == "zip" else -1]
+        kind = re.findall(rf"(?:such as |--type {column}=)(\w+)", said)[0 if value == "007" else -1]
         store.cli("table", "import", file, table.target, "--append", "--type", f"{column}={kind}")
     assert set(table.column("amount")) == {"5", "5.5", "much", None} and set(table.column("zip")) == {"99501", "01234", None}
 
@@ -250,7 +251,7 @@ def test_a_delta_table_is_dropped_without_its_neighbours(store):
     table.imports(HEADER + "3,5,eu,1\n", "--overwrite")
 
     def keys():
-        return {one["Key"] for one in s3.list_objects_v2(Bucket=table.name, Prefix="d")["Contents"]}
+        return {one["Key"] for one in s3.list_objects_v2(Bucket=table.name, Prefix="d/")["Contents"]}
 
     own = keys()
     write_deltalake(f"{table.location}/inner", ROWS, storage_options=store.storage_options())
@@ -273,11 +274,11 @@ def test_a_path_without_a_table_says_what_it_is(store):
 
 
 @both
-def test_a_terminal_is_asked_before_the_rows_of_a_shared_table_change(store, name):
-    def asked(answer, *words, is_typed=True):
+def test_undoing_a_version_that_recipients_keep_needs_a_confirmation(store, name):
+    def asked(answer, *words):
         terminal, own = pty.openpty()
         os.write(terminal, f"{answer}\n".encode())
-        job = {"stdin": own, "stdout": own, "stderr": own, "process_group": 0 if is_typed else None}
+        job = {"stdin": own, "stdout": own, "stderr": own}
         subprocess.run([BINARY, "table", *words, table.target], **job, env=store.env, timeout=120, check=False)
         os.write(own, b"END")
         text = b""
@@ -290,12 +291,20 @@ def test_a_terminal_is_asked_before_the_rows_of_a_shared_table_change(store, nam
     table = Table(store, name)
     overwrite = ["import", table.file(HEADER + "3,5,eu,1\n"), "--overwrite"]
     assert asked("n", *overwrite) == (False, [3])
-    table.share()
+    table.share_history()
+    assert "history" in table.refuses("--undo-import")
     assert asked("n", "update", "--undo-import") == (True, [3])
     assert asked("y", "update", "--undo-import") == (True, [1, 2])
-    assert asked("n", *overwrite) == (True, [1, 2])
-    assert asked("n", *overwrite, "--force") == (False, [3])
-    assert asked("n", "import", table.file(HEADER + "4,5,eu,1\n"), "--overwrite", is_typed=False) == (False, [4])
+    assert asked("n", *overwrite) == (False, [3])
+    assert asked("n", "update", "--undo-import", "--force") == (False, [1, 2])
+
+
+@both
+def test_an_overwrite_without_rows_needs_a_confirmation(store, name):
+    table = Table(store, name)
+    assert "--yes" in table.refuses(table.file(HEADER), "--overwrite", command="import")
+    table.imports(HEADER, "--overwrite", "--yes")
+    assert table.column("id") == []
 
 
 def test_corrections_need_the_permissions_of_a_writer(store):

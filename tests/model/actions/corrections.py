@@ -14,7 +14,7 @@ def correct(world: World, table: Table, *options: str) -> None:
     world.server.cli(*words, "--dry-run")
     if sorted(world.engines.data_files(table)) != before:
         world.report("dry-run-differs", f"the dry run changed the files of {table}")
-    world.server.cli(*words)
+    world.server.cli(*words, "--yes")
     world.counts["corrections"] += 1
 
 

@@ -12,7 +12,7 @@ use crate::table_path::{self, with_alias};
 use crate::{ClientError, Context, alias_of};
 use clap::{ArgGroup, Args};
 use lakeport_admin_api as api;
-use lakeport_diagnostics::shell_word;
+use lakeport_diagnostics::{Advice, shell_word};
 use lakeport_env::SystemClock;
 use lakeport_table_import::{DeltaRemoval, Descriptions, Effects, Import, ImportOptions, Mode};
 use lakeport_table_read::TableRef;
@@ -53,7 +53,7 @@ pub(crate) struct UpdateArgs {
     /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
     #[arg(long, value_name = "VERSION")]
     if_version: Option<String>,
-    /// Do not ask on a terminal before the rows of a shared table change
+    /// Confirm what the change does to the table's shares, as --yes does
     #[arg(long)]
     force: bool,
     /// Encrypt the new files with this KMS key (default: like the table's files)
@@ -68,6 +68,13 @@ impl UpdateArgs {
             (_, false) => Mode::Convert,
             _ => Mode::Describe,
         }
+    }
+
+    /// What must be confirmed before these columns change: shares that may close, and undone rows that recipients keep.
+    fn consequences(&self, uses: &Uses, columns: &[String]) -> Vec<String> {
+        let mut all = uses.risks(columns);
+        all.extend(uses.undone_history().filter(|_| self.undo_import));
+        all
     }
 
     async fn run(
@@ -122,25 +129,38 @@ async fn update_table(
     let name = args.table.path();
     let (alias, table) = table_path::resolve_existing(&name, context).await?;
     let uses = Uses::of(&alias, &table.source, context).await;
-    let changes_rows = args.mode() != Mode::Describe && !args.dry_run;
-    if changes_rows && !args.force && uses.may_be_shared() && crate::confirm::can_ask(context) {
+    let is_confirmed = args.force || context.change.yes;
+    let named = args.types.iter().filter_map(|one| Some(one.rsplit_once('=')?.0.trim().to_owned()));
+    // An undo may change any column. The plan reads all rows, so it is made only if it may lead to a question.
+    let may_ask = if args.undo_import {
+        uses.listed().is_some()
+    } else {
+        !uses.risks(&Vec::from_iter(named)).is_empty()
+    };
+    if may_ask && !is_confirmed && !args.dry_run {
         let plan = args.run(&alias, &table.source, true, terminal, context).await?;
-        if !plan.changes.is_empty() {
-            let risks = uses.closures(&plan.columns, true, context).await;
-            let what = [plan.changes, risks].concat().join(" ");
-            uses.ask(&format!("{what} Update table '{name}'?")).await?;
+        let consequences = args.consequences(&uses, &plan.columns);
+        if !consequences.is_empty() {
+            let what = [plan.changes, consequences].concat().join(" ");
+            uses.ask(&format!("{what} Update table '{name}'?"), context).await?;
         }
         // The answer is about the version that was shown.
         args.if_version = Some(plan.version);
     }
     let effects = args.run(&alias, &table.source, args.dry_run, terminal, context).await?;
-    let mut warnings = uses.closures(&effects.columns, args.dry_run, context).await;
-    warnings.extend(uses.history_warning().filter(|_| args.undo_import));
-    warnings.iter().for_each(|warning| context.out.warning(warning));
+    let consequences = args.consequences(&uses, &effects.columns);
+    let warnings = if args.dry_run {
+        Vec::new()
+    } else {
+        uses.closures(&effects.columns, false, context).await
+    };
+    for warning in &warnings {
+        context.out.warning(warning);
+    }
     let object = json!({
         "table": name, "basedOn": effects.version, "changes": effects.changes,
-        "shares": uses.names(), "warnings": warnings, "dryRun": args.dry_run,
-        "diagnostics": super::diagnostics::of(warnings.iter()),
+        "shares": uses.names(), "consequences": consequences, "warnings": warnings, "dryRun": args.dry_run,
+        "diagnostics": super::diagnostics::of(&consequences, &warnings),
     });
     if effects.changes.is_empty() {
         return context.out.done(
@@ -151,6 +171,7 @@ async fn update_table(
     }
     let mut lines = effects.changes;
     lines.extend(uses.listed().map(|shares| format!("Its shares keep their rules: {shares}.")));
+    lines.extend(consequences.into_iter().filter(|_| args.dry_run));
     let text = lines.join("\n");
     if args.dry_run {
         context
@@ -216,10 +237,13 @@ pub(crate) async fn remove(
     )?;
     note_undrop(until.as_deref(), context);
     if has_others {
-        context.out.warning(&format!(
-            "objects that its log did not name are kept: `lakeport ls -r {folder}` lists them"
-        ));
+        context.out.warn(
+            Advice::FilesLeft,
+            format!(
+                "objects that its log did not name are kept: `lakeport ls -r {folder}` lists them"
+            ),
+        );
     }
-    uses.warn_of_removal(context);
+    uses.report_removal(context);
     Ok(())
 }
