@@ -25,7 +25,7 @@ def test_delete_protection_is_not_blamed_on_a_policy(cli, bucket, rows):
     table = f"it/{bucket}/t"
     cli("table", "import", rows, table, "--format", "delta")
     cli("share", "create", f"it/{bucket}", "s", table, "--delete-protection", "on")
-    for words in [f"{table}/_delta_log/{0:020}.json"], ["--recursive", "--yes", f"{table}/"]:
+    for words in ["--yes", f"{table}/_delta_log/{0:020}.json"], ["--recursive", "--yes", f"{table}/"]:
         message, remedy = refusal(cli, 4, "rm", *words)
         assert "share's owner" in remedy
     cli(*re.search(r"lakeport (.* off)", message)[1].replace("ALIAS", "it").split())

@@ -138,7 +138,7 @@ def test_life_of_a_table(cli, namespace, warehouse):
     (back,) = cli.json("table", "show", f"{path}/back")
     assert back["metadata"]["table-uuid"] == table["metadata"]["table-uuid"]
     # Nobody is there to say yes.
-    assert "--force" in fails(cli, 2, "table", "remove", f"{path}/back", "--purge")
+    assert "--yes" in fails(cli, 2, "table", "remove", f"{path}/back", "--purge")
     cli("table", "remove", f"{path}/back", "--purge", "--force")
     assert cli("table", "list", path) == ""
 

@@ -326,7 +326,7 @@ def test_every_way_to_delete_or_replace_shared_files_names_the_share(site, ui, t
     writer.click("Replace")
     writer.check("replace-commit-refused", "set s3.delta_commit_guard to off under Settings")
     assert keys(s3, bucket) == before and s3.get_object(Bucket=bucket, Key=COMMIT)["Body"].read() == commit
-    assert "(as s.papers)" in site.cli("rm", f"{owner.path}/papers/a.txt").stderr
+    assert "(as s.papers)" in site.cli("rm", "--yes", f"{owner.path}/papers/a.txt").stderr
     assert "shares" not in site.cli("rm", f"{owner.path}/papers2/a.txt").stderr
     assert requests.post(f"{site.endpoint}/_lakeport/admin/v1/buckets/{bucket}/shared-uses", json={}).status_code in (401, 403)
 

@@ -159,11 +159,11 @@ def test_vacuum(cli, s3, orders):
     assert done["deletedFiles"] == 8 and keys(s3, orders) == new | {written}
     assert orders.ids() == list(range(80))
     # Somebody knows that nobody is.
-    while written in keys(s3, orders):
+    while (asked := cli.run(*soon, "--uncommitted")).returncode == 0:
         assert time.monotonic() < ends + 30
-        done = cli.run(*soon, "--yes", "--uncommitted")
-        assert done.returncode == 0, done
-    assert "nothing writes" in done.stderr and keys(s3, orders) == new
+    assert "nothing may be writing" in asked.stderr and written in keys(s3, orders)
+    cli(*soon, "--yes", "--uncommitted")
+    assert keys(s3, orders) == new
     assert orders.ids() == list(range(80))
 
 

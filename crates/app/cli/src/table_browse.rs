@@ -5,7 +5,7 @@ use crate::catalog::table as iceberg;
 use crate::local_time::local;
 use crate::output::{escaped, table};
 use crate::table_path::{SCHEME, delta_at, is_not_in_catalog, resolve_existing, with_alias};
-use crate::{ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::{
     self as api, InventoryItem, InventoryQuery, StatisticsQuery, TableDescription, TableStatistics,
@@ -95,7 +95,7 @@ async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryIte
             matches!(&*item.kind, "iceberg" | "delta") && item.path.starts_with(&below)
         }));
         for bucket in page.incomplete {
-            context.out.warning(&format!("Delta tables may be missing: `lakeport table list {}/{bucket}` searches all of that bucket", parts[0]));
+            context.out.warn(Advice::PartialResult, format!("Delta tables may be missing: `lakeport table list {}/{bucket}` searches all of that bucket", parts[0]));
         }
         (is_denied, query.page_token) = (is_denied || page.denied, page.next_page_token);
         if query.page_token.is_none() {
@@ -103,7 +103,7 @@ async fn inventory(parts: &[&str], context: &Context) -> Result<Vec<InventoryIte
         }
     }
     if is_denied {
-        context.out.warning("tables that you may not list are left out");
+        context.out.warn(Advice::PartialResult, "tables that you may not list are left out");
     }
     Ok(found)
 }

@@ -3,6 +3,7 @@
 
 use crate::observe;
 use lakeport_catalog::extension::{Loaded, MANIFESTS_MAX, Site};
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_iceberg_format::{
     SINK_RETENTION_HOURS, SINK_SNAPSHOTS_MAX, SinkPosition, TableLimit, TableMetadata,
 };
@@ -36,7 +37,7 @@ pub(crate) struct Health {
     /// The limits that the table is near, each with the job that reports it and the amount in use.
     limits: Vec<(Job, TableLimit, usize)>,
     sinks: Vec<Value>,
-    sink_warning: Option<String>,
+    sink_warning: Option<Warning>,
 }
 
 impl Health {
@@ -67,11 +68,13 @@ impl Health {
         Self { limits, sinks: sinks.collect(), sink_warning }
     }
 
-    pub(crate) fn warnings(&self, job: Job) -> Vec<String> {
+    pub(crate) fn warnings(&self, job: Job) -> Vec<Warning> {
         let limits = self.limits_of(job).map(|(limit, used)| {
             let TableLimit { unit, max, remedy, .. } = limit;
             let percent = percent(&limit, used);
-            format!("the table has {used} {unit}, {percent}% of the limit of {max}: {remedy}")
+            let text =
+                format!("the table has {used} {unit}, {percent}% of the limit of {max}: {remedy}");
+            Warning::new(Advice::TableNearLimit, text)
         });
         limits.chain(self.sink_warning.clone().filter(|_| job == Job::Snapshots)).collect()
     }
@@ -83,7 +86,7 @@ impl Health {
 
     /// Adds to the status of a job. Its warnings join those of the last run, where all clients show them.
     pub(crate) fn add_to(&self, job: Job, mut status: Map<String, Value>) -> Value {
-        let mut warnings = self.warnings(job);
+        let mut warnings: Vec<String> = self.warnings(job).iter().map(Warning::to_string).collect();
         warnings.extend(status.get("warningMessage").and_then(Value::as_str).map(str::to_owned));
         if !warnings.is_empty() {
             status.insert("warningMessage".to_owned(), warnings.join("; ").into());
@@ -107,7 +110,7 @@ fn percent(limit: &TableLimit, used: usize) -> usize {
 }
 
 /// Warns in the last quarter of a position's retention. The head of a branch does not expire.
-fn sink_warning(position: &SinkPosition<'_>, now_ms: i64) -> Option<String> {
+fn sink_warning(position: &SinkPosition<'_>, now_ms: i64) -> Option<Warning> {
     let SinkPosition { sink, snapshot, until_ms, n_later, .. } = *position;
     let left_ms = until_ms.saturating_sub(now_ms);
     let n_left = SINK_SNAPSHOTS_MAX - n_later;
@@ -119,7 +122,7 @@ fn sink_warning(position: &SinkPosition<'_>, now_ms: i64) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("the position of {sink} can expire {when}"))
+    Some(Warning::new(Advice::SinkIdle, format!("the position of {sink} can expire {when}")))
 }
 
 /// The tables that were near a limit when this node last looked at them, for the metric.
@@ -141,11 +144,8 @@ impl NearLimit {
         } else if near.insert(id) {
             let location = site.location.url();
             let limit = health.limits[0].1.name;
-            tracing::warn!(
-                location,
-                limit,
-                "a table is near a limit: see `lakeport table maintenance status`"
-            );
+            let text = "a table is near a limit: see `lakeport table maintenance status`";
+            tracing::warn!(location, limit, "{}", Warning::new(Advice::TableNearLimit, text));
         }
         observe::near_limit(near.len());
         health

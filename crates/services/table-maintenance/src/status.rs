@@ -15,6 +15,7 @@ use axum::response::Response;
 use lakeport_catalog::extension::{
     CatalogApi, CatalogRequest, Error, Kind, Name, Site, json, location_of,
 };
+use lakeport_diagnostics::{Advice, Warning};
 use lakeport_iam::Action;
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
@@ -256,10 +257,12 @@ fn render_run(run: &Run) -> Map<String, Value> {
         Outcome::Failed => "Failed",
     };
     let mut messages = Map::new();
-    for (name, message) in [("failureMessage", &run.failure), ("warningMessage", &run.warning)] {
-        if !message.is_empty() {
-            messages.insert(name.to_owned(), message.as_str().into());
-        }
+    if !run.failure.is_empty() {
+        messages.insert("failureMessage".to_owned(), run.failure.as_str().into());
+    }
+    if !run.warning.is_empty() {
+        let warning = Warning::new(Advice::FilesLeft, &run.warning);
+        messages.insert("warningMessage".to_owned(), warning.to_string().into());
     }
     let mut last = match value(&run.counts) {
         Value::Object(counts) => counts,

@@ -9,7 +9,7 @@ use crate::api::Api;
 use crate::confirm::confirm;
 use crate::table_path::{delta_at, is_location, is_not_in_catalog};
 use crate::target::check_word;
-use crate::{ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
 use lakeport_diagnostics::Code;
@@ -99,7 +99,7 @@ struct ListArgs {
 struct ReleaseArgs {
     #[command(flatten)]
     table: Selection,
-    /// Skip the confirmation prompt
+    /// Confirm, as --yes does
     #[arg(long)]
     force: bool,
 }
@@ -147,9 +147,11 @@ pub(crate) async fn record_delta_drop(
             error @ (ClientError::Refused { status: 400..=428 | 501 | 507, .. }
             | ClientError::Foreign { status: 404, .. }),
         ) => {
-            context.out.warning(&format!(
-                "the drop can't be recorded, so only `lakeport admin restore run` can undo it: {error}"
-            ));
+            let what = "so `lakeport table undrop` can't bring the table back";
+            let question =
+                format!("The drop can't be recorded ({error}), {what}. Delete it anyway?");
+            confirm(context, &question).await?;
+            context.out.note(&format!("The drop can't be recorded, {what}."));
             Ok(None)
         }
         Err(error) => Err(error),
@@ -195,7 +197,8 @@ impl Folder {
         let client = context.api(&self.alias)?;
         let found = client.call(&api::LIST_DELTA_DROPS, [&self.bucket], &()).await?;
         if found.is_truncated {
-            context.out.warning(
+            context.out.warn(
+                Advice::PartialResult,
                 "only the bucket's latest drops of Delta tables are known; `lakeport admin restore run` undoes earlier ones",
             );
         }
@@ -404,7 +407,7 @@ async fn undrop_iceberg(
     object["uuid"] = uuid.into();
     let message = format!("Table '{}' undropped.", to.rendered());
     context.out.done("TableUndropped", &object, &message)?;
-    if let Some(shares) = shares_of(&to, context).await {
+    if let Ok(Some(shares)) = shares_of(&to, context).await {
         context.out.note(&format!("Recipients can read it again: {shares}"));
     }
     Ok(())
@@ -417,10 +420,9 @@ async fn release(args: &ReleaseArgs, context: &Context) -> Result<(), ClientErro
         Place::Catalog(name) => name.rendered(),
         Place::Folder(folder) => folder.rendered(),
     };
-    if !args.force {
-        let question = format!("Release table '{rendered}', so that it can't be undropped?");
-        confirm(&question, "--force").await?;
-    }
+    let context = &context.confirmed_by(args.force);
+    confirm(context, &format!("Release table '{rendered}', so that it can't be undropped?"))
+        .await?;
     match &place {
         Place::Catalog(name) => {
             let Namespace { alias, warehouse, .. } = &name.namespace;

@@ -2,7 +2,7 @@
 
 use super::EntryRoute;
 use super::names::Entry;
-use super::shared::shares_of;
+use super::shared::{shares_of, unknown_shares};
 use crate::admin::{items, text};
 use crate::table_path::iceberg_table;
 use crate::{ClientError, Context};
@@ -27,8 +27,8 @@ enum Verb {
         override_usage = "lakeport table location add ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER",
         before_help = "Examples:
   lakeport table location add here/lake/tpch/orders s3://lake/landing",
-        after_help = "You need permission to read the whole folder. Everyone who can read the table, including share \
-                      recipients, can then read the files in it. The table never writes or deletes files there."
+        after_help = "You need permission to read the whole folder. The users who can read the table can then read all of it, \
+                      and its recipients the files that it names. The table never writes or deletes files there."
     )]
     Add(EditArgs),
     /// List the current, previous and added locations of a table
@@ -97,12 +97,9 @@ async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
     }
     let body = json!({ "location": location });
     let all = catalog.change(Method::POST, &path(&route), &[], &body).await?;
-    let text = format!("Table '{}' can read files in {location}.", table.rendered());
-    context.out.done("TableLocations", &all, &text)?;
-    if let Some(shares) = shares_of(&table, context).await {
-        context.out.note(&format!("So can the recipients of its shares: {shares}"));
-    }
-    Ok(())
+    let text =
+        format!("Table '{}' and its users can read the files in {location}.", table.rendered());
+    context.out.done("TableLocations", &all, &text)
 }
 
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
@@ -136,8 +133,10 @@ async fn remove(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
 
 /// Ends a dry run. The catalog makes no plans, so the command describes its own change.
 async fn planned(mut plan: Plan, table: &Entry, context: &Context) -> ClientError {
-    let shares = shares_of(table, context).await;
-    plan.affected.extend(shares.map(|shares| format!("the recipients of {shares}")));
+    plan.affected.extend(match shares_of(table, context).await {
+        Ok(shares) => shares.map(|shares| format!("the recipients of {shares}")),
+        Err(error) => Some(unknown_shares(&error)),
+    });
     plan.notes.push(
         "the server checks the location and your permissions only when the change is made"
             .to_owned(),

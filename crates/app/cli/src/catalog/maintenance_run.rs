@@ -6,7 +6,9 @@ use super::maintenance_status::{how_far, result};
 use crate::admin::text;
 use crate::{ClientError, Context, Output};
 use indicatif::ProgressBar;
+use lakeport_diagnostics::Warning;
 use reqwest::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -41,8 +43,7 @@ pub(super) async fn run_now(args: &RunArgs, context: &Context) -> Result<(), Cli
     let flags =
         [("rewriteAll", args.rewrite_all), ("truncateTimestamps", args.truncate_timestamps)];
     let ended = run_to_end(&subject, job, &flags, context).await?;
-    let warning = text(&ended, "warningMessage");
-    if !warning.is_empty() {
+    if let Ok(warning) = Warning::deserialize(&ended["warningMessage"]) {
         context.out.warning(&warning);
     }
     let object = json!({

@@ -8,6 +8,7 @@ use crate::admin::{human_bytes, items, text};
 use crate::local_time::local_ms;
 use crate::table_path::is_location;
 use crate::{ClientError, Context};
+use lakeport_diagnostics::{Advice, Warning};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 
@@ -98,7 +99,7 @@ fn purge_row(purge: &Value) -> Value {
         "status": "Waiting",
         "lastRunTimestamp": purge["triedMs"].as_u64().map(|ms| ms / 1_000),
         "lastRun": { "startedMs": purge["triedMs"], "lockedFiles": purge["lockedFiles"] },
-        "warningMessage": purge["message"],
+        "warningMessage": purge["message"].as_str().map(|why| Warning::new(Advice::FilesLeft, why)),
     });
     let mut row = row("purge", &status);
     for field in ["namespace", "name", "location"] {

@@ -1,58 +1,99 @@
-//! In which shares a table is: whoever changes, renames or removes it should know.
+//! Looks up the shares that a command affects, for its confirmation. A look-up that fails leaves them unknown, not absent.
 
 use super::names::Entry;
 use crate::confirm::confirm;
 use crate::output::escaped;
-use crate::{ClientError, Context};
+use crate::{Advice, ChangeOptions, ClientError, Context};
 use lakeport_admin_api::{
     GET_SHARE, LIST_SHARED_USES, LIST_SHARES, ObjectSelection, ShareList, ShareView, TableRef,
     TableView,
 };
+use lakeport_diagnostics::Warning;
 
 /// Shares that are named, so that people can read the line; the others are counted.
 const NAMED_MAX: usize = 10;
 
-/// The shares that a table is in, for people. `None` when it is in none, and for callers who may not see shares:
-/// the store tells them of none.
-pub(super) async fn shares_of(table: &Entry, context: &Context) -> Option<String> {
-    let list = all_shares(&table.namespace.alias, context).await?;
-    list_matches(&list, |shared| is_same(shared, table))
+/// The endings of the files that Delta and Iceberg tables consist of.
+const TABLE_FILE_SUFFIXES: [&str; 7] =
+    [".parquet", ".orc", ".avro", ".puffin", ".bin", ".metadata.json", "_last_checkpoint"];
+
+impl Context {
+    /// Returns the context of a command whose own `--force` confirms as `--yes` does.
+    pub(crate) fn confirmed_by(&self, is_forced: bool) -> Self {
+        let change = ChangeOptions { yes: self.change.yes || is_forced, ..self.change };
+        Self { out: self.out, trust: self.trust.clone(), change }
+    }
 }
 
-/// The same for the tables of a warehouse; with its bucket also for the Delta tables there.
+/// Names the shares that a table is in, for the report of a change that takes nothing from them.
+pub(super) async fn shares_of(
+    table: &Entry,
+    context: &Context,
+) -> Result<Option<String>, ClientError> {
+    let list = all_shares(&table.namespace.alias, context).await?;
+    Ok(list_matches(&list, |shared| is_same(shared, table)))
+}
+
+/// Names the shares of a warehouse's tables. `with_bucket` includes the Delta tables in its bucket.
 pub(super) async fn shares_in(
     alias: &str,
     warehouse: &str,
     with_bucket: bool,
     context: &Context,
-) -> Option<String> {
+) -> Result<Option<String>, ClientError> {
     let list = all_shares(alias, context).await?;
-    list_matches(&list, |shared| is_in(shared, warehouse, with_bucket))
+    Ok(list_matches(&list, |shared| is_in(shared, warehouse, with_bucket)))
 }
 
-/// Warns if shared tables or volumes have files at a path of a bucket, which is a key or a folder.
-pub(crate) async fn warn_of_shares(alias: &str, bucket: &str, path: &str, context: &Context) {
-    let prefix =
-        if path.is_empty() || path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
+/// The sentence for a look-up of shares that has failed.
+pub(super) fn unknown_shares(error: &ClientError) -> String {
+    format!(
+        "It is not known which shares are affected: {}.",
+        error.to_string().trim_end_matches('.')
+    )
+}
+
+/// Returns a sentence for the confirmation of a delete at `path`, which is a key or a folder, unless no share has files there.
+///
+/// A user who may not list shares is asked only about the files of tables, whose loss breaks more than the object itself.
+pub(crate) async fn shares_at(
+    alias: &str,
+    bucket: &str,
+    path: &str,
+    context: &Context,
+) -> Option<String> {
+    let is_folder = path.is_empty() || path.ends_with('/');
+    let prefix = if is_folder { path.to_owned() } else { format!("{path}/") };
     let selection = ObjectSelection { keys: vec![path.to_owned()], prefix: Some(prefix) };
     let found = async { context.api(alias)?.call(&LIST_SHARED_USES, [bucket], &selection).await };
-    let uses = found.await.unwrap_or_default().uses.into_iter();
+    let uses = match found.await {
+        Ok(found) => found.uses,
+        Err(
+            ClientError::Refused { status: 403, .. }
+            | ClientError::Foreign { status: 400..=499, .. },
+        ) if !is_folder && !is_table_file(path) => return None,
+        Err(error) => return Some(unknown_shares(&error)),
+    };
     let labels: Vec<String> =
-        uses.map(|one| format!("{} (as {}.{})", one.share, one.schema, one.name)).collect();
-    if let Some(shares) = abridged(labels.iter().map(String::as_str).collect()) {
-        context.out.warning(&format!("recipients of these shares read files there: {shares}"));
-    }
+        uses.iter().map(|one| format!("{} (as {}.{})", one.share, one.schema, one.name)).collect();
+    let shares = abridged(labels.iter().map(String::as_str).collect())?;
+    Some(escaped(&format!("Recipients of these shares read files there: {shares}."), &[]))
 }
 
-async fn all_shares(alias: &str, context: &Context) -> Option<ShareList> {
-    context.api(alias).ok()?.get(&LIST_SHARES, []).await.ok()
+fn is_table_file(key: &str) -> bool {
+    key.contains("_delta_log/") || TABLE_FILE_SUFFIXES.iter().any(|suffix| key.ends_with(suffix))
 }
 
-/// The places where one table is shared. There are none for callers who may not list shares.
+async fn all_shares(alias: &str, context: &Context) -> Result<ShareList, ClientError> {
+    context.api(alias)?.get(&LIST_SHARES, []).await
+}
+
+/// The places where one table is shared.
 pub(crate) struct Uses {
     alias: String,
     all: Vec<Use>,
-    is_known: bool,
+    /// Says why `all` is empty although the table may be shared.
+    unknown: Option<String>,
 }
 
 struct Use {
@@ -67,7 +108,7 @@ struct Use {
 impl Uses {
     pub(crate) async fn of(alias: &str, source: &TableRef, context: &Context) -> Self {
         let shares = all_shares(alias, context).await.map(|list| list.shares);
-        let is_known = shares.is_some();
+        let unknown = shares.as_ref().err().map(unknown_shares);
         let shares = shares.unwrap_or_default();
         let is_meant = |shared: &TableView| {
             let mut own = shared.base_table();
@@ -76,11 +117,7 @@ impl Uses {
             }
             !shared.removed && own == *source
         };
-        Self { alias: alias.to_owned(), all: matches(&shares, is_meant), is_known }
-    }
-
-    pub(crate) fn may_be_shared(&self) -> bool {
-        !self.is_known || !self.all.is_empty()
+        Self { alias: alias.to_owned(), all: matches(&shares, is_meant), unknown }
     }
 
     /// The names of the shares.
@@ -94,10 +131,20 @@ impl Uses {
         listed(self.all.iter())
     }
 
-    pub(crate) async fn ask(&self, question: &str) -> Result<(), ClientError> {
-        let shares =
-            self.listed().map(|shares| format!("Recipients of shares read it: {shares}. "));
-        confirm(&escaped(&(shares.unwrap_or_default() + question), &[]), "--force").await
+    /// Says which shares have the table, or that this is not known.
+    pub(crate) fn sentence(&self) -> Option<String> {
+        let known = self.listed().map(|shares| format!("Recipients of shares read it: {shares}."));
+        known.or_else(|| self.unknown.clone())
+    }
+
+    pub(crate) async fn ask(&self, question: &str, context: &Context) -> Result<(), ClientError> {
+        let shares = self.sentence().map(|sentence| sentence + " ").unwrap_or_default();
+        confirm(context, &escaped(&(shares + question), &[])).await
+    }
+
+    /// Sentences about the shares that a change of these columns may close.
+    pub(crate) fn risks(&self, columns: &[String]) -> Vec<String> {
+        columns.iter().filter_map(|column| self.risk(column)).collect()
     }
 
     /// Warnings about the shares that a change of these columns has closed, or in a dry run may close.
@@ -106,9 +153,16 @@ impl Uses {
         columns: &[String],
         is_dry: bool,
         context: &Context,
-    ) -> Vec<String> {
-        if is_dry || columns.is_empty() {
-            return columns.iter().filter_map(|column| self.risk(column)).collect();
+    ) -> Vec<Warning> {
+        if columns.is_empty() {
+            return Vec::new();
+        }
+        if let Some(unknown) = &self.unknown {
+            return vec![Warning::new(Advice::PartialResult, unknown)];
+        }
+        let closed = |text: String| Warning::new(Advice::TableNotShared, text);
+        if is_dry {
+            return self.risks(columns).into_iter().map(closed).collect();
         }
         let mut warnings = Vec::new();
         for name in self.names() {
@@ -117,10 +171,13 @@ impl Uses {
             match share.await {
                 Ok(share) => {
                     warnings.extend(matches(&[share], is_own).into_iter().filter_map(|one| {
-                        Some(format!("share {}: {}", one.label, one.table.closed?))
+                        Some(closed(format!("share {}: {}", one.label, one.table.closed?)))
                     }))
                 }
-                Err(error) => warnings.push(format!("share {name} could not be checked: {error}")),
+                Err(error) => warnings.push(Warning::new(
+                    Advice::PartialResult,
+                    format!("share {name} could not be checked: {error}"),
+                )),
             }
         }
         warnings
@@ -152,33 +209,46 @@ impl Uses {
         ))
     }
 
-    pub(crate) fn history_warning(&self) -> Option<String> {
+    /// The sentence for the confirmation of an undo, if shares may go on serving the undone version.
+    pub(crate) fn undone_history(&self) -> Option<String> {
+        if self.unknown.is_some() {
+            return Some("Shares with history would go on serving the undone version.".to_owned());
+        }
         let shares = listed(self.all.iter().filter(|one| one.table.options.history == Some(true)))?;
         Some(format!(
-            "recipients can still read the undone version in the history of {shares}. To withhold it, turn history \
+            "Recipients can still read the undone version in the history of {shares}. To withhold it, turn history \
              off there, or set the start version to the current one."
         ))
     }
 
-    pub(crate) fn retention_warning(&self) -> Option<String> {
+    /// The sentence for the confirmation of a purge, if shares go on serving the table.
+    pub(crate) fn retention(&self) -> Option<String> {
         let shares = listed(self.all.iter().filter(|one| one.is_retained))?;
         Some(format!(
-            "pinned and delayed shares retain its files, and go on serving what they have published until you remove \
+            "Pinned and delayed shares retain its files, and go on serving what they have published until you remove \
              the table from them: {shares}."
         ))
     }
 
-    pub(crate) fn warn_of_removal(&self, context: &Context) {
-        if let Some(warning) = self.retention_warning() {
-            context.out.warning(&warning);
-        }
-        if let Some(shares) = listed(self.all.iter().filter(|one| !one.is_retained)) {
-            context.out.warning(&format!(
-                "it was shared, and its recipients can't read it any more: {shares}. `lakeport table share info \
-                 {}/SHARE` says what to do",
+    /// Warnings about the shares that lose the table when it is removed.
+    pub(crate) fn removal_warnings(&self) -> Vec<Warning> {
+        let closed = listed(self.all.iter().filter(|one| !one.is_retained)).map(|shares| {
+            let text = format!(
+                "once it is removed, recipients can't read it: {shares}. `lakeport share info {}/SHARE` says what to do",
                 self.alias
-            ));
+            );
+            Warning::new(Advice::TableNotShared, text)
+        });
+        let unknown = self.unknown.as_ref().map(|why| Warning::new(Advice::PartialResult, why));
+        closed.into_iter().chain(unknown).collect()
+    }
+
+    /// Prints the warnings of a removal. It also repeats what was confirmed, because `--yes` shows no question.
+    pub(crate) fn report_removal(&self, context: &Context) {
+        if let Some(sentence) = self.retention() {
+            context.out.note(&escaped(&sentence, &[]));
         }
+        self.removal_warnings().iter().for_each(|warning| context.out.warning(warning));
     }
 }
 

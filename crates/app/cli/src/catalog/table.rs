@@ -10,7 +10,7 @@ use crate::admin::{items, text};
 use crate::table_browse::TableArg;
 use crate::table_path::{existing_delta, iceberg_table, view_of};
 use crate::target::check_word;
-use crate::{ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use clap::Args;
 use lakeport_admin_api::TableRef;
 use lakeport_table_import::{check_version, iceberg_version};
@@ -98,7 +98,7 @@ pub(crate) struct RemoveArgs {
     /// Also delete the table's files (default: keep them, so that `register` can restore the table)
     #[arg(long)]
     pub(crate) purge: bool,
-    /// Skip the confirmation prompt of --purge
+    /// Confirm --purge, as --yes does
     #[arg(long, requires = "purge")]
     force: bool,
     /// Print the shares that have the table; drop nothing
@@ -117,11 +117,12 @@ impl RemoveArgs {
         uses: &Uses,
         context: &Context,
     ) -> Result<bool, ClientError> {
+        let retention = uses.retention();
         if self.dry_run {
-            let warnings = Vec::from_iter(uses.retention_warning());
-            warnings.iter().for_each(|warning| context.out.warning(warning));
+            let warnings = uses.removal_warnings();
             let object = json!({
                 "table": name, "purged": self.purge, "shares": uses.names(), "warnings": warnings,
+                "consequences": retention.as_slice(),
             });
             let files = if self.purge { " with its files" } else { "" };
             let shares = uses.listed().map(|shares| format!(" It is in these shares: {shares}."));
@@ -130,8 +131,11 @@ impl RemoveArgs {
                 shares.unwrap_or_default()
             );
             context.out.result("TableRemovalPlan", &object, || text)?;
-        } else if self.purge && !self.force {
-            uses.ask(&format!("Delete table '{name}' with all its files?")).await?;
+            uses.report_removal(context);
+        } else if self.purge {
+            let retention = retention.map(|sentence| sentence + " ").unwrap_or_default();
+            let question = format!("{retention}Delete table '{name}' with all its files?");
+            uses.ask(&question, context).await?;
         }
         Ok(!self.dry_run)
     }
@@ -255,7 +259,7 @@ pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), C
     catalog.change(Method::POST, &path, &[], &requested).await?;
     let text = format!("Table '{}' is now '{}'.", from.rendered(), to.rendered());
     context.out.done("TableRenamed", &requested, &text)?;
-    if let Some(shares) = shares {
+    if let Ok(Some(shares)) = shares {
         let text = format!("It stays shared under its existing name: {shares}");
         context.out.note(&text);
     }
@@ -306,6 +310,7 @@ pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(
 
 pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]";
+    let context = &context.confirmed_by(args.force);
     if let Some((alias, source)) = Box::pin(existing_delta(&args.table.path(), context)).await
         && let TableRef::Delta { bucket, location } = &source
     {
@@ -363,11 +368,14 @@ pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), C
     if let Some(why) = done["purgeDelayed"].as_str() {
         let alias = &table.namespace.alias;
         let warehouse = &table.namespace.warehouse;
-        context.out.warning(&format!(
-            "{why}. `lakeport table maintenance status {alias}/{warehouse}` shows what is left"
-        ));
+        context.out.warn(
+            Advice::FilesLeft,
+            format!(
+                "{why}. `lakeport table maintenance status {alias}/{warehouse}` shows what is left"
+            ),
+        );
     }
-    uses.warn_of_removal(context);
+    uses.report_removal(context);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use super::table::{EntryRoute, list_of, parse_schema};
 use super::table_text::{current, definition_lines};
 use super::{or_existing, parse_properties};
 use crate::admin::{items, text};
-use crate::{ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::Serialize;
@@ -146,8 +146,9 @@ async fn create(args: CreateArgs, context: &Context) -> Result<(), ClientError> 
     let form = "table view create ALIAS/WAREHOUSE/NAMESPACE/VIEW --sql [DIALECT:]SQL";
     let view = parse_entry(&args.words, form)?;
     if args.schema.is_none() {
-        let warning = "without --schema the view has no columns for Spark and Trino";
-        context.out.warning(warning);
+        let text =
+            "without --schema the view has no columns for Spark and Trino, and can't be shared";
+        context.out.warn(Advice::ClientCannotRead, text);
     }
     let catalog = context.catalog(&view.namespace.alias)?;
     let representations: Vec<Value> = args.sql.iter().map(|text| representation(text)).collect();

@@ -2,13 +2,13 @@
 
 use super::maintenance::{self, MaintenanceArgs};
 use super::names::parse_warehouse;
-use super::shared::shares_in;
+use super::shared::{shares_in, unknown_shares};
 use super::{Catalog, or_existing};
 use crate::admin::{items, text};
 use crate::local_time::local_ms;
 use crate::table::OtherArgs;
 use crate::target::{AliasArg, parse_alias};
-use crate::{ClientError, Context, Output};
+use crate::{Advice, ClientError, Context, Output};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -187,7 +187,7 @@ async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError>
     let catalog = context.catalog(&alias)?;
     // Without force there is nothing in it that could be shared.
     let shares =
-        if args.force { shares_in(&alias, &name, args.purge, context).await } else { None };
+        if args.force { shares_in(&alias, &name, args.purge, context).await } else { Ok(None) };
     let flag = |is_set| if is_set { "true" } else { "false" };
     let query = [("preserve-bucket", flag(!args.purge)), ("force", flag(args.force))];
     remove_wholly(&catalog, &name, &query, context.out).await?;
@@ -195,12 +195,13 @@ async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError>
     let object = json!({ "name": name, "bucketRemoved": args.purge });
     let text = format!("Warehouse '{name}' {bucket}.");
     context.out.done("WarehouseRemoved", &object, &text)?;
-    if let Some(shares) = shares {
-        let text = format!(
-            "it had tables that are shared, and recipients can't read them any more: {shares}. `lakeport table share \
-             info {alias}/SHARE` says what to do"
-        );
-        context.out.warning(&text);
+    match shares {
+        Ok(None) => {}
+        Ok(Some(shares)) => context.out.warn(
+            Advice::TableNotShared,
+            format!("recipients can't read its tables any more: {shares}. `lakeport share info {alias}/SHARE` says what to do"),
+        ),
+        Err(error) => context.out.warn(Advice::PartialResult, unknown_shares(&error)),
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 use super::store_clock::StoreClock;
 use crate::admin::human_bytes;
-use crate::confirm::confirm;
+use crate::confirm::ask;
 use crate::import::Progress;
 use crate::s3::RemoteTables;
-use crate::{ClientError, Output};
+use crate::{Advice, ClientError, Output};
 use futures::future::LocalBoxFuture;
 use lakeport_table_read::{Error, StoreError, TableRef};
 use lakeport_table_write::{COMMIT_TIME, DeltaMaintenance, Garbage, MaintenanceError, SkippedFile};
@@ -216,10 +216,13 @@ impl Job {
             reasons.entry(&file.reason).or_insert((&file.path, 0)).1 += 1;
         }
         for (reason, (path, n_files)) in reasons {
-            self.out.warning(&match n_files {
-                1 => format!("'{path}' was not optimized: {reason}"),
-                _ => format!("'{path}' and {} more were not optimized: {reason}", n_files - 1),
-            });
+            self.out.warn(
+                Advice::FilesLeft,
+                match n_files {
+                    1 => format!("'{path}' was not optimized: {reason}"),
+                    _ => format!("'{path}' and {} more were not optimized: {reason}", n_files - 1),
+                },
+            );
         }
     }
 
@@ -275,11 +278,16 @@ impl Job {
         }
         if garbage.n_files > 0 && !sweep.is_agreed {
             let kept = format_duration(retention);
-            let question = format!(
-                "Delete {many} of table '{}', which no version of the last {kept} needs?",
-                self.name
-            );
-            confirm(&question, "--yes").await?;
+            let risk = if retention.max(commit_time) < COMMIT_TIME {
+                "Files that running jobs have not committed yet are deleted too, so nothing may be writing to the table. "
+            } else {
+                ""
+            };
+            let name = &self.name;
+            ask(&format!(
+                "{risk}Delete {many} of table '{name}', which no version of the last {kept} needs?"
+            ))
+            .await?;
         }
         let progress = Progress::new(garbage.bytes, self.out);
         let gone = maintenance.delete(&garbage, |bytes| progress.add(bytes)).await;
@@ -305,13 +313,6 @@ impl Job {
             let kept = format_duration(kept);
             self.out.note(&format!(
                 "{n_files} uncommitted files are kept until they are {kept} old: jobs may be about to commit them"
-            ));
-        }
-        if garbage.n_files > 0 && kept < COMMIT_TIME {
-            self.out.warning(&format!(
-                "files that running jobs have written to '{}' and not committed yet are deleted too: continue only if \
-                 nothing writes to it, or the table will reference missing files",
-                self.name
             ));
         }
     }

@@ -80,9 +80,6 @@ pub(crate) struct VacuumArgs {
     /// List the files without deleting them
     #[arg(long)]
     dry_run: bool,
-    /// Skip the confirmation prompt
-    #[arg(long)]
-    yes: bool,
     /// Also delete files that recipients may still be reading
     #[arg(long)]
     force: bool,
@@ -106,7 +103,7 @@ pub(crate) async fn vacuum(args: VacuumArgs, context: &Context) -> Result<(), Cl
         retain: args.retain,
         at_least: None,
         is_dry: args.dry_run,
-        is_agreed: args.yes,
+        is_agreed: context.change.yes,
         is_forced: args.force,
         takes_uncommitted: args.uncommitted,
     });

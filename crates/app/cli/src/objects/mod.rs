@@ -4,7 +4,7 @@ mod copy;
 
 use crate::Task;
 use crate::admin::human_bytes;
-use crate::catalog::shared::warn_of_shares;
+use crate::catalog::shared::shares_at;
 use crate::confirm::confirm;
 use crate::output::escaped;
 use crate::s3::{Page, S3};
@@ -67,8 +67,8 @@ pub enum ObjectCommand {
         /// Remove every object in the folder and its subfolders
         #[arg(long, short)]
         recursive: bool,
-        /// Skip the confirmation prompt of --recursive
-        #[arg(long, short, visible_alias = "yes")]
+        /// Confirm the removal of folders and of shared files, as --yes does
+        #[arg(long, short)]
         force: bool,
     },
 }
@@ -197,7 +197,6 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
             }
             ObjectCommand::Rb { target } => {
                 let target = parse(&target)?.bucket_only()?;
-                warn_of_shares(&target.alias, &target.bucket, "", context).await;
                 target.s3.delete_bucket(&target.bucket).await?;
                 bucket_done(&target, "removed")
             }
@@ -226,8 +225,9 @@ pub fn run(command: ObjectCommand, context: &Context) -> Task<'_> {
                 Ok(())
             }
             ObjectCommand::Rm { targets, recursive, force } => {
+                let context = &context.confirmed_by(force);
                 for target in targets {
-                    remove(&parse(&target)?.in_bucket()?, recursive, force, context).await?;
+                    remove(&parse(&target)?.in_bucket()?, recursive, context).await?;
                 }
                 Ok(())
             }
@@ -283,12 +283,19 @@ async fn list(target: &Remote, is_recursive: bool, context: &Context) -> Result<
     Ok(())
 }
 
-async fn remove(
-    target: &Remote,
-    is_recursive: bool,
-    is_forced: bool,
-    context: &Context,
-) -> Result<(), ClientError> {
+/// Asks before a removal. The sentence about its shares is printed also if `--yes` has answered.
+async fn ask(shares: Option<String>, question: &str, context: &Context) -> Result<(), ClientError> {
+    let Some(shares) = shares else {
+        return confirm(context, question).await;
+    };
+    confirm(context, &format!("{shares} {question}")).await?;
+    if context.change.yes {
+        context.out.note(&shares);
+    }
+    Ok(())
+}
+
+async fn remove(target: &Remote, is_recursive: bool, context: &Context) -> Result<(), ClientError> {
     let done = |n: usize| {
         let text = format!("Removed {} at '{target}'.", counted(n as u64, "object"));
         context.out.done(
@@ -297,11 +304,13 @@ async fn remove(
             &text,
         )
     };
-    warn_of_shares(&target.alias, &target.bucket, &target.key, context).await;
     let is_folder = is_recursive && target.folder() == target.key;
     let is_object = !is_folder && target.size().await?.is_some();
     if is_object {
         target.refuse_if_also_folder(is_recursive).await?;
+        if let Some(shares) = shares_at(&target.alias, &target.bucket, &target.key, context).await {
+            ask(Some(shares), &format!("Remove '{target}'?"), context).await?;
+        }
         target.s3.delete_all(&target.bucket, std::slice::from_ref(&target.key)).await?;
         return done(1);
     }
@@ -312,9 +321,8 @@ async fn remove(
             "pass --recursive to remove every object in it",
         ));
     }
-    if !is_forced {
-        confirm(&format!("Remove every object in '{target}'?"), "--force").await?;
-    }
+    let shares = shares_at(&target.alias, &target.bucket, &target.folder(), context).await;
+    ask(shares, &format!("Remove every object in '{target}'?"), context).await?;
     let mut n_removed = 0;
     loop {
         let keys: Vec<String> = entries.into_iter().map(|entry| entry.key).collect();
