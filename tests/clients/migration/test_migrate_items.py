@@ -51,6 +51,7 @@ def store(minio, own_store):
     store = own_store(n_drives=1)
     minio.wait_ready()
     store.cli("alias", "set", "old", minio.endpoint, *ROOT)
+    store.cli("admin", "kms", "create", "it", KMS_KEY)
     return store
 
 

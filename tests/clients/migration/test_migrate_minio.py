@@ -49,6 +49,7 @@ def store(minio, own_store):
     store = own_store()
     minio.wait_ready()
     store.cli("alias", "set", "old", minio.endpoint, *ROOT)
+    store.cli("admin", "kms", "create", "it", KMS_KEY)
     return store
 
 
@@ -284,6 +285,20 @@ def test_what_would_change_its_meaning_stops_the_run(minio, store):
     assert set(found) == {*writes.split(), "PutBucketLifecycleConfiguration"}
     migrate(store, *skips, "--skip=rights:fresh", "--final")
     assert [entry["ID"] for entry in store.s3().get_bucket_lifecycle_configuration(Bucket="sales")["Rules"]] == ["keep5"]
+
+
+def test_automatic_encryption_and_event_rules_are_not_dropped_silently(start_minio, own_store):
+    hook = {"MINIO_NOTIFY_WEBHOOK_ENABLE_HOOK": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_HOOK": (store := own_store()).endpoint}
+    minio = start_minio(env={"MINIO_KMS_AUTO_ENCRYPTION": "on"} | hook)
+    minio.wait_ready()
+    store.cli("alias", "set", "old", minio.endpoint, *ROOT)
+    minio.mc("mb old/sales")
+    minio.s3().put_object(Bucket="sales", Key="old", Body=b"secret")
+    minio.mc("event add old/sales arn:minio:sqs::HOOK:webhook --event delete")
+    assert items(migrate(store, code=7), "Blocker") == {"auto-encryption", "notification:sales", f"kms-key:{KMS_KEY}"}
+    store.cli("admin", "kms", "create", "it", KMS_KEY)
+    migrate(store, "--skip=auto-encryption", "--skip=notification:sales", "--final")
+    assert store.s3().put_object(Bucket="sales", Key="new", Body=b"secret")["ServerSideEncryption"] == "AES256"
 
 
 def test_wrong_stores_and_credentials_change_nothing(minio, store, start_minio):

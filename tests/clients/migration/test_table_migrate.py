@@ -178,3 +178,9 @@ def test_tables_and_views_of_another_lakeport(own_store, cli, s3, lake, target, 
     assert cli.json(*view) == old.cli_json(*view)
     old.close()
     assert target.load_table("a.b c.t").scan().to_arrow() == ROWS and target.list_views("a") == [("a", "v")]
+
+
+def test_a_source_that_lists_nothing_is_no_success(source, migrate):
+    source.drop_table("sales.orders")
+    source.drop_namespace("sales")
+    assert "no namespaces" in migrate(code=5)[1]["error"]["message"]

@@ -276,3 +276,30 @@ def test_mistaken_arguments_change_nothing(it, stores):
         done = it.store.cli("table", "mirror", *words, check=False)
         assert done.returncode and text in done.stdout + done.stderr, done
     assert it.ids() == [9] and not it.source.list_objects_v2(Bucket=it.bucket, Prefix="x")["KeyCount"]
+
+
+@both
+def test_encrypted_files_are_not_mirrored_as_plaintext(it):
+    default = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    it.source.put_bucket_encryption(Bucket=it.bucket, ServerSideEncryptionConfiguration=default)
+    it.run()
+    it.append(2)
+    assert it.run(code=9)["t"]["error"]["code"] == "TargetUnencrypted" and it.ids() == [0, 1]
+    it.run("--allow-unencrypted")
+    it.store.cli("admin", "kms", "create", "it", it.bucket)
+    it.store.s3().put_bucket_encryption(Bucket=it.bucket, ServerSideEncryptionConfiguration=default)
+    it.append(3)
+    it.run()
+    assert it.ids() == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("kind", ["d"])
+def test_a_folder_that_cannot_be_listed_fails_the_command(stores, it):
+    minio, store = stores
+    it.append(2, name="u")
+    reading = {"Effect": "Allow", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": ["arn:aws:s3:::*"]}
+    denial = reading | {"Effect": "Deny", "Action": ["s3:ListBucket"], "Condition": {"StringLike": {"s3:prefix": "n/u/*"}}}
+    minio.add_users({"partial": [reading, denial]})
+    store.cli("alias", "set", "partial", minio.endpoint, "partial", "partial-secret")
+    done = store.cli("table", "mirror", f"partial/{it.bucket}/n", f"it/{it.bucket}/n", check=False)
+    assert done.returncode == 9 and f"FAILED   {it.bucket}/n/u/" in done.stdout and it.ids() == [0, 1]

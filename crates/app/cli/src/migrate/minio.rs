@@ -22,6 +22,8 @@ pub(super) struct Minio {
     /// Identifies the cluster at any of its addresses.
     pub(super) deployment: String,
     pub(super) iam: Iam,
+    /// Whether it encrypts every new object, also in buckets without a default encryption.
+    pub(super) encrypts_all: bool,
 }
 
 /// MinIO's IAM export. No type with a secret has `Debug`.
@@ -89,7 +91,7 @@ impl Minio {
             Some(region) if region.bytes().all(|b| b.is_ascii_graphic()) => store.in_region(region),
             _ => store,
         };
-        Ok(Self { s3: S3::new(store), deployment, iam })
+        Ok(Self { s3: S3::new(store), deployment, iam, encrypts_all: encrypts_all(&info) })
     }
 
     /// A response that MinIO encrypts with the caller's secret key.
@@ -111,6 +113,12 @@ impl Minio {
         let mut sizes = ["size", "quota"].into_iter().filter_map(|name| quota[name].as_u64());
         Ok(sizes.find(|bytes| *bytes > 0).unwrap_or(0))
     }
+}
+
+/// Reads the switch from the environments of MinIO's servers, the only place where it can be set.
+fn encrypts_all(info: &Value) -> bool {
+    let mut servers = info["servers"].as_array().into_iter().flatten();
+    servers.any(|server| server["minio_env_vars"]["MINIO_KMS_AUTO_ENCRYPTION"] == "on")
 }
 
 /// Whether MinIO accepts an alias as that of an administrator; `None` if the server is no MinIO.

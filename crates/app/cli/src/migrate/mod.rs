@@ -159,7 +159,6 @@ impl Migration {
         let former = plan.claim.iter().flat_map(|claim| &claim.root_keys);
         let root_keys = former.chain(plan.identities.root_keys());
         self.target.claim(&self.source.deployment, root_keys).await?;
-        self.target.create_master_keys(&plan.master_keys).await?;
         identities::apply(self, &plan.identities).await?;
         self.target.claim(&self.source.deployment, plan.identities.root_keys()).await?;
         for bucket in &plan.buckets {

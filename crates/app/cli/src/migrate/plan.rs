@@ -19,8 +19,6 @@ pub(super) struct Plan {
     pub(super) buckets: Vec<Bucket>,
     /// Buckets that an earlier run copied, and that MinIO no longer has.
     pub(super) removed: Vec<Listing>,
-    /// To be created.
-    pub(super) master_keys: BTreeSet<String>,
 }
 
 pub(super) struct Bucket {
@@ -40,7 +38,6 @@ impl Plan {
             identities: Identities::plan(run, &contents, Directory::plan(run).await?),
             buckets: Vec::new(),
             removed: Vec::new(),
-            master_keys: BTreeSet::new(),
         };
         let of_source = bucket_names(&run.source.s3).await?;
         for name in of_source.union(&contents.buckets) {
@@ -66,20 +63,28 @@ impl Plan {
                 run.report.note(&item, "only in Lakeport, and left as it is");
             }
         }
-        plan.find_master_keys(run).await?;
+        if run.source.encrypts_all {
+            run.report.block(
+                "auto-encryption",
+                "MinIO encrypts every new object. Each migrated bucket gets a default encryption, but one that you create later needs its own",
+            );
+        }
         if !run.args.verify_only {
+            plan.check_master_keys(run).await?;
             plan.check_settings(run).await?;
             plan.print(run)?;
         }
         Ok(plan)
     }
 
-    async fn find_master_keys(&mut self, run: &Migration) -> Result<(), ClientError> {
+    /// Blocks the run until the target has the keys of SSE-KMS. Its administrator creates them, and so knows to back them up.
+    async fn check_master_keys(&self, run: &Migration) -> Result<(), ClientError> {
+        let mut missing = BTreeSet::new();
         for bucket in &self.buckets {
             let of_objects = bucket.inventory.kms_keys.iter().map(String::as_str);
             for id in of_objects.chain([bucket.settings.kms_key()]).filter(|id| !id.is_empty()) {
                 match lakeport_kms::key_name(id) {
-                    Ok(name) => drop(self.master_keys.insert(name.to_owned())),
+                    Ok(name) => drop(missing.insert(name.to_owned())),
                     Err(error) => run.report.block(
                         &format!("bucket:{}", bucket.listing.bucket),
                         format!("KMS key '{id}': {error}"),
@@ -87,15 +92,16 @@ impl Plan {
                 }
             }
         }
-        if !self.master_keys.is_empty() {
+        if !missing.is_empty() {
             for key in run.target.api.get(&api::LIST_MASTER_KEYS, []).await?.keys {
-                self.master_keys.remove(&key.name);
+                missing.remove(&key.name);
             }
         }
-        for name in &self.master_keys {
-            run.report.note(
+        for name in missing {
+            let command = format!("lakeport admin kms create {} {name}", run.args.target);
+            run.report.block_always(
                 &format!("kms-key:{name}"),
-                "a new master key of this name encrypts the copies; back it up",
+                format!("Lakeport has no master key of this name for the copies; run `{command}`"),
             );
         }
         Ok(())
@@ -117,7 +123,7 @@ impl Plan {
             }
         }
         if self.claim.is_none() {
-            run.report.note("configuration", "MinIO's server configuration is not carried over: OpenID Connect providers, event targets, tiers, automatic encryption and allowed origins (s3.cors_origins)");
+            run.report.note("configuration", "MinIO's server configuration is not carried over: OpenID Connect providers, event targets, tiers and allowed origins (s3.cors_origins)");
         }
         Ok(())
     }

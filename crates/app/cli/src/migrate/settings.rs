@@ -41,11 +41,14 @@ impl Settings {
         }
         for name in NOT_COPIED {
             if get(s3, bucket, name).await?.is_some() {
-                report.note(
+                report.block(
                     &format!("{name}:{bucket}"),
-                    "these rules are not carried over; set them up again",
+                    "these rules are not carried over; skip them, and set them up again in Lakeport",
                 );
             }
+        }
+        if run.source.encrypts_all {
+            documents.entry("encryption").or_insert_with(default_encryption);
         }
         if let Some(versioning) = documents.get_mut("versioning") {
             if versioning.find("ExcludedPrefixes").is_some()
@@ -176,6 +179,13 @@ impl Settings {
         let found = optional(run.target.api.get(&api::GET_QUOTA, [&self.bucket]).await)?;
         Ok(found.map_or(0, |quota| quota.bytes) == self.quota)
     }
+}
+
+/// The default encryption that takes the place of MinIO's automatic one.
+fn default_encryption() -> Element {
+    let algorithm = Element::leaf("SSEAlgorithm", "AES256");
+    let default = Element::parent("ApplyServerSideEncryptionByDefault", [algorithm]);
+    Element::parent("ServerSideEncryptionConfiguration", [Element::parent("Rule", [default])])
 }
 
 /// Whether a lifecycle rule is carried over.

@@ -93,16 +93,6 @@ impl Target {
     pub(super) async fn release(&self) -> Result<(), ClientError> {
         self.api.call(&api::DELETE_USER_GROUP, [CLAIM_GROUP], &()).await
     }
-
-    pub(super) async fn create_master_keys(
-        &self,
-        names: &BTreeSet<String>,
-    ) -> Result<(), ClientError> {
-        for name in names {
-            self.api.call(&api::CREATE_MASTER_KEY, [name], &()).await?;
-        }
-        Ok(())
-    }
 }
 
 impl Contents {

@@ -70,7 +70,10 @@ pub(super) async fn discover<'a>(
         };
         let is_table = match s3.list(&log).await {
             Err(error) if error.exit_code() == 4 && prefix != root => {
-                mirror.context.out.warning(&format!("skipping {bucket}/{prefix}: {error}"));
+                let error = error.with_remedy(
+                    "let the source's key list it, or mirror a prefix that does not include it",
+                );
+                super::rounds::leave_out(mirror, &format!("{bucket}/{prefix}"), &error)?;
                 continue;
             }
             page => !page?.objects.is_empty(),

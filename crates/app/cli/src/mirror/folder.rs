@@ -148,6 +148,9 @@ impl<'a> Folder<'a> {
             }
             _ => {}
         }
+        if theirs.contains_key("x-amz-server-side-encryption") {
+            self.mirror.check_encryption(&self.target.table.bucket).await?;
+        }
         let size = header(&theirs, "content-length").parse();
         let size =
             size.map_err(|_| self.source.s3.store().foreign(200, b"an object has no length"))?;

@@ -68,7 +68,7 @@ impl Catalogs {
                 let mut step = self.target.plan(&self.source, item).await?;
                 self.target.apply(&mut step).await?;
                 if let Some(error) = step.error {
-                    mirror.context.out.warning(&format!("{}: {error}", step.item));
+                    super::rounds::leave_out(mirror, &step.item.to_string(), &error)?;
                 }
             }
         }

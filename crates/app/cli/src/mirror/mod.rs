@@ -14,13 +14,14 @@ use crate::catalog::migrate::connection::SourceArgs;
 use crate::catalog::migrate::selection::{Selection, SelectionArgs};
 use crate::s3::{Request, S3, Transfer};
 use crate::store::{REGION, Store};
-use crate::{ClientError, Context, alias_of};
+use crate::{Advice, ClientError, Context, alias_of};
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use lakeport_settings::parse;
 use lakeport_table_read::TableRef;
 use rounds::{Table, follow};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -56,6 +57,9 @@ pub(crate) struct MirrorArgs {
     /// Neither list nor delete files
     #[arg(long, conflicts_with = "vacuum_interval")]
     no_vacuum: bool,
+    /// Copy files that the source encrypts into a bucket that has no default encryption
+    #[arg(long)]
+    allow_unencrypted: bool,
     /// Files, and tables, to work on at a time
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
@@ -75,6 +79,10 @@ struct Mirror<'a> {
     transfer: Transfer,
     rounds: Semaphore,
     files: Semaphore,
+    /// The folders and namespaces whose tables can't be mirrored. Each is reported once.
+    left_out: RefCell<BTreeSet<String>>,
+    /// Whether files that the source encrypts are known to be acceptable in the target.
+    accepts_encrypted: Cell<bool>,
 }
 
 /// Tables with their names.
@@ -127,7 +135,15 @@ async fn start(args: &MirrorArgs, context: &Context) -> Result<(), ClientError> 
     }
     let transfer = Transfer::new(S3::new(source), S3::new(target));
     let [rounds, files] = [(); 2].map(|()| Semaphore::new(args.parallel.into()));
-    let mirror = Mirror { args, context, transfer, rounds, files };
+    let mirror = Mirror {
+        args,
+        context,
+        transfer,
+        rounds,
+        files,
+        left_out: RefCell::default(),
+        accepts_encrypted: Cell::new(args.allow_unencrypted),
+    };
     // With the arguments exchanged, it would write to the other store.
     if let Err(error @ ClientError::Foreign { .. }) =
         context.api(alias)?.get(&lakeport_admin_api::GET_INFO, []).await
@@ -160,7 +176,9 @@ impl Mirror<'_> {
         let later = async || {
             tokio::time::sleep(self.args.interval * INTERVALS_PER_DISCOVERY).await;
             let warn = |error: &ClientError| {
-                self.context.out.warning(&format!("can't look for new tables: {error}"))
+                self.context
+                    .out
+                    .warn(Advice::WillRetry, format!("can't look for new tables: {error}"))
             };
             discover(false).await.inspect_err(warn).unwrap_or_default()
         };
@@ -176,11 +194,43 @@ impl Mirror<'_> {
             tokio::select! {
                 ended = running.next() => match ended.transpose()? {
                     Some(is_current) => n_failed += usize::from(!is_current),
-                    None if n_failed == 0 => return Ok(()),
-                    None => return Err(ClientError::ChecksFailed(format!("{n_failed} of {} tables are not current", known.len()))),
+                    None => return self.outcome(n_failed, known.len()),
                 },
                 more = &mut looking, if self.args.follow => (found, looking) = (more, Box::pin(later())),
             }
         }
+    }
+
+    fn outcome(&self, n_failed: usize, n_tables: usize) -> Result<(), ClientError> {
+        let n_left_out = self.left_out.borrow().len();
+        let message = match (n_failed, n_left_out) {
+            (0, 0) => return Ok(()),
+            (0, _) => format!("{n_left_out} folders or namespaces were left out"),
+            _ => format!("{n_failed} of {n_tables} tables are not current"),
+        };
+        Err(ClientError::ChecksFailed(message))
+    }
+
+    /// Fails unless the target's bucket encrypts what is written to it, or the user does without that.
+    async fn check_encryption(&self, bucket: &str) -> Result<(), ClientError> {
+        if self.accepts_encrypted.get() {
+            return Ok(());
+        }
+        let request = Request::new(reqwest::Method::GET, bucket).query("encryption", "");
+        let problem = match self.transfer.target.fetch_xml(&request).await {
+            Ok(found) if found.find("Rule/ApplyServerSideEncryptionByDefault").is_some() => {
+                self.accepts_encrypted.set(true);
+                return Ok(());
+            }
+            Ok(_) | Err(ClientError::Refused { status: 404, .. }) => "has no default encryption",
+            Err(ClientError::Refused { status: 403, .. }) => {
+                "may not: you lack s3:GetEncryptionConfiguration"
+            }
+            Err(error) => return Err(error),
+        };
+        let message = format!("the source encrypts its files, and the bucket '{bucket}' {problem}");
+        Err(ClientError::refused(409, "TargetUnencrypted", &message).with_remedy(
+            "give the bucket a default encryption, as with `mc encrypt set sse-s3`, or pass --allow-unencrypted",
+        ))
     }
 }

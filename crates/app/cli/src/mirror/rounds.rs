@@ -85,11 +85,12 @@ pub(super) async fn follow(
             table.catch_up(&round).await?;
             if !args.no_vacuum && (round.saw_vacuum.get() || vacuum_at <= Instant::now()) {
                 vacuum_at = Instant::now() + args.vacuum_interval;
-                if let Err(error) = table.vacuum(&round).await {
-                    mirror.context.out.warning(&format!(
-                        "{name}: files that the source has vacuumed may remain: {error}"
-                    ));
-                }
+                table.vacuum(&round).await.map_err(|error| {
+                    let message = format!("files that the source has vacuumed may remain: {error}");
+                    ClientError::refused(500, "VacuumFailed", &message).with_remedy(
+                        "deal with the cause and run the command again, or pass --no-vacuum",
+                    )
+                })?;
             }
             Ok::<_, ClientError>(())
         });
@@ -114,6 +115,18 @@ pub(super) async fn follow(
         }
         tokio::time::sleep(args.interval).await;
     }
+}
+
+/// Reports a folder or namespace whose tables can't be mirrored. The others go on, and the command fails at its end.
+pub(super) fn leave_out(
+    mirror: &Mirror<'_>,
+    name: &str,
+    error: &ClientError,
+) -> Result<(), ClientError> {
+    if !mirror.left_out.borrow_mut().insert(name.to_owned()) {
+        return Ok(());
+    }
+    report(mirror, name, &Round::default(), "failed", Some(error))
 }
 
 fn report(

@@ -55,7 +55,10 @@ pub(crate) async fn run(args: &MigrateArgs, context: &Context) -> Result<(), Cli
     let items = source.items(&selection, context).await?;
     selection.check_found(&items)?;
     if items.is_empty() {
-        context.out.warning("the source has no namespaces: check --source-warehouse, and what its credentials may list");
+        let error = ClientError::refused(404, "NotFound", "the source has no namespaces");
+        return Err(
+            error.with_remedy("check --source-warehouse, and what its credentials may list")
+        );
     }
 
     let bar = context.out.bar("checking {wide_bar} {pos}/{len}", items.len() as u64);
@@ -98,7 +101,7 @@ fn report(step: &Step, is_applied: bool, context: &Context) -> Result<(), Client
         (Action::Fail, _) => "FAILED",
     };
     for warning in &step.warnings {
-        context.out.warning(&format!("{item}: {warning}"));
+        context.out.warning(&warning.about(item));
     }
     let mut object = json!({
         "type": item.kind.noun(),
@@ -136,9 +139,6 @@ fn summarize(steps: &[Step], is_applied: bool, context: &Context) -> Result<(), 
         )
     };
     context.out.done("MigrationSummary", &object, &text)?;
-    if is_applied && registered > 0 {
-        context.out.note("The source still has these tables. Write through one catalog only, and never purge them in the source.");
-    }
     if failed == 0 {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use super::source::{Item, Kind, Source};
 use crate::ClientError;
 use crate::catalog::Catalog;
 use crate::store::harmless;
+use lakeport_diagnostics::{Advice, Warning};
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -77,7 +78,7 @@ pub(crate) struct Step {
     pub(crate) action: Action,
     /// In the source.
     pub(crate) pointer: Option<Pointer>,
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Warning>,
     pub(crate) error: Option<ClientError>,
     /// The body of the request that makes the change.
     request: Value,
@@ -213,7 +214,8 @@ impl Target {
                     continue;
                 }
             };
-            step.warnings.push(format!("the property '{name}' {problem}, and is not copied"));
+            let text = format!("the property '{name}' {problem}, and is not copied");
+            step.warnings.push(Warning::new(Advice::TargetKept, text));
         }
         let creation = json!({ "namespace": step.item.levels, "properties": properties });
         (step.action, step.request) = match ours {
@@ -247,7 +249,10 @@ impl Target {
                 } else if own.file == pointer.file {
                     return Ok(());
                 } else if descends(&ours, &theirs) {
-                    step.warnings.push("it is newer here than in the source".to_owned());
+                    step.warnings.push(Warning::new(
+                        Advice::TargetKept,
+                        "it is newer here than in the source",
+                    ));
                     return Ok(());
                 } else if kind == Kind::View || !descends(&theirs, &ours) {
                     let remedy = "to take the source's state, drop it here without --purge; to keep this one, leave it out";
@@ -271,7 +276,7 @@ impl Target {
         item: &Item,
         request: &Value,
         pointer: &Pointer,
-    ) -> Result<Option<String>, ClientError> {
+    ) -> Result<Option<Warning>, ClientError> {
         let mut page = String::new();
         let mut warning = None;
         loop {
@@ -286,8 +291,11 @@ impl Target {
                 return Err(conflict(&message, COPY_FILES));
             }
             if let Some(file) = found["file-outside-locations"].as_str() {
-                warning = Some(format!(
-                    "it has files outside its location, such as {file}: vended credentials and shares need `lakeport table location add`"
+                warning = Some(Warning::new(
+                    Advice::LocationNeeded,
+                    format!(
+                        "it has files outside its location, such as {file}: vended credentials and shares need `lakeport table location add`"
+                    ),
                 ));
             }
             match found["next-page-token"].as_str() {

@@ -3,7 +3,7 @@
 use super::connection::{Connection, SourceArgs, malformed};
 use super::selection::Selection;
 use crate::store::{encode, encode_path};
-use crate::{ClientError, Context};
+use crate::{Advice, ClientError, Context};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
@@ -130,9 +130,10 @@ impl Source {
                     {
                         if unsupported.insert(kind) {
                             let noun = kind.noun();
-                            context.out.warning(&format!(
-                                "assuming that the source has no {noun}s inside namespaces: {error}"
-                            ));
+                            context.out.warn(
+                                Advice::SourceUnsupported,
+                                format!("the source lists no {noun}s inside namespaces: {error}"),
+                            );
                         }
                         continue;
                     }

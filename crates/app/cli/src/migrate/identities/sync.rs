@@ -101,7 +101,10 @@ pub(in crate::migrate) async fn apply(
     } else if plan.directory.is_used
         && let Err(error) = api.call(&api::SYNC_LDAP, [], &()).await
     {
-        run.report.note("ldap", format!("the groups of some users may be out of date: {error}"));
+        run.report.difference(
+            "ldap",
+            format!("the groups of its users can't be brought up to date: {error}"),
+        );
     }
     for (done, (id, key)) in (0..).zip(&plan.keys) {
         run.report.progress("copying access keys", done, Some(plan.keys.len() as u64));
