@@ -22,9 +22,6 @@ CREATE_FAULTS = "bad_gateway", "closed", "late", "overtaken"
 FAULTS = *CREATE_FAULTS, "compaction", "rival"
 # These last until the writer gives up. Spark takes up to minutes for that, DuckDB's Iceberg writer no time, and the others seconds.
 LASTING_FAULTS = "outage", "abandoned"
-KNOWN_CELLS = "one-clickhouse_delta-append-outage", "one-clickhouse_delta-append-abandoned"
-KNOWN_FAULT = pytest.mark.xfail(strict=True, raises=Violation, reason="ClickHouse gives up its commit after about two seconds and deletes "
-                                "its data file, which a Delta table allows by default")
 # Release 0.3.0, which checked only that a commit comes next.
 FAULTY = built("7d184170")
 # Some of the cells that fail on it, and how.
@@ -77,30 +74,7 @@ def run(new_cell, name, binary):
     new_cell(name, binary).run(kind, getattr(cell, fault))
 
 
-def test_delete_protection_stops_the_clean_up_of_clickhouse(new_cell):
-    made = new_cell("one-clickhouse_delta")
-    insert = made.prepare("append")
-    made.table.share()
-    made.table.node.cli("share", "update", f"it/{made.table.name}", "--delete-protection", "on")
-    assert made.attempt(insert, cell.outage)
-    assert insert in made.check().applied
-
-
-def test_a_file_that_clickhouse_has_deleted_is_restored_as_of_its_commit(new_cell):
-    made = new_cell("one-clickhouse_delta")
-    insert, table = made.prepare("append"), made.table
-    before = set(table.load().file_uris())
-    assert made.attempt(insert, cell.outage)
-    with pytest.raises(Violation, match="the owner can't read"):
-        made.check()
-    (missing,) = set(table.load().file_uris()) - before
-    commit = f"{table.name}/_delta_log/{table.load().version():020}.json"
-    (listed,) = table.node.s3().list_objects_v2(Bucket=made.deployment.name, Prefix=commit)["Contents"]
-    table.node.cli("admin", "restore", "run", f"it/{missing.removeprefix('s3://')}", "--at", listed["LastModified"].isoformat())
-    assert insert in made.check().applied
-
-
-@pytest.mark.parametrize("name", [pytest.param(name, marks=[KNOWN_FAULT] if name in KNOWN_CELLS else []) for name in CELLS])
+@pytest.mark.parametrize("name", CELLS)
 def test_cell(new_cell, name):
     run(new_cell, name, BINARY)
 

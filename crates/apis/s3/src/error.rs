@@ -74,7 +74,7 @@ pub(crate) fn from_protected(protected: Protected) -> S3Error {
         Protected::Needed(table) | Protected::Unreadable(table, _) => {
             Some(Diagnostic::inline(table.code()))
         }
-        Protected::Committed(_) => None,
+        Protected::Committed(_) | Protected::MayBeCommitted(_) => None,
         Protected::Unavailable => {
             return slow_down("delete protection can't be checked now, try again");
         }

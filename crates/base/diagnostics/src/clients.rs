@@ -1,6 +1,6 @@
 //! The clients that the store recognises by their `User-Agent`, and what it does differently for each.
 //!
-//! Delta Sharing, both Iceberg endpoints, the doctor and `docs/reference/client-workarounds.md` all follow [`CLIENTS`].
+//! Delta Sharing, both Iceberg endpoints, S3, the doctor and `docs/reference/client-workarounds.md` all follow [`CLIENTS`].
 //!
 //! **Invariant:** an unknown client gets every guarantee. A quirk only waives one that a client has no use for, or works around a defect.
 
@@ -73,6 +73,8 @@ quirks! {
     IgnoresPartitionValues: "refuses metadata that was loaded for another client",
     /// takes the values of partition columns from the manifests
     ReadsPartitionValues: "serves the files of Delta tables without these columns",
+    /// deletes its data files if a Delta commit gets no answer, although the commit may succeed
+    DeletesCommittedFiles: "refuses its deletes of data files in Delta tables",
 }
 
 /// A client. The default is an unknown one.
@@ -89,7 +91,7 @@ pub struct Client {
 }
 
 /// The first match counts. The doctor lists all files as the first one that it imitates.
-pub const CLIENTS: [Client; 13] = [
+pub const CLIENTS: [Client; 14] = [
     Client {
         name: "Spark streams",
         agent: "Delta-Sharing-SparkStructuredStreaming",
@@ -202,6 +204,13 @@ pub const CLIENTS: [Client; 13] = [
         versions: "0.10",
         capabilities: "",
         quirks: &[Quirk::IgnoresPartitionValues],
+    },
+    Client {
+        name: "ClickHouse",
+        agent: "ClickHouse",
+        versions: "26.12",
+        capabilities: "",
+        quirks: &[Quirk::DeletesCommittedFiles],
     },
     Client {
         name: "`share doctor`",

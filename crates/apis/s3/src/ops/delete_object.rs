@@ -45,7 +45,8 @@ pub(crate) async fn run(
         owner,
     };
     let object = [(&request.item.key, request.item.version_id.as_deref())];
-    for checked in api.protection.check_deletes(&bucket, &object).await.map_err(from_protected)? {
+    let checks = api.protection.check_deletes(&req.headers, &bucket, &object).await;
+    for checked in checks.map_err(from_protected)? {
         checked.map_err(from_protected)?;
     }
     let deleted = api.engine.delete_from(&request, origin).await;

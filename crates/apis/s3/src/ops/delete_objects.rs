@@ -38,7 +38,8 @@ pub(crate) async fn run(
     }
     let objects: Vec<_> =
         admitted.iter().map(|(_, item)| (&item.key, item.version_id.as_deref())).collect();
-    let checked = api.protection.check_deletes(&bucket, &objects).await.map_err(from_protected)?;
+    let checked = api.protection.check_deletes(&req.headers, &bucket, &objects).await;
+    let checked = checked.map_err(from_protected)?;
     let mut allowed = Vec::new();
     let mut items = Vec::new();
     for ((object, item), checked) in admitted.into_iter().zip(checked) {

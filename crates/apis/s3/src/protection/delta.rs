@@ -4,6 +4,7 @@
 //! read the object stays.
 
 use super::Protected;
+use futures::TryStreamExt;
 use lakeport_diagnostics::Code;
 use lakeport_metadata::control::{ControlView, ReadError, TableSource};
 use lakeport_metadata::{Freshness, MetadataClient};
@@ -76,6 +77,17 @@ impl Tables {
     }
 }
 
+/// The folders in which a key would be a data file of a Delta table: its own, and those above its partition folders.
+fn possible_tables(key: &str) -> impl Iterator<Item = &str> {
+    fn parent(path: &str) -> &str {
+        path.rsplit_once('/').map_or("", |(parent, _)| parent)
+    }
+    let is_partition =
+        |folder: &str| folder.rsplit('/').next().is_some_and(|name| name.contains('='));
+    let own = key.ends_with(".parquet").then(|| parent(key));
+    std::iter::successors(own, move |folder| is_partition(folder).then(|| parent(folder)))
+}
+
 type Cached = Arc<tokio::sync::Mutex<Option<Arc<NeededFiles>>>>;
 
 pub(super) struct DeltaTables {
@@ -135,6 +147,32 @@ impl DeltaTables {
             }
         }
         results
+    }
+
+    /// Returns for each key the Delta table, shared or not, whose data file it is by its name and place.
+    ///
+    /// The log's content is not consulted, since a commit that names the file may still be on its way to any node.
+    pub(super) async fn tables_of_data(
+        &self,
+        bucket: &str,
+        keys: &[&str],
+    ) -> Result<Vec<Option<TableRef>>, Protected> {
+        let mut has_log: HashMap<&str, bool> = HashMap::new();
+        let mut tables = vec![None; keys.len()];
+        for (key, found) in keys.iter().zip(&mut tables) {
+            for folder in possible_tables(key) {
+                let table = TableRef::new(bucket, folder);
+                if !has_log.contains_key(folder) {
+                    let first = self.reader.log_entries(&table, 0).try_next().await;
+                    has_log.insert(folder, first.map_err(|_| Protected::Unavailable)?.is_some());
+                }
+                if has_log[folder] {
+                    *found = Some(table);
+                    break;
+                }
+            }
+        }
+        Ok(tables)
     }
 
     async fn tables(&self, freshness: Freshness) -> Result<Arc<Tables>, Protected> {

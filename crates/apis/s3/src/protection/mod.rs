@@ -1,7 +1,8 @@
 //! Delete protection: S3 requests can't remove the files that a table needs.
 //!
 //! The latest version of a shared Delta table is protected from deletes and overwrites if its share asks for that
-//! ([`delta`]). The recent commits of every Iceberg table are protected from deletes ([`CatalogTables`]).
+//! ([`delta`]). The recent commits of every Iceberg table are protected from deletes ([`CatalogTables`]). A client
+//! that deletes its files after a Delta commit of unknown outcome can't delete the data files of any Delta table.
 
 mod delta;
 
@@ -9,6 +10,9 @@ pub use delta::SharedAs;
 
 use delta::DeltaTables;
 use futures::future::BoxFuture;
+use http::HeaderMap;
+use http::header::{HeaderValue, USER_AGENT};
+use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_metadata::MetadataClient;
 use lakeport_object::{BucketHandle, Engine, GetRequest};
 use lakeport_table_read::TableReader;
@@ -38,6 +42,13 @@ pub enum Protected {
          purpose, first run: lakeport admin config set ALIAS s3.iceberg_delete_guard off"
     )]
     Committed(String),
+    /// The client cleans up after a commit to the Delta table in this folder, which may have succeeded or may still do so.
+    #[error(
+        "This client can't delete the data files of the Delta table in '{0}', because a commit that it took for failed may \
+         name them. Check whether the table has the rows before you insert them again. `lakeport table vacuum` deletes the \
+         files that no commit names"
+    )]
+    MayBeCommitted(String),
     #[error("delete protection can't be checked now, try again")]
     Unavailable,
 }
@@ -74,12 +85,24 @@ impl DeleteProtection {
     /// Fails as a whole if the catalog can't be asked, because clients repeat a request but not single keys of it.
     pub fn check_deletes<'a>(
         &'a self,
+        headers: &HeaderMap,
         bucket: &'a BucketHandle,
         objects: &'a [(&'a ObjectKey, Option<&'a str>)],
     ) -> BoxFuture<'a, Result<Vec<Result<(), Protected>>, Protected>> {
+        let client =
+            Client::of(headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default());
+        let cleans_up = client.has(Quirk::DeletesCommittedFiles);
         Box::pin(async move {
             let keys: Vec<&str> = objects.iter().map(|(key, _)| key.as_str()).collect();
             let mut results = self.delta.check_keys(bucket.name.as_str(), &keys).await;
+            if cleans_up {
+                let tables = self.delta.tables_of_data(bucket.name.as_str(), &keys).await?;
+                for (result, table) in results.iter_mut().zip(tables) {
+                    if let Some(table) = table {
+                        *result = Err(Protected::MayBeCommitted(table.to_string()));
+                    }
+                }
+            }
             let needed_by = self.catalog.check_deletes(bucket, &keys).await?;
             for (result, table) in results.iter_mut().zip(needed_by) {
                 if let Some(table) = table {
