@@ -312,7 +312,7 @@ def test_corrections_need_the_permissions_of_a_writer(store):
     for policy, is_allowed in ("tablesReadOnly", False), ("tablesReadWrite", True):
         store.cli("admin", "user", "create", "it", policy, "--policy", policy)
         session = signed_in(store, store.cli_json("admin", "key", "create", "it", policy)[0])
-        for more in {"type": "amount=double"}, {"undo-import": "on"}, {"description": "x"}, {"command": "remove"}:
+        for more in {"type": "amount=double"}, {"undo-import": "on", "yes": "on"}, {"description": "x"}, {"command": "remove"}:
             result = session.post(f"{store.console}/api/import", params={"command": "update", "table": f"{table.name}/n/i"} | more).json()
             assert ("error" not in result) == is_allowed, (more, result)
 

@@ -133,7 +133,7 @@ async fn update_table(
     let named = args.types.iter().filter_map(|one| Some(one.rsplit_once('=')?.0.trim().to_owned()));
     // An undo may change any column. The plan reads all rows, so it is made only if it may lead to a question.
     let may_ask = if args.undo_import {
-        uses.listed().is_some()
+        uses.sentence().is_some()
     } else {
         !uses.risks(&Vec::from_iter(named)).is_empty()
     };
