@@ -233,8 +233,8 @@ def test_another_backup_key_is_refused_and_earlier_backups_stay(site, tmp_path):
     old_id = key_ids()[0]
     backup("disable", "it")
     assert old_id in configure(new).stderr and configure(old).returncode == 0
-    replaced = configure(new, "--replace-key", "--keep", "1")
-    assert replaced.returncode == 0 and "goes from 24 to 1" in replaced.stderr
+    assert "goes from 24 to 1" in configure(new, "--replace-key", "--keep", "1").stderr
+    assert configure(new, "--replace-key", "--keep", "1", "--yes").returncode == 0
     assert "make a backup first" in backup("delete", "it", "--key-id", old_id, "--yes", check=False).stderr
     for _ in range(2):
         backup("create", "it")
@@ -257,11 +257,11 @@ def test_the_backups_page_shows_key_ids_and_asks_before_a_new_key(site, ui, tmp_
     ui.fill(Backups_to_keep="1")
     ui.page.get_by_label("Key file").set_input_files(key_file(tmp_path / "new.key"))
     ui.click("Save")
-    ui.see("goes from 24 to 1")
-    ui.click("Change and delete")
     ui.check("backup-key-change", f"used the key {old_id} so far")
     assert site.cli_json("admin", "backup", "status", "it")[0]["config"]["keyId"] == old_id
     ui.click("Change the key")
+    ui.see("goes from 24 to 1")
+    ui.click("Go ahead")
     closed(ui)
     site.cli("admin", "backup", "create", "it")
     ui.click("Refresh")
