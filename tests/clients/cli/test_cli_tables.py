@@ -337,7 +337,7 @@ def test_import_into_delta(cli, bucket, storage_options, shared, parquet_files):
 
 def test_import_csv(cli, namespace, catalog, bucket, storage_options, tmp_path):
     (tmp_path / "a.csv").write_text(
-        'id,zip,price,seen,note\n1,01234,1.5,2026-02-13T10:30:00.25Z,"a, b"\n2,99999,2,2026-02-13,\n')
+        'id,zip,price,seen,note\n1,01234,1.5,2026-02-13T10:30:00.25Z,"a, b"\n2,99999,2,2026-02-13 00:00Z,\n')
     (tmp_path / "b.csv").write_text("note,id,zip,price,seen\nx,3,00001,,2026-02-13 12:30:00.25+02:00\n")
     files = [str(tmp_path / name) for name in ("a.csv", "b.csv")]
     path, name, _ = namespace
