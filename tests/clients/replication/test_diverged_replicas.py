@@ -6,6 +6,7 @@ import re
 import secrets
 import shutil
 import subprocess
+import time
 
 import pyarrow as pa
 import pytest
@@ -335,6 +336,26 @@ def test_the_window_of_a_standby_expires(pair):
     wait_for(lambda: held() >= 1_000_000, "the standby keeps the object")
     standby.cli("admin", "config", "set", "it", "replication.recovery_window", "1s", "--yes")
     wait_for(lambda: held() == 0, "the object expires")
+
+
+def test_a_store_that_was_rebuilt_for_a_drill_does_not_fence_the_primary_unasked(site):
+    primary, holder, new = site(), site(), site()
+    primary.s3().create_bucket(Bucket="data")
+    add_copy(primary, holder)
+    wait_current(primary)
+    replication(primary, "pause", "s3")
+    add_copy(new, holder, "rebuild")
+    # The service's times have whole seconds.
+    rebuilt = time.time()
+    wait_for(lambda: time.time() > rebuilt + 1, "a second has passed")
+    replication(primary, "resume", "s3")
+    put(primary, "later")
+    wait_current(primary)
+    refused(add_copy(new, holder, "add", "--discard-changes", check=False), "Another store still writes to this backup")
+    put(primary, "still-primary")
+    wait_current(primary)
+    add_copy(new, holder, "add", "--discard-changes", "--yes")
+    assert [one["name"] for one in status(new)["replicas"]] == ["s3"]
 
 
 def test_a_copy_in_s3_stops_too(site):

@@ -51,7 +51,11 @@ async fn add(
     body: Body<api::ReplicaSpec>,
 ) -> Result<StatusCode, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    admin.replication.add_replica(&name, body.parse()?).await?;
+    let new = admin.replication.plan_replica(&name, body.parse()?).await?;
+    if let Some(consequence) = &new.consequence {
+        confirm(consequence)?;
+    }
+    admin.replication.add_replica(new).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -35,5 +35,6 @@ mod wire;
 
 pub use config::REPLICA;
 pub use error::Error;
+pub use manage::NewReplica;
 pub use node::{Deps, Replication, SimulatedNetwork};
 pub use promotion::Promotion;

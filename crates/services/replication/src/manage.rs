@@ -9,7 +9,7 @@ use crate::target::{Archive, HEAD, Remote, Target};
 use crate::wire::{Call, CopyHead};
 use futures::future::BoxFuture;
 use lakeport_admin_api as api;
-use lakeport_backup::Location;
+use lakeport_backup::{Location, print_time};
 use lakeport_metadata::control::limits::SEALED_BYTES_MAX;
 use lakeport_metadata::control::{ControlView, basis_absent, basis_revision};
 use lakeport_object::GetRequest;
@@ -24,14 +24,27 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
 /// Written to a copy and deleted again, to try new credentials.
 const TRIAL: &str = "trial";
 
+/// A replica that has passed the checks for being added.
+pub struct NewReplica {
+    /// What the operator must confirm.
+    pub consequence: Option<String>,
+    config: ReplicaConfig,
+    put: PutSealedSecret,
+    site: SiteRow,
+    address: api::ReplicaAddress,
+    standby: api::StandbySpec,
+    /// A former replica that needs this store's marks, with its statuses.
+    foreign: Option<(Box<dyn Target>, [LaneStatus; 2])>,
+}
+
 impl Replication {
-    /// Starts to replicate. Everything is checked before either side changes. Fails if the replica
-    /// is wrong, not empty or unreachable, or if this store is no primary.
-    pub fn add_replica<'a>(
+    /// Checks a new replica, and changes the data of neither side. Fails if the replica is wrong,
+    /// not empty or unreachable, or if this store is no primary.
+    pub fn plan_replica<'a>(
         &'a self,
         name: &'a str,
         spec: api::ReplicaSpec,
-    ) -> BoxFuture<'a, Result<()>> {
+    ) -> BoxFuture<'a, Result<NewReplica>> {
         Box::pin(async move {
             let view = self.view().await?;
             let config = self.validate(&view, name, &spec)?;
@@ -49,19 +62,64 @@ impl Replication {
             };
             let site = in_family(&view)?;
             let standby = standby_spec(&view, &config, &spec)?;
+            let consequence = if config.location.is_some() && target.is_some() {
+                self.takeover_of(&config, &site, &standby.cluster).await.map_err(as_bad_address)?
+            } else {
+                None
+            };
+            let foreign = target.zip(foreign);
+            Ok(NewReplica {
+                consequence,
+                config,
+                put,
+                site,
+                address: spec.address,
+                standby,
+                foreign,
+            })
+        })
+    }
+
+    /// Describes the fencing of another store that has written to a copy since this one became a primary, and so is
+    /// alive. A running primary writes when its replica starts or resumes, and with each heartbeat.
+    async fn takeover_of(
+        &self,
+        config: &ReplicaConfig,
+        site: &SiteRow,
+        cluster: &str,
+    ) -> Result<Option<String>> {
+        let archive = Archive::new(self, config, site.epoch)?;
+        if archive.head().await?.is_none_or(|head| head.writer == cluster) {
+            return Ok(None);
+        }
+        let heard_ms = archive.last_heartbeat_ms().await?;
+        Ok((heard_ms > site.since_ms).then(|| {
+            format!(
+                "Another store still writes to this backup, last at {}. Adding the backup here makes that store read-only, \
+                 and it then refuses recipients.",
+                print_time(TimestampMs(heard_ms))
+            )
+        }))
+    }
+
+    /// Starts to replicate.
+    pub fn add_replica(&self, new: NewReplica) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let NewReplica { config, put, site, address, standby, foreign, .. } = new;
             let prepared = if config.location.is_some() {
                 self.prepare_copy(&config, &site, &standby).await
             } else {
                 Remote::new(self, &config, site.epoch)?
-                    .attach(&spec.address, &standby, TimestampMs(self.now_ms()))
+                    .attach(&address, &standby, TimestampMs(self.now_ms()))
                     .await
             };
             prepared.map_err(as_bad_address)?;
-            if let Some((sides, both)) = sides.zip(foreign) {
+            if let Some((target, both)) = foreign {
+                let sides = Sides { node: self, target: &*target, config: &config };
                 if config.location.is_some() {
-                    sides.forget_progress(!spec.discard_changes).await?;
+                    sides.forget_progress(!standby.discard_changes).await?;
                 }
-                let both = if spec.discard_changes { sides.statuses().await? } else { both };
+                let both = if standby.discard_changes { sides.statuses().await? } else { both };
                 sides.adopt(both).await?;
             }
             self.set_site(site, false, vec![put]).await

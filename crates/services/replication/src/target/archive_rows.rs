@@ -27,6 +27,11 @@ impl Archive {
         Ok(if_intact(self.read(name_of(lane)).await)?.unwrap_or_default())
     }
 
+    /// When the copy's primary last committed the access lane, which each of its heartbeats does.
+    pub(crate) async fn last_heartbeat_ms(&self) -> Result<u64> {
+        self.modified_ms(name_of(Lane::Access)).await
+    }
+
     /// All rows of a lane, in memory.
     pub(crate) async fn rows(&self, lane: &CopyLane) -> Result<BTreeMap<Bytes, Bytes>> {
         match self.readable_rows(lane).await? {

@@ -86,6 +86,17 @@ impl Archive {
         }
     }
 
+    /// When an object was last written, by the service's clock and rounded down to seconds; 0 if it is missing.
+    pub(in crate::target) async fn modified_ms(&self, name: &str) -> Result<u64> {
+        match self.store.get(&self.path(name)).await {
+            Ok(found) => {
+                Ok(u64::try_from(found.meta.last_modified.timestamp_millis()).unwrap_or(0))
+            }
+            Err(object_store::Error::NotFound { .. }) => Ok(0),
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
     /// Unlike [`Self::put`], it makes no room.
     pub(super) async fn put_once(&self, name: &str, bytes: Bytes) -> Result<()> {
         let mut retries = THROTTLED_RETRIES.start();
