@@ -2,6 +2,8 @@
 
 import datetime
 import io
+import tempfile
+from pathlib import Path
 
 import delta_sharing
 import duckdb
@@ -143,6 +145,12 @@ def by_polars():
     return out.getvalue()
 
 
+def by_duckdb():
+    with tempfile.NamedTemporaryFile(suffix=".parquet") as out, duckdb.connect() as engine:
+        engine.sql(f"SELECT 1::BIGINT AS id, 'Acme'::ENUM('Acme', '{SECRET}') AS customer").write_parquet(out.name, compression="uncompressed")
+        return Path(out.name).read_bytes()
+
+
 SURPLUS = {
     "pandas": lambda: by_pandas(pd.DataFrame({"id": [1], "customer": pd.Categorical(["Acme"], ["Acme", SECRET])})),
     "list": lambda: as_parquet({"id": [1], "customer": pa.ListArray.from_arrays([0, 1], categories())}, compression="none"),
@@ -150,6 +158,7 @@ SURPLUS = {
     "no schema": lambda: as_parquet({"id": [1], "customer": categories()}, compression="none", store_schema=False),
     "attributes": with_attributes,
     "polars": by_polars,
+    "duckdb": by_duckdb,
 }
 
 
