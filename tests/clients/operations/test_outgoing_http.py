@@ -7,7 +7,7 @@ import pytest
 import requests
 from harness.proxy import HOST, Proxy
 from harness.receiver import Receiver
-from harness.store import wait_for
+from harness.store import EXPLICIT_ROOT, wait_for
 from identity.test_web_identity import APPLICATION, Provider
 
 
@@ -61,7 +61,7 @@ def test_a_webhook_is_reached_through_a_tunnel_unless_it_is_on_loopback(start, p
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_a_backup_goes_through_the_proxy_of_its_scheme(start, own_store, proxy, scheme):
-    store, location = start(f"{scheme.upper()}_PROXY"), own_store(n_drives=1)
+    store, location = start(f"{scheme.upper()}_PROXY"), own_store(n_drives=1, env=EXPLICIT_ROOT)
     proxy.target = location.port
     location.s3().create_bucket(Bucket="backups")
     configured = configure_backups(store, f"{scheme}://{HOST}")
