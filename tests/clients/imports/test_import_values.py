@@ -138,7 +138,7 @@ def test_periods_and_durations_keep_their_meaning(plan):
     assert durations == ("PT90S", "-PT1.5S", None)
     assert plan(content, "--type", "M=long", name="a.parquet")["preview"][0][0] == "649"
     nested = pd.DataFrame({"laps": [[datetime.timedelta(seconds=1)]]}).to_parquet()
-    assert "column 'laps'" in plan(nested, name="a.parquet")["message"]
+    assert plan(nested, name="a.parquet")["preview"] == [["[PT1S]"]]
 
 
 def test_float16_with_a_signalling_nan(plan, tmp_path):

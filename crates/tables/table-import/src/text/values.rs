@@ -128,7 +128,9 @@ impl<'a> Values<'a> {
                 builder.append_value(fits.then_some(value)?);
             }
             Builder::Real(builder) => {
-                let special = is_nan(text).then_some(f64::NAN).or(infinity(text));
+                let is_plain = mark == DecimalMark::Point && *data_type == DataType::Float64;
+                let plain = if is_plain { plain_double(text) } else { None };
+                let special = plain.or_else(|| is_nan(text).then_some(f64::NAN).or(infinity(text)));
                 builder.append_value(special.or_else(|| real(number()?, data_type))?);
             }
             Builder::Decimal(builder, precision, scale) => {
@@ -167,6 +169,13 @@ fn boolean(text: &str) -> Option<bool> {
         "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
         _ => None,
     }
+}
+
+/// The fast path for digits with a decimal point. Too few to be out of range, they mean what Rust reads.
+fn plain_double(text: &str) -> Option<f64> {
+    let is_plain =
+        text.len() <= 40 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
+    if is_plain { text.parse().ok() } else { None }
 }
 
 fn real(number: Number<'_>, data_type: &DataType) -> Option<f64> {
