@@ -150,7 +150,7 @@ impl Kms {
             Err(Error::NoSuchKey(_)) if name == DEFAULT_KEY => {
                 self.refuse_if_known_missing(None)?;
                 self.check_set_up().await?;
-                self.create_default(ledger).await?;
+                self.create(ledger, name).await?;
                 self.wrap_now(name, key).await?
             }
             Err(error @ Error::NoSuchKey(_)) => {
@@ -205,18 +205,8 @@ impl Kms {
     /// Creates a master key. A key file also gets [`DEFAULT_KEY`], so that a copy which is made now has every key that
     /// a client can use. Creating that one again is therefore no error.
     pub async fn create(&self, ledger: &dyn Ledger, name: &str) -> Result<(), Error> {
-        if name != DEFAULT_KEY {
-            Box::pin(self.add_version(ledger, name, true)).await?;
-        }
-        if name == DEFAULT_KEY || self.vault.is_none() {
-            self.create_default(ledger).await?;
-        }
-        Ok(())
-    }
-
-    async fn create_default(&self, ledger: &dyn Ledger) -> Result<(), Error> {
-        match Box::pin(self.add_version(ledger, DEFAULT_KEY, true)).await {
-            Err(Error::Exists(_)) => Ok(()),
+        match Box::pin(self.add_version(ledger, name, true)).await {
+            Err(Error::Exists(_)) if name == DEFAULT_KEY => Ok(()),
             created => created,
         }
     }
@@ -245,6 +235,14 @@ impl Kms {
             Some(vault) if is_first => vault.create(name).await?,
             Some(vault) => vault.rotate(name).await?,
             None => self.file.add_version(name, is_first, used).await?,
+        }
+        if is_first && self.vault.is_none() {
+            // It is recorded only at its first use, so that its loss blocks nothing until then.
+            let used = inventory.highest_version(DEFAULT_KEY);
+            match self.file.add_version(DEFAULT_KEY, true, used).await {
+                Ok(()) | Err(Error::Exists(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         self.record(ledger, name).await
     }
