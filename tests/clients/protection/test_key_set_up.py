@@ -129,7 +129,6 @@ def usual_umask():
 def test_the_files_of_a_node_are_private_also_after_an_upgrade(store, tmp_path):
     meta = store.home / "meta"
     shared = store.home / "shared-meta"
-    (shared / "of-others").mkdir(parents=True)
     store.args += ["--meta-dir", f"{meta},{shared}"]
     store.start().s3().create_bucket(Bucket="data")
     store.s3().put_object(Bucket="data", Key="k", Body=b"small")
@@ -147,7 +146,8 @@ def test_the_files_of_a_node_are_private_also_after_an_upgrade(store, tmp_path):
         subprocess.run([BINARY, *words], env=store.env, stdout=survey, check=True)
     assert mode(tmp_path / "survey.json") == 0o600
 
-    for folder in folders:
+    (shared / "of-others").mkdir()
+    for folder in [*folders, shared]:
         folder.chmod(0o755)
     store.start()
     assert [mode(folder) for folder in [*folders, shared, shared / "of-others"]] == [0o700] * 4 + [0o755] * 2

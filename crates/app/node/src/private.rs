@@ -75,8 +75,8 @@ pub(crate) fn restrict_directories(meta: &[PathBuf], local_copies: &[PathBuf]) -
     wait_for_drives(calls).into_iter().flatten().collect()
 }
 
-/// Whether a folder in a `--meta-dir` is the vote guard or a metadata store.
+/// Whether a folder in a `--meta-dir` is the audit journal, the vote guard or a metadata store.
 fn is_metadata_folder(name: &str) -> bool {
     let is_number = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
-    name == "guard" || name.strip_prefix("store-").is_some_and(is_number)
+    matches!(name, "audit" | "guard") || name.strip_prefix("store-").is_some_and(is_number)
 }
