@@ -132,11 +132,17 @@ impl Operator {
             .await
     }
 
+    async fn add(&self, discard_changes: bool) -> Result<(), lakeport_replication::Error> {
+        let primary = &self.primary.replication;
+        let new = primary.plan_replica(self.replica, self.spec(discard_changes)).await?;
+        primary.add_replica(new).await
+    }
+
     async fn execute(&self, command: Command) -> Result<()> {
         let primary = &self.primary.replication;
         let name = self.replica;
         match command {
-            Command::Add => primary.add_replica(name, self.spec(false)).await?,
+            Command::Add => self.add(false).await?,
             Command::Remove => primary.remove_replica(name, None).await?,
             Command::Pause | Command::Resume => self.pause(command == Command::Pause).await?,
             Command::Resync => self.resync(false).await?,
@@ -153,7 +159,11 @@ impl Operator {
                 self.world.ledger.lock().has_forked = true;
                 let spec = api::PromoteSpec { force: true, drill: command == Command::Drill };
                 let standby = self.world.process(name);
-                standby.run(async { Ok(standby.replication.promote(spec).await?) }).await?;
+                let promote = async {
+                    let promotion = standby.replication.plan_promotion(spec).await?;
+                    Ok(standby.replication.promote(promotion).await?)
+                };
+                standby.run(promote).await?;
                 self.world.count("promotions");
             }
         }
@@ -177,10 +187,10 @@ impl Operator {
             }
             primary.remove_replica(name, None).await?;
         }
-        match primary.add_replica(name, self.spec(false)).await {
+        match self.add(false).await {
             Err(error) if error.remedy.contains("--discard-changes") => {
                 self.read_discard_list(Some(self.spec(false))).await?;
-                Ok(primary.add_replica(name, self.spec(true)).await?)
+                Ok(self.add(true).await?)
             }
             added => Ok(added?),
         }
