@@ -109,7 +109,7 @@ class Client:
     def admin(self, method: str, path: str, body: Any = None, confirms: bool = True, **how: Any) -> Any:
         """Repeats a request that needs a confirmation, as the CLI and the console do after a yes."""
         response = self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
-        if confirms and response.status_code == 409 and "ConfirmationRequired" in response.text:
+        if confirms and response.status == 409 and b"ConfirmationRequired" in response.data:
             how["headers"] = {"lakeport-confirm": "true"} | (how.get("headers") or {})
             return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
         return response

@@ -150,7 +150,7 @@ def test_apply_refuses_a_key_without_a_value(cli, recipient, tmp_path, blank):
 
 def test_readers_of_a_delta_table(cli, share, orders, bucket, tmp_path):  # noqa: F811
     share.create(f"alias:{orders}")
-    share.update("--add", f"s:files:volume:{bucket}:data")
+    share.update("--add", f"s:files:volume:{bucket}:data", "--yes")
     share.update("--add", f"s:other:volume:{bucket}:data/orders2")
     gone = Share(cli, tmp_path)
     gone.create(f"t:{orders}", "--columns", "name")

@@ -303,6 +303,9 @@ def test_an_administrator_of_named_shares_reaches_no_other(cli, make_user, make_
     cli("recipient", "revoke", foreign, sales)
     config = tmp_path / "shares.yaml"
     config.write_text(f"recipients: [{{name: {own.split('/')[1]}, shares: [{sales}, {hr}]}}]")
+    # The token's creator gains something only without the right to read the tables.
+    assert "created by" not in cli("apply", "it", "-f", str(config), "--dry-run")
+    cli("admin", "user", "update", f"it/{user.name}", "--disable")
     assert f"created by {user.name}" in cli.run("apply", "it", "-f", str(config), "--dry-run").stdout
     grant = "recipient", "grant", own.replace(user.name, "it"), hr
     refused = cli.run(*grant)

@@ -74,7 +74,7 @@ def test_a_table_that_is_staged_under_a_pattern_is_published_by_its_rename(store
 @pytest.mark.parametrize("options", [pytest.param([], marks=pytest.mark.ci), ["--exclude", "*__dbt_*"]])
 def test_a_discovered_table_keeps_its_own_options_and_its_source(store, options):
     owner = Namespace(store, "--mask", "mail=redact", *options)
-    owner.update("--table", "s/i", "--mask", "salary=null", "--row-filter", "region = 'emea'")
+    owner.update("--table", "s/i", "--mask", "salary=null", "--row-filter", "region = 'emea'", "--yes")
     assert owner.rebuild() == {"i"}
     table = owner.tables()["i"]
     assert table["discovered"] and table["ownOptions"] == {"masks": {"salary": "null"}, "rowFilter": "region = 'emea'"}
@@ -103,7 +103,7 @@ def test_a_rebuild_that_the_own_options_do_not_fit_is_withheld(store):
 def test_an_export_applies_without_a_change(own_store, tmp_path):
     owner = Namespace(own_store(n_drives=1), "--mask", "mail=redact")
     owner.update("--rule", "--row-filter", "id > 1")
-    owner.update("--table", "s/i", "--mask", "salary=null")
+    owner.update("--table", "s/i", "--mask", "salary=null", "--yes")
     before, file = owner.info(), tmp_path / "sharing.yaml"
     file.write_text(owner.store.cli("apply", "it", "--export").stdout)
     owner.store.cli("apply", "it", "-f", str(file))

@@ -263,9 +263,10 @@ def test_directory_access_does_not_open_a_filtered_table(owner):
     assert set(owner.offered()) == {"beside", "inner"}
 
     # The other order, against a discovered table.
-    unfiltered = "--table", "s/inner", "--row-filter", "", "--history", "off"
-    assert "opens the withheld history" in owner.share.refusal(*unfiltered)
-    owner.run("update", *unfiltered, "--yes")
+    assert "would open the withheld history" in owner.run("update", "--table", "s/inner", "--row-filter", "", "--history", "off")
+    assert set(owner.offered()) == {"beside", "inner"}
+    owner.run("update", "--table", "s/inner", "--history", "on")
+    assert set(owner.offered()) == {"beside", "inner", "outer"}
     assert "directory access to table 's.outer'" in owner.share.refusal("--table", "s/inner", *ACME)
 
 

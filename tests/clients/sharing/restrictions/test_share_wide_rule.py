@@ -107,15 +107,15 @@ def test_apply_has_the_rule_apart_from_the_options_of_tables(store, tmp_path):
     (share,) = (one for one in yaml.safe_load(store.cli("apply", "it", "--export").stdout)["shares"] if one["name"] == owner.name)
     assert share["rule"]["rowFilter"] == "id > 1" and "id > 1" not in str(share["schemas"]) and "ssn" not in str(share["schemas"])
 
-    def apply(check=True):
+    def apply(*options, check=True):
         file.write_text(json.dumps({"shares": [share]}))
-        return store.cli("apply", "it", "-f", str(file), "--json", check=check)
+        return store.cli("apply", "it", "-f", str(file), "--json", *options, check=check)
 
     assert not json.loads(apply().stdout)["changes"]
     share["rule"]["rowFilter"] = "id < 3"
     tables = share["schemas"][1]["tables"]
     tables.append({"name": "later", "delta": owner.location})
-    apply()
+    apply("--yes")
     assert reader.ids("i") == reader.ids("later") == [1, 2] and "id > 1" not in str(owner.info())
     for share["rule"] in None, {}, {"rowFilter": ""}, {"rowFilter": None}, {"columns": ["id"]}, {"rowFilter": "id <"}:
         assert apply(check=False).returncode, share["rule"]

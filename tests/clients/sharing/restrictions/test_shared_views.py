@@ -142,7 +142,7 @@ def test_apply_creates_a_view_and_approves_nothing(owner, tmp_path):
     owner.store.cli("apply", "it", "-f", str(file))
     assert reader.rows("v") == owner.result(f"{QUERY} AND id < 4")
     owner.update("--remove", "s/v")
-    owner.store.cli("apply", "it", "-f", str(file))
+    owner.store.cli("apply", "it", "-f", str(file), "--yes")
     assert reader.rows("v") == owner.result(f"{WIDER} WHERE id < 4")
 
 

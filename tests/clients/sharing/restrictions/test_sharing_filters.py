@@ -299,7 +299,7 @@ def test_a_volume_may_not_open_a_filtered_table(write, share, cli, bucket):
         refused = cli.run("table", "share", "update", f"it/{filtered.name}", "--add", f"s:v:volume:{bucket}:{folder}")
         assert "would open the unfiltered files of table 's.t'" in refused.stderr
     cli("table", "share", "update", f"it/{filtered.name}", "--add", f"s:v:volume:{bucket}:t2")
-    cli("table", "share", "update", f"it/{whole.name}", "--add", f"s:v:volume:{bucket}:t")
+    cli("table", "share", "update", f"it/{whole.name}", "--add", f"s:v:volume:{bucket}:t", "--yes")
     with pytest.raises(AssertionError, match="volume 's.v'"):
         whole.update(*PART)
     whole.update(*PART, "--remove", "s/v")
@@ -308,7 +308,7 @@ def test_a_volume_may_not_open_a_filtered_table(write, share, cli, bucket):
 
 def test_a_volume_may_not_open_a_filtered_namespace(create, share, cli, warehouse):
     update = "table", "share", "update", f"it/{share(create(PEOPLE)[1]).name}"
-    cli(*update, "--add", f"s:v:volume:{warehouse}:/")
+    cli(*update, "--add", f"s:v:volume:{warehouse}:/", "--yes")
     assert "unfiltered files of table 'all.*'" in cli.run(*update, "--add", f"all:*:iceberg:{warehouse}:n", *PART).stderr
 
 

@@ -89,7 +89,7 @@ def test_an_added_table_waits_for_a_restriction_or_an_exemption(store):
     owner.update("--table", "s/copy", "--table", "s/d", "--exempt", "off")
     assert is_hidden(reader, "copy") and is_hidden(reader, "d")
     owner.update("--remove", "s/copy")
-    owner.update("--add", f"s:d:delta:{owner.name}:d", *MASK)
+    owner.update("--add", f"s:d:delta:{owner.name}:d", *MASK, "--yes")
     assert (served(owner), withheld(owner)) == ({"i", "invoices", "d"}, {})
 
 

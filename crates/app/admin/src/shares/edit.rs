@@ -593,7 +593,8 @@ impl<'a> Edit<'a> {
         {
             return Ok(());
         }
-        let overlaps = exposure::new_overlaps(self.view, &after, self.id)?;
+        let overlaps =
+            exposure::new_overlaps(self.view, &after, self.id, exposure::Opens::UnfilteredFiles)?;
         overlaps.first().map_or(Ok(()), |first| Err(first.refusal()))
     }
 

@@ -4,9 +4,7 @@ use super::terms::{Terms, folder_url};
 use super::view::lost_bucket_message;
 use crate::error::AdminError;
 use lakeport_diagnostics::{Advice, Code, Diagnostic, Warning};
-use lakeport_metadata::control::{
-    ControlView, Restrictions, SharedTable, folder_contains, folders_overlap,
-};
+use lakeport_metadata::control::{ControlView, SharedTable, folder_contains, folders_overlap};
 use lakeport_proto::control::command;
 use lakeport_sharing_policy::access::sources;
 use lakeport_table_read::needs_view;
@@ -35,11 +33,19 @@ enum Kind {
     Source,
 }
 
+/// What the credentials for a folder open of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Opens {
+    UnfilteredFiles,
+    History,
+}
+
 /// Credentials for one folder open the files in another one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Overlap {
     pub(super) opened: Folder,
     pub(super) withheld: Folder,
+    opens: Opens,
 }
 
 impl Folder {
@@ -61,8 +67,11 @@ impl Folder {
 }
 
 impl Overlap {
-    /// `what` is what is opened of the table.
-    fn message(&self, what: &str) -> String {
+    fn message(&self, verb: &str) -> String {
+        let what = match self.opens {
+            Opens::UnfilteredFiles => "the unfiltered files",
+            Opens::History => "the withheld history",
+        };
         let opened = &self.opened;
         let table = &self.withheld;
         let how = match opened.kind {
@@ -70,7 +79,7 @@ impl Overlap {
             _ => "directory access to table",
         };
         format!(
-            "{how} '{}' ({}) {what} of table '{}' ({})",
+            "{how} '{}' ({}) {verb} {what} of table '{}' ({})",
             opened.name, opened.url, table.name, table.url
         )
     }
@@ -83,8 +92,7 @@ impl Overlap {
     }
 
     pub(super) fn refusal(&self) -> AdminError {
-        AdminError::invalid(self.message("would open the unfiltered files"))
-            .with_remedy(self.remedy())
+        AdminError::invalid(self.message("would open")).with_remedy(self.remedy())
     }
 }
 
@@ -95,7 +103,7 @@ struct Folders {
     opened: Vec<Folder>,
     /// With files that recipients get only filtered.
     filtered: Vec<Folder>,
-    /// Of other tables and sources whose history is withheld.
+    /// Of other tables whose history is withheld.
     current: Vec<Folder>,
 }
 
@@ -128,30 +136,35 @@ impl Folders {
                 list.extend(view.folders_of(table)?.iter().map(of));
             }
         }
-        // A source covers tables that do not exist yet. Those of a namespace can be anywhere in its warehouse, which its
+        // A source with a filter covers tables that do not exist yet. Those of a namespace can be anywhere in its warehouse, which its
         // empty prefix stands for.
         let found = view.share_by_id(share)?;
         let is_held_back = found.is_some_and(|share| share.restrictions().withholds_versions());
         for (schema, source) in sources::of_share(view, share)? {
             let options = Terms::of_source(&source).options;
-            let list = if needs_view(&options) || is_held_back {
-                &mut folders.filtered
-            } else if Restrictions::of_source(&source).withholds_versions() {
-                &mut folders.current
-            } else {
-                continue;
-            };
-            let own = folder_url(&source.bucket, &source.prefix);
-            let urls = [&own].into_iter().chain(&options.allowed_locations);
-            list.extend(urls.map(|url| Folder::new(Kind::Source, &schema, "*", url)));
+            if needs_view(&options) || is_held_back {
+                let own = folder_url(&source.bucket, &source.prefix);
+                let urls = [&own].into_iter().chain(&options.allowed_locations);
+                folders
+                    .filtered
+                    .extend(urls.map(|url| Folder::new(Kind::Source, &schema, "*", url)));
+            }
         }
         Ok(folders)
     }
 
-    fn overlaps(&self, withheld: &[Folder]) -> BTreeSet<Overlap> {
+    fn overlaps(&self, opens: Opens) -> BTreeSet<Overlap> {
+        let withheld = match opens {
+            Opens::UnfilteredFiles => &self.filtered,
+            Opens::History => &self.current,
+        };
         let all = withheld.iter().flat_map(|withheld| {
             let opened = self.opened.iter().filter(move |opened| opened.opens(withheld));
-            opened.map(move |opened| Overlap { opened: opened.clone(), withheld: withheld.clone() })
+            opened.map(move |opened| Overlap {
+                opened: opened.clone(),
+                withheld: withheld.clone(),
+                opens,
+            })
         });
         all.take(OVERLAPS_MAX).collect()
     }
@@ -172,15 +185,16 @@ pub(super) fn may_overlap(table: &SharedTable) -> bool {
     table.options.directory_access || table.is_filtered() || table.is_held_back()
 }
 
-/// Where volumes and directory access open filtered tables after a change, and did not before it.
+/// Where volumes and directory access open something withheld after a change, and did not before it.
 pub(super) fn new_overlaps(
     before: &ControlView,
     after: &ControlView,
     share: Uuid,
+    opens: Opens,
 ) -> Result<Vec<Overlap>, AdminError> {
     let overlaps = |view: &ControlView| {
         let folders = Folders::of(view, share, &view.tables(share, None, usize::MAX)?)?;
-        Ok::<_, AdminError>(folders.overlaps(&folders.filtered))
+        Ok::<_, AdminError>(folders.overlaps(opens))
     };
     let new = overlaps(after)?;
     if new.is_empty() {
@@ -189,7 +203,7 @@ pub(super) fn new_overlaps(
     Ok(new.difference(&overlaps(before)?).cloned().collect())
 }
 
-/// Describes each volume or directory access that opens the history which a table or source withholds.
+/// Describes each volume or directory access that opens the history which a table withholds.
 pub(super) fn opened_history(
     view: &ControlView,
     share: Uuid,
@@ -197,10 +211,10 @@ pub(super) fn opened_history(
 ) -> Result<Vec<String>, AdminError> {
     let folders = Folders::of(view, share, tables)?;
     let describe = |overlap: &Overlap| {
-        let message = overlap.message("opens the withheld history");
+        let message = overlap.message("opens");
         format!("The {message}. To prevent that, {}.", overlap.remedy())
     };
-    Ok(folders.overlaps(&folders.current).iter().map(describe).collect())
+    Ok(folders.overlaps(Opens::History).iter().map(describe).collect())
 }
 
 /// What a share does not serve, with remedies. Their causes are added to `diagnostics`.
@@ -213,8 +227,8 @@ pub(super) fn warnings(
     let not_shared = |message: String| Warning::new(Advice::TableNotShared, message);
     let mut all = Vec::new();
     let folders = Folders::of(view, share, &tables)?;
-    for overlap in folders.overlaps(&folders.filtered) {
-        let message = overlap.message("would open the unfiltered files");
+    for overlap in folders.overlaps(Opens::UnfilteredFiles) {
+        let message = overlap.message("would open");
         let remedy = overlap.remedy();
         all.push(not_shared(format!(
             "{message}, so recipients get no credentials for it: {remedy}"

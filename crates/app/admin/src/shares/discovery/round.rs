@@ -2,7 +2,7 @@
 
 use super::{Candidates, NO_LOG, REMOVALS_MAX, successors, traces_of};
 use crate::error::AdminError;
-use crate::shares::exposure;
+use crate::shares::exposure::{self, Opens};
 use bytes::Bytes;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{
@@ -110,7 +110,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Takes back the new tables that would put a filtered table within reach of folder credentials.
+    /// Takes back the new tables that would put unfiltered files or withheld history within reach of folder credentials.
     pub(super) fn skip_overlapping(&mut self, now: TimestampMs) -> Result<(), AdminError> {
         if self.command.add_tables.is_empty() {
             return Ok(());
@@ -122,7 +122,8 @@ impl Round<'_> {
         let Some(after) = exposure::preview(self.view, &command, now)? else {
             return Ok(());
         };
-        for overlap in exposure::new_overlaps(self.view, &after, self.share.id)? {
+        let overlaps = |opens| exposure::new_overlaps(self.view, &after, self.share.id, opens);
+        for overlap in [overlaps(Opens::UnfilteredFiles)?, overlaps(Opens::History)?].concat() {
             let added = self.command.add_tables.iter().position(|table| {
                 let name = format!("{}.{}", table.schema, table.name);
                 name == overlap.opened.name || name == overlap.withheld.name
