@@ -153,6 +153,9 @@ def test_the_drop_dialog_follows_the_window_that_the_rules_page_sets(site, ui):
     closed(ui)
     ui.check("recovery-window", "36 hours")
     drop_dialog(delta, "which is 36 hours from now")
+    # Only a window that holds something needs a confirmation to end.
+    site.s3().put_object(Bucket=owner.name, Key="notes.txt", Body=b"x")
+    site.s3().delete_object(Bucket=owner.name, Key="notes.txt")
     set_window("0", "days")
     ui.check("recovery-window-off", "Ending it deletes that for good")
     assert site.cli_json("admin", "recovery-window", "info", owner.path)[0]["seconds"] == 36 * 3600
