@@ -7,6 +7,7 @@ mod delta_maintenance;
 #[allow(dead_code, reason = "shared with the tests of `table-import`")]
 mod faulty;
 mod iceberg_rewrite;
+#[allow(dead_code, reason = "shared with the tests of `table-import`")]
 mod iceberg_table;
 #[path = "../../../table-read/tests/it/iceberg/recipient.rs"]
 #[allow(dead_code, reason = "shared with the tests of `tables`")]
