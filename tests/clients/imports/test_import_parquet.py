@@ -147,7 +147,8 @@ def by_polars():
 
 def by_duckdb():
     with tempfile.NamedTemporaryFile(suffix=".parquet") as out, duckdb.connect() as engine:
-        engine.sql(f"SELECT 1::BIGINT AS id, 'Acme'::ENUM('Acme', '{SECRET}') AS customer").write_parquet(out.name, compression="uncompressed")
+        rows = engine.sql(f"SELECT 1::BIGINT AS id, 'Acme'::ENUM('Acme', '{SECRET}') AS customer")
+        rows.write_parquet(out.name, compression="uncompressed")
         return Path(out.name).read_bytes()
 
 

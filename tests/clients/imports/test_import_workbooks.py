@@ -1,4 +1,7 @@
-"""An imported workbook has what Excel shows, or the import asks. openpyxl, XlsxWriter and pandas write the files, and openpyxl is the oracle."""
+"""An imported workbook has what Excel shows, or the import asks.
+
+openpyxl, XlsxWriter and pandas write the files, and openpyxl is the oracle.
+"""
 
 import datetime
 import io
