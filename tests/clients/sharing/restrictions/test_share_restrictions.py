@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from deltalake import write_deltalake
+from harness.store import wait_for
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.schema import Schema
 from pyiceberg.types import LongType, NestedField, TimeType, UUIDType
@@ -277,7 +278,7 @@ def test_a_volume_is_refused_once_a_filtered_table_has_moved_into_it(owner, cli,
     owner.run("update", "--add", f"s:v:volume:{warehouse}:{folder}")
     assert owner.share.ask("volumes/v/temporary-volume-credentials", {}).ok
     cli("table", "location", "add", f"it/{warehouse}/{owner.ns}/t", f"s3://{warehouse}/{folder}/t/")
-    assert owner.share.ask("volumes/v/temporary-volume-credentials", {}).status_code == 403
+    wait_for(lambda: owner.share.ask("volumes/v/temporary-volume-credentials", {}).status_code == 403, "the volume is refused", 2)
     assert "recipients get no credentials" in owner.run("info")
 
 

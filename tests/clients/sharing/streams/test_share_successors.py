@@ -71,7 +71,7 @@ def test_a_refused_publication_keeps_the_predecessor(store, is_discovered):
     assert reader.rows("i") == [{"id": 3, "ssn": "xxxxxnnnnn"}]
     assert_streams_end(reader, "i")
     swap(owner, 4, "tax")
-    owner.update("--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i", "--mask", "tax=redact")
+    owner.update("--remove", "s/i", "--add", f"s:i:iceberg:{owner.name}:n:i", "--mask", "tax=redact", "--yes")
     store.cli("share", "publish", owner.path)
     assert reader.rows("i") == [{"id": 4, "tax": "xxxxxnnnnn"}]
 
