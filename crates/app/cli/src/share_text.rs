@@ -339,7 +339,9 @@ mod tests {
         let share = share("", vec![schema("tpch", vec![orders(), gone])]);
         let text = info_text(&share);
         assert!(text.ends_with("Removed: recipients can't read it"), "{text}");
-        insta::assert_snapshot!(removed_lines("here", &share).join("\n"), @r#"
+        let warnings = removed_lines("here", &share);
+        let lines = Vec::from_iter(warnings.iter().map(|warning| warning.message()));
+        insta::assert_snapshot!(lines.join("\n"), @r#"
         tpch.customer was removed from the catalog. To share the table that now has this name, with the same restrictions:
           lakeport share update here/test --reattach tpch/customer
         To only remove it from the share, write --remove for --reattach.
