@@ -103,7 +103,7 @@ class Ledger:
         if widens and self.only_narrows:
             self.world.note("skipped")
             return False
-        if server.cli("share", "update", f"it/{SHARE}", *words, check=False).returncode != plan.returncode:
+        if server.cli("share", "update", f"it/{SHARE}", *words, "--yes", check=False).returncode != plan.returncode:
             self.world.report("dry-run-differs", plan.stdout + plan.stderr)
         self.world.note("refused" if plan.returncode else "widens" if widens else "does not widen")
         self.world.counts["plans that widen" if widens else "plans that do not widen"] += 1
