@@ -149,7 +149,7 @@ def test_shares_stay_as_narrow_after_a_promotion_and_each_remedy_works(site):
     primary.cli("recipient", "grant", f"{ruled.path}-r", pinned.name)
     filtered.update("--table", "s/d", "--row-filter", "")
     filtered.update("--table", "s/i", "--row-filter", "tenant = 'b'")
-    filtered.update("--add", f"all:*:iceberg:{pinned.name}:n")
+    filtered.update("--add", f"all:*:iceberg:{pinned.name}:n", "--exempt", "on")
     late, granted = pinned.recipient("late", node=standby), Reader(standby.endpoint, pinned.name, of_ruled.token, standby.home)
     token = primary.cli_json("share", "token", "create", pinned.path)[0]
     barrier(primary, standby)
@@ -179,7 +179,7 @@ def test_shares_stay_as_narrow_after_a_promotion_and_each_remedy_works(site):
     standby.cli("recipient", "grant", f"{ruled.path}-r", pinned.name)
     assert [reader.ids(table) for reader in (late, granted) for table in TABLES] == [[1, 2, 9]] * 4
     filtered.update("--reattach", "s/i")
-    filtered.update("--add", f"all:*:iceberg:{pinned.name}:n")
+    filtered.update("--add", f"all:*:iceberg:{pinned.name}:n", "--exempt", "on")
     filtered.update("--reattach", "all/i")
     assert of_filtered.ids("i") == [2] and code(filtered.name, of_filtered.token, "all") == 200
 
