@@ -60,7 +60,6 @@ const REMEDIES = {
   ServerFailure: () => "check the store on the Cluster page; its log has the cause",
   ImportOption: ({ option }, { labels }) => labels?.has(option) && `“${labels.get(option)}”`,
   ImportOptionSuggested: ({ option }, { labels }) => labels?.has(option) && `use “${labels.get(option)}”`,
-  // The import page has a button for each answer.
   ImportAnswer: null,
   StandardInput: (_, { fileName }) => fileName,
 };

@@ -175,9 +175,11 @@ fn check_clock(headers: &HeaderMap) -> Finding {
     let message = format!("the server is {skew} s {side} this machine");
     match skew {
         0..=SKEW_WARNING_S => check.ok(format!("within {} s of the server's", skew + 1)),
-        _ if skew <= SKEW_MAX_S => {
-            check.warning(Advice::EndpointSetUp, format!("{message}, so clients renew URLs too early or too late"), REMEDY)
-        }
+        _ if skew <= SKEW_MAX_S => check.warning(
+            Advice::EndpointSetUp,
+            format!("{message}, so clients renew URLs too early or too late"),
+            REMEDY,
+        ),
         _ => check.failed(format!("{message}, so signed requests are refused"), REMEDY),
     }
 }
@@ -185,7 +187,8 @@ fn check_clock(headers: &HeaderMap) -> Finding {
 /// Checks that the first part of a response arrives before the server has sent the last.
 pub(crate) async fn check_streaming(session: &Session<'_>, run: &mut Run<'_>) {
     let check = Check("buffering", "");
-    let mut finding = check.warning(Advice::EndpointSetUp, 
+    let mut finding = check.warning(
+        Advice::EndpointSetUp,
         "a proxy holds responses back until they are complete, so queries of large tables start late or time out",
         "nginx: set `proxy_buffering off;`. HAProxy: remove compression and `http-response wait-for-body`. \
          `lakeport admin lb-config haproxy|nginx ALIAS` prints a working configuration",

@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(
             schemas.keys().map(String::as_str).collect::<Vec<_>>().join(" "),
             "Alteration ClientCheck CopyProgress Diagnostic Error ErrorBody NamespaceRef SchemaSource Share ShareChange ShareRule ShareSchema \
-             SkippedTable SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange"
+             SkippedTable SourceChange Table TableChange TableCheck TableOptions Volume VolumeChange Warning"
         );
         let required = json!(["name", "sourceType", "schema"]);
         assert_eq!(schemas["TableChange"]["required"], required);

@@ -316,8 +316,11 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let mut writer = ArrowWriter::try_new(file.try_clone().unwrap(), schema, None).unwrap();
         writer.write(&batch).unwrap();
-        writer.append_key_value_metadata(KeyValue::new("mine".to_owned(), "kept".to_owned()));
-        writer.append_key_value_metadata(KeyValue::new("pandas".to_owned(), "{}".to_owned()));
+        for (key, value) in
+            [("mine", "Globex"), ("pandas", "{}"), ("org.apache.spark.version", "4.1.0")]
+        {
+            writer.append_key_value_metadata(KeyValue::new(key.to_owned(), value.to_owned()));
+        }
         writer.close().unwrap();
         let end = without_ids(&file, file.metadata().unwrap().len()).unwrap();
         file.set_len(end.start).unwrap();
@@ -325,7 +328,7 @@ mod tests {
         let metadata = read(&file).unwrap();
         let notes = metadata.file_metadata().key_value_metadata().unwrap();
         let notes: Vec<_> = notes.iter().map(|note| note.key.as_str()).collect();
-        assert_eq!(notes, ["mine"]);
+        assert_eq!(notes, ["org.apache.spark.version"]);
         assert_eq!(footer(&file).n_rows, 1);
         let again = without_ids(&file, file.metadata().unwrap().len()).unwrap();
         assert!(again.bytes.is_empty());

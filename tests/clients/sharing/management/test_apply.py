@@ -177,8 +177,9 @@ def test_a_recipient_that_was_pruned_comes_back_without_its_tokens(owner):
     assert owner.store.cli_json("recipient", "info", "it/acme")[0]["tokenCount"] == 0
 
 
-AMBIGUOUS = ["NO", "on", "y", "Null", "~", "=", "<<", "1:30", "0o7", "010", "0x1F", "1_000", "1e3", ".inf", "-", "2026-01-31", "? a", "a: b",
-             "a #b", " a ", "'", '"', "\\", "*a", "!a", "%a", "---", "\n", "\r", "\t", "\x00", "\x7f", "\x85", "\xa0", "\u2028", "\u2029",
+AMBIGUOUS = ["NO", "on", "y", "Null", "~", "=", "<<", "1:30", "0o7", "010", "0x1F", "1_000", "1e3", ".inf", "-", "2026-01-31", "? a",
+             "a: b", "a #b", " a ", "'", '"', "\\", "*a", "!a", "%a", "---", "\n", "\r", "\t", "\x00", "\x7f", "\x85", "\xa0",
+             "\u2028", "\u2029",
              "\ufeff", "\uffff", "\U0001f680", "ü"]
 
 
@@ -199,6 +200,7 @@ def test_json_goes_in_and_yaml_comes_out_with_the_same_values(own_store):
     assert [{key: one[key] for key in wanted[0]} for one in yaml.safe_load(exported)["recipients"]] == wanted
     assert changes(exported) == changes(json.dumps({"recipients": wanted}, ensure_ascii=False, indent="\t")) == []
 
-    blank = {"shares": [{"name": "a", "description": None, "schemas": None}], "recipients": [{"name": "b", "description": None, "shares": None}]}
+    blank = {"shares": [{"name": "a", "description": None, "schemas": None}],
+             "recipients": [{"name": "b", "description": None, "shares": None}]}
     assert len(changes(json.dumps(blank))) == 2 and changes(yaml.safe_dump(blank)) == []
     assert "null" not in store.cli("share", "info", "it/a").stdout + store.cli("recipient", "info", "it/b").stdout

@@ -446,7 +446,9 @@ pub struct Event {
     pub stamp_ms: u64,
     /// Of an object, with the one rule that it is sent for.
     #[prost(message, optional, boxed, tag = "5")]
-    pub change: ::core::option::Option<::prost::alloc::boxed::Box<::lakeport_proto::index::Change>>,
+    pub change: ::core::option::Option<
+        ::prost::alloc::boxed::Box<::lakeport_proto::index::Change>,
+    >,
     #[prost(string, tag = "6")]
     pub bucket_owner: ::prost::alloc::string::String,
     /// Of a table or share.
@@ -742,7 +744,8 @@ pub struct Withheld {
     pub n_unlisted: u64,
 }
 /// A user, table or the like that permits less than on the primary.
-#[derive(PartialOrd, Ord, Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subject {
     /// The first key byte of its kind of row.
     #[prost(uint32, tag = "1")]
