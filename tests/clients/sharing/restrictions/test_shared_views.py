@@ -8,7 +8,7 @@ from harness.browser import expect
 from harness.rule_readers import data_files, status_of, vended
 from harness.sites import add_user
 from harness.store import Store, wait_for
-from harness.view_owner import ViewOwner, is_closed, staff
+from harness.view_owner import ViewOwner, is_closed, staff, view_requests
 
 from sharing.streams.test_iceberg_streams import expire
 
@@ -232,3 +232,18 @@ def test_a_view_of_encrypted_files(owner):
     for query in QUERY, NARROWER:
         owner.define(query)
         assert reader.pandas("v") == reader.rows("v") == owner.result(query) != []
+
+
+def test_a_trino_catalog_of_another_name_needs_a_confirmation(owner):
+    def share(name, catalog, query, *more):
+        create, _ = view_requests(name, query)
+        create["view-version"] |= {"default-catalog": catalog, "representations": [{"type": "sql", "sql": query, "dialect": "trino"}]}
+        if not owner.catalog.view_exists(f"n.{name}"):
+            owner.rest("POST", "namespaces/n/views", create)
+        return owner.store.cli("share", "create", f"{owner.path}-{name}", "s", f"{owner.path}/n/{name}", *more, check=False)
+
+    asked = share("a", "hive", "SELECT id FROM i")
+    assert asked.returncode == 2 and "Trino's catalog 'hive'" in asked.stderr
+    assert share("a", "hive", "SELECT id FROM i", "--yes").returncode == 0
+    assert share("b", owner.name, "SELECT id FROM i").returncode == 0
+    assert share("c", "hive", f'SELECT id FROM "{owner.name}".n.i').returncode == 0

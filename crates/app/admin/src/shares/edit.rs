@@ -12,7 +12,7 @@ mod sources;
 mod withholding;
 
 use super::iceberg_views::options::without_view;
-use super::iceberg_views::report;
+use super::iceberg_views::{Resolution, report};
 use super::source::name_in;
 use super::terms::{Terms, base_of, check_folder, refuse_empty, sets_filters};
 use super::view::{lost_bucket_message, some_of};
@@ -239,9 +239,10 @@ impl<'a> Edit<'a> {
         let mut terms = refuse_empty(options)
             .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
             .map_err(about)?;
-        let is_whole_view =
+        let Resolution { is_whole_view, consequence } =
             Box::pin(self.admin.resolve_view(self.caller, self.view, &mut table, &mut terms))
                 .await?;
+        self.consequences.extend(consequence);
         let mut terms = self
             .with_rule(&Terms::default(), terms, &OwnOptions::default(), is_delta(&table))
             .map_err(about)?;

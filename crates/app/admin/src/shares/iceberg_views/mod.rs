@@ -28,6 +28,16 @@ pub(super) struct Definition {
     pub(super) base: EntryRow,
     /// Whether it selects all rows and columns of its table.
     pub(super) is_whole: bool,
+    assumed_catalog: Option<String>,
+}
+
+/// What resolving a requested table has found. It is the default if that is no view.
+#[derive(Default)]
+pub(crate) struct Resolution {
+    /// Whether it is a view that selects all rows and columns.
+    pub(crate) is_whole_view: bool,
+    /// An assumption about the view's table, which its owner must confirm before it is shared.
+    pub(crate) consequence: Option<String>,
 }
 
 impl Definition {
@@ -71,7 +81,8 @@ impl Definition {
             pending: String::new(),
             closed: false,
         };
-        Ok(Self { view, base, is_whole })
+        let assumed_catalog = query.assumed_catalog().map(str::to_owned);
+        Ok(Self { view, base, is_whole, assumed_catalog })
     }
 }
 
@@ -109,7 +120,6 @@ fn base_table(
 
 impl Admin {
     /// If a requested table is a view, replaces it by its base table and adds the view to the terms.
-    /// Returns whether it is a view that selects all rows and columns.
     /// The caller must be allowed to load the view; its access to the base table is not checked.
     pub(crate) async fn resolve_view(
         &self,
@@ -117,26 +127,33 @@ impl Admin {
         control: &ControlView,
         table: &mut TableSource,
         terms: &mut Terms,
-    ) -> Result<bool, AdminError> {
+    ) -> Result<Resolution, AdminError> {
         let TableSource::Uniform(source) = table else {
-            return Ok(false);
+            return Ok(Resolution::default());
         };
         let found = control.iceberg_view(&source.warehouse, &source.namespace, &source.table)?;
         let Some(found) = found else {
-            return Ok(false);
+            return Ok(Resolution::default());
         };
         may_load(caller, source, &found.1).await?;
         let about = format!("view {source} can't be shared");
         let definition = Box::pin(Definition::read(&self.discovery.metadata, control, &found));
-        let Definition { view, base, is_whole } =
+        let Definition { view, base, is_whole, assumed_catalog } =
             definition.await.map_err(|error| match error.class() {
                 ErrorClass::InvalidInput => error.about(&about).or_remedy(REMEDY),
                 _ => error,
             })?;
+        let view_name = source.to_string();
         (source.namespace, source.table) = (base.levels, base.name);
+        let consequence = assumed_catalog.map(|catalog| {
+            format!(
+                "The view {view_name} reads a table of Trino's catalog '{catalog}'. That is taken to be this warehouse, so \
+                 recipients get rows of {source}."
+            )
+        });
         *terms = options::with_view(terms.clone(), Some(view))?;
         terms.validate(false)?;
-        Ok(is_whole)
+        Ok(Resolution { is_whole_view: is_whole, consequence })
     }
 }
 

@@ -32,6 +32,7 @@ pub struct ViewQuery {
     own_catalogs: Vec<String>,
     /// The default catalog, if it is not among them.
     other_catalog: Option<String>,
+    assumed_catalog: Option<String>,
 }
 
 /// What a view gives of its table.
@@ -80,7 +81,13 @@ impl ViewQuery {
         let mut own_catalogs = vec![warehouse.to_owned()];
         own_catalogs.extend(properties.get(CATALOG_PROPERTY).cloned());
         // Trino always records the session's catalog. Spark records it only if it is not the view's own.
-        if selects.iter().any(|select| select.dialect == Dialect::Trino) {
+        let mut assumed_catalog = None;
+        if let Some(trino) = selects.iter().find(|select| select.dialect == Dialect::Trino) {
+            let named = trino.table.first().filter(|_| trino.table.len() > 2);
+            assumed_catalog = named
+                .or(default_catalog.as_ref())
+                .filter(|name| !own_catalogs.contains(name))
+                .cloned();
             own_catalogs.extend(default_catalog.clone());
         }
         let schema = view.schemas().iter().find(|schema| schema.id() == version.schema_id);
@@ -92,6 +99,7 @@ impl ViewQuery {
                 .map(str::to_owned)
                 .collect(),
             other_catalog: default_catalog.filter(|name| !own_catalogs.contains(name)),
+            assumed_catalog,
             selects,
             default_namespace,
             own_catalogs,
@@ -103,6 +111,11 @@ impl ViewQuery {
         } else {
             Err(DIALECTS_DIFFER.to_owned())
         }
+    }
+
+    /// The catalog of a Trino query's table, if nothing shows that it is the view's warehouse.
+    pub fn assumed_catalog(&self) -> Option<&str> {
+        self.assumed_catalog.as_deref()
     }
 
     /// The namespaces and names in the view's warehouse that the query may mean. There are two if the first part of the
