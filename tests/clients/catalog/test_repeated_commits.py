@@ -64,7 +64,8 @@ def test_clickhouse_misses_a_response(clickhouse, table, tmp_path, status):  # n
         clickhouse(f"CREATE DATABASE {table.name} ENGINE = DataLakeCatalog('{proxy.endpoint}/_iceberg') SETTINGS {settings}")
         clickhouse(f"INSERT INTO {table.name}.`n.{table.name}` SETTINGS allow_insert_into_iceberg = 1 VALUES (2)")
         clickhouse(f"DROP DATABASE {table.name}")
-    assert (proxy.statuses, ids(table.load())) == ([200, 200], [1, 2])
+    # Whether it sends the commit again depends on its version.
+    assert proxy.statuses in ([200], [200, 200]) and ids(table.load()) == [1, 2]
 
 
 @pytest.mark.ci

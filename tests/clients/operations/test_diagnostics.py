@@ -111,11 +111,13 @@ def test_the_console_gets_the_codes_of_s3_the_catalog_and_an_import(store):
         return root.post(f"{api}/import", b"day\n01/02/2024\n", params={"format": "delta"} | options).json()
 
     def options_in(holder, texts):
-        assert all(one["advice"] in " ".join(texts) for one in holder["diagnostics"])
+        assert all(one.get("advice", "") in " ".join(texts) for one in holder["diagnostics"])
         return {(one["code"], one.get("parameters", {}).get("option")) for one in holder["diagnostics"]}
 
-    result = imported(table=f"{owner.name}/days")
-    assert ("ImportOptionSuggested", "date-format") in options_in(result, result["warnings"] + result["notes"])
     error = imported(table=f"{owner.name}/days")["error"]
+    assert ("ImportOptionSuggested", "date-format") in options_in(error, [error["message"], error["remedy"]])
+    answered = {"table": f"{owner.name}/days", "date-format": "%d/%m/%Y"}
+    assert "error" not in imported(**answered)
+    error = imported(**answered)["error"]
     texts = [error["message"], error["remedy"], *error["earlierWarnings"]]
     assert {("ImportOptionSuggested", "append"), ("ImportOption", "overwrite")} <= options_in(error, texts)

@@ -176,7 +176,7 @@ def test_revocations_pass_the_data_and_a_silent_standby_refuses_recipients(site)
     # Minutes of transfer are ahead of all that follows.
     primary.s3().put_object(Bucket="delta", Key="large", Body=bytes(30_000_000))
     lake.append(primary)
-    primary.cli("table", "share", "update", "it/sales", "--add", "s:all:delta:delta:t/")
+    primary.cli("table", "share", "update", "it/sales", "--add", "s:all:delta:delta:t/", "--exempt", "on")
     primary.cli("table", "share", "token", "remove", "it", revoked["tokenId"])
     wait_for(lambda: ask(standby, revoked).status_code == 401, "the token is revoked on the standby")
     lake.check(standby, 1)

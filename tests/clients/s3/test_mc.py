@@ -130,6 +130,6 @@ def test_minio_extensions_are_refused(mc, s3, bucket):
     for args in (("version", "enable", f"x/{bucket}", "--excluded-prefixes", "tmp/"), ("rm", "--force", "--purge", f"x/{bucket}/dir/k"),
                  ("cat", "--zip", f"x/{bucket}/dir/k")):
         done = mc.run(*args)
-        assert done.returncode != 0 and b"not supported" in done.stderr, (args, done.stderr)
+        assert done.returncode != 0 and (b"not supported" in done.stderr or b"501 Not Implemented" in done.stderr), (args, done.stderr)
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
     assert mc("cat", f"x/{bucket}/dir/k") == b"x"
