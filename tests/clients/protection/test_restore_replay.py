@@ -133,7 +133,7 @@ def test_a_restore_undoes_no_mask_view_or_rule(own_store, source, binary):
     owner.update("--table", "s/people", "--mask", "mail=null")
     owner.define("SELECT id FROM i")
     owner.info()
-    owner.update("--rule", "--row-filter", "id = 1")
+    owner.update("--rule", "--row-filter", "id = 1", "--yes")
     restore()
     owner.catalog.create_table("n.later", staff().schema).append(staff())
     store.cli("share", "sync", owner.path)
