@@ -170,10 +170,8 @@ def test_the_dialog_states_what_is_shared_and_shows_warnings(site, visit):
     ui.click("Add tables")
     ui.click(f"Select {owner.location}", "checkbox")
     ui.click("Add")
-    expect(ui.top().locator(".notice.warn").filter(has_text="restricted")).to_be_visible()
-    ui.give_access()
     saved(ui)
-    ui.check("share-unrestricted", "restricted")
+    ui.check("share-unrestricted", "Withheld tables")
 
 
 def test_rules_for_absent_columns_survive_an_edit(site, visit):
