@@ -5,6 +5,7 @@ mod check;
 mod create;
 mod for_readers;
 mod foreign;
+mod outline;
 mod read;
 mod summary;
 mod version1;
