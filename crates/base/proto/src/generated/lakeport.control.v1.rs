@@ -1734,7 +1734,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471"
+        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471, 700"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1920,6 +1920,9 @@ pub mod command {
         /// feature level 16
         #[prost(message, tag = "471")]
         PutErasure(super::PutErasure),
+        /// feature level 21
+        #[prost(message, tag = "700")]
+        PutVerdict(super::VerdictRow),
     }
 }
 /// The first command of a cluster; refused ever after.
@@ -3701,6 +3704,19 @@ pub struct PutErasure {
     pub row: ::core::option::Option<ErasureRow>,
     #[prost(uint64, repeated, tag = "2")]
     pub forget: ::prost::alloc::vec::Vec<u64>,
+}
+/// A task on a file has ended a worker process. Feature level 21.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerdictRow {
+    /// 32 bytes: a hash of the object, the kind of task, the memory limit and the release
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// the cause and the remedy; it names no file
+    #[prost(string, tag = "2")]
+    pub why: ::prost::alloc::string::String,
+    /// filled in by apply
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

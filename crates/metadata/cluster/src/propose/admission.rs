@@ -159,6 +159,8 @@ pub(crate) fn control_command_grows(command: &Kind) -> bool {
         | Kind::FinishDeleteBucket(_)
         | Kind::HideBucket(_)
         | Kind::PutErasure(_)
+        // There are few, and they spare the nodes work.
+        | Kind::PutVerdict(_)
         | Kind::RemoveShare(_)
         | Kind::RemoveRecipient(_)
         | Kind::RevokeShare(_)

@@ -31,6 +31,7 @@ pub(crate) const PENDING_BUCKET: u8 = 0x41;
 pub(crate) const BUCKET_ACCESS: u8 = 0x42;
 pub(crate) const BUCKET_RANGES: u8 = 0x43;
 pub(crate) const ERASURE: u8 = 0x44;
+pub(crate) const VERDICT: u8 = 0x45;
 pub(crate) const SHARE: u8 = 0x50;
 pub(crate) const SHARE_NAME: u8 = 0x51;
 pub(crate) const SCHEMA: u8 = 0x52;

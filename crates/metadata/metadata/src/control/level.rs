@@ -15,6 +15,8 @@ pub const UNDROP_FROM_WINDOW: u32 = 21;
 pub const NEVER_REWRITE: u32 = 21;
 /// The index keeps the checksums of a shared table's deleted files.
 pub const DELETED_CHECKSUMS: u32 = 21;
+/// The control state records the files that have ended a worker process.
+pub const VERDICTS: u32 = 21;
 
 /// Shares refer to catalog tables by UUID instead of by name.
 pub(super) const SHARED_BY_UUID: u32 = 4;

@@ -46,7 +46,7 @@ pub use ldap::{
 };
 pub use level::{
     DELETED_CHECKSUMS, FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS,
-    UNDROP_FROM_WINDOW,
+    UNDROP_FROM_WINDOW, VERDICTS,
 };
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;

@@ -45,6 +45,7 @@ mod table_locations;
 mod table_versions;
 mod timelines;
 mod tokens;
+mod verdicts;
 mod warehouses;
 mod world;
 mod zones;

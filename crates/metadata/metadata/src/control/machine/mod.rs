@@ -47,6 +47,7 @@ mod staged_tables;
 mod token_lifecycle;
 mod tokens;
 mod users;
+mod verdicts;
 mod votes;
 mod warehouses;
 mod zones;
@@ -228,6 +229,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::FinishDeleteBucket(c) => buckets::finish_delete(change, &c),
         Kind::HideBucket(c) => buckets::hide(change, &c),
         Kind::PutErasure(c) => erasures::put(change, c),
+        Kind::PutVerdict(row) => verdicts::put(change, row),
         Kind::PutBucketAccess(c) => buckets::put_access(change, c),
         Kind::ChangeRanges(c) => ranges::change(change, c),
         Kind::CreateShare(c) => shares::create_share(change, c),

@@ -20,6 +20,7 @@ mod sharing;
 mod site;
 mod staged_tables;
 mod tokens;
+mod verdicts;
 mod volumes;
 
 pub use cache::ControlCache;
