@@ -6,13 +6,19 @@
 
 use crate::file_error::FileError;
 use crc_fast::CrcAlgorithm;
-use roaring::RoaringTreemap;
+use roaring::{RoaringBitmap, RoaringTreemap};
 use std::ops::BitOrAssign;
 
 /// Precedes the bitmap.
 const MAGIC: [u8; 4] = [0xd1, 0xd3, 0x39, 0x64];
 /// The length before the magic number, and the checksum after the bitmap.
 const FRAMING_BYTES: usize = 4 + 4;
+/// The memory of a Roaring container or bitmap, besides its values. A container covers 65,536 positions.
+const CONTAINER_BYTES: usize = 64;
+/// Most containers and bitmaps of a stored vector, where each may take ten bytes. That covers a file of 68 billion rows.
+const CONTAINERS_MAX: usize = 1 << 20;
+/// The positions whose runs are expanded together, to at most 2 MiB.
+const EXPANDED_POSITIONS: u32 = 1 << 24;
 
 /// A deletion vector: the positions of deleted rows in a data file, counted from 0.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -56,7 +62,8 @@ impl DeletedRows {
 
     /// Approximate bytes of memory.
     pub fn memory(&self) -> usize {
-        self.0.serialized_size()
+        let n_containers: usize = self.0.bitmaps().map(|(_, bitmap)| containers(bitmap)).sum();
+        self.0.serialized_size() + n_containers * CONTAINER_BYTES
     }
 
     /// Reads a Puffin blob of type `deletion-vector-v1`, or a record of a Delta deletion vector file: they are the
@@ -83,9 +90,22 @@ impl DeletedRows {
 
     fn from_vector(vector: &[u8]) -> Result<Self, FileError> {
         let invalid = |what: &str| FileError::invalid(format!("a deletion vector {what}"));
-        let bitmap = vector.strip_prefix(&MAGIC).ok_or_else(|| invalid("has an unknown format"))?;
-        let rows = RoaringTreemap::deserialize_from(bitmap);
-        rows.map(Self).map_err(|_| invalid("has an invalid bitmap"))
+        let rest = vector.strip_prefix(&MAGIC).ok_or_else(|| invalid("has an unknown format"))?;
+        let broken = || invalid("has an invalid bitmap");
+        let (n_bitmaps, mut rest) = rest.split_first_chunk().ok_or_else(broken)?;
+        let mut bitmaps = Vec::new();
+        let mut n_containers = 0;
+        for _ in 0..u64::from_le_bytes(*n_bitmaps) {
+            let (key, after) = rest.split_first_chunk().ok_or_else(broken)?;
+            rest = after;
+            let bitmap = RoaringBitmap::deserialize_from(&mut rest).map_err(|_| broken())?;
+            n_containers += containers(&bitmap);
+            if n_containers > CONTAINERS_MAX {
+                return Err(invalid("has positions in more rows than a file can have"));
+            }
+            bitmaps.push((u32::from_le_bytes(*key), bitmap));
+        }
+        Ok(Self(RoaringTreemap::from_bitmaps(bitmaps)))
     }
 
     /// The blob or record: length, magic number, bitmap, checksum. The same positions give the same bytes, in whatever
@@ -110,13 +130,7 @@ impl DeletedRows {
     }
 
     fn vector(&self) -> Vec<u8> {
-        // A Roaring container that is equally small in two encodings keeps the one that it has.
-        let canonical = self.0.bitmaps().map(|(key, bitmap)| {
-            let mut bitmap = bitmap.clone();
-            bitmap.remove_run_compression();
-            bitmap.optimize();
-            (key, bitmap)
-        });
+        let canonical = self.0.bitmaps().map(|(key, bitmap)| (key, canonical(bitmap)));
         let canonical = RoaringTreemap::from_bitmaps(canonical);
         let mut vector = Vec::with_capacity(MAGIC.len() + canonical.serialized_size());
         vector.extend_from_slice(&MAGIC);
@@ -124,6 +138,31 @@ impl DeletedRows {
         written.expect("memory takes everything");
         vector
     }
+}
+
+/// The number of containers, plus one for the bitmap itself.
+fn containers(bitmap: &RoaringBitmap) -> usize {
+    bitmap.statistics().n_containers as usize + 1
+}
+
+/// Encodes a bitmap anew, because a container that is equally small in two encodings keeps the one that it has.
+fn canonical(bitmap: &RoaringBitmap) -> RoaringBitmap {
+    let encode = |mut part: RoaringBitmap| {
+        part.remove_run_compression();
+        part.optimize();
+        part
+    };
+    if bitmap.statistics().n_run_containers <= EXPANDED_POSITIONS >> 16 {
+        return encode(bitmap.clone());
+    }
+    // A run of six bytes expands to 8 KiB.
+    let mut whole = RoaringBitmap::new();
+    for start in (0..=bitmap.max().unwrap_or(0)).step_by(EXPANDED_POSITIONS as usize) {
+        let mut range = RoaringBitmap::new();
+        range.insert_range(start..=start + (EXPANDED_POSITIONS - 1));
+        whole |= &encode(bitmap & &range);
+    }
+    whole
 }
 
 fn crc32(bytes: &[u8]) -> [u8; 4] {
@@ -175,6 +214,31 @@ mod tests {
             assert!(DeletedRows::from_blob(&broken).is_err(), "{at}");
             assert!(DeletedRows::from_blob(&blob[..at]).is_err(), "{at}");
         }
+    }
+
+    #[test]
+    fn long_runs_are_encoded_in_parts_to_the_same_bytes() {
+        let mut bitmap = RoaringBitmap::from_iter([1, 2, 3, 70_000, u32::MAX]);
+        bitmap.insert_range(200_000..3 * EXPANDED_POSITIONS + 3);
+        bitmap.optimize();
+        assert!(bitmap.statistics().n_run_containers > EXPANDED_POSITIONS >> 16);
+        let mut at_once = bitmap.clone();
+        at_once.remove_run_compression();
+        at_once.optimize();
+        let bytes = |bitmap: &RoaringBitmap| {
+            let mut bytes = Vec::new();
+            bitmap.serialize_into(&mut bytes).unwrap();
+            bytes
+        };
+        assert_eq!(bytes(&canonical(&bitmap)), bytes(&at_once));
+    }
+
+    #[test]
+    fn a_vector_with_too_many_containers_is_refused() {
+        let sparse = |n: u64| (0..n).map(|at| at << 16).collect::<DeletedRows>().to_blob();
+        assert!(DeletedRows::from_blob(&sparse(100_000)).unwrap().memory() > 100_000 * 64);
+        let refusal = DeletedRows::from_blob(&sparse(CONTAINERS_MAX as u64)).unwrap_err();
+        assert!(refusal.to_string().contains("more rows than a file can have"));
     }
 
     /// Clients are told the size of a vector before it is generated again for download.

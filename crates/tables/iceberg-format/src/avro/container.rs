@@ -7,8 +7,8 @@ use std::io::Read;
 /// Largest data block, compressed or not. Writers end a block after some tens of kilobytes, and one entry of a very
 /// wide table takes a megabyte.
 const BLOCK_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Largest value in the file metadata: the table schema or the Avro schema, as JSON.
-const METADATA_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Most bytes of all keys and values in the file metadata. The largest value is the table schema, as JSON.
+const METADATA_BYTES_MAX: usize = 40 * 1024 * 1024;
 /// Most keys in the file metadata. Writers set a handful.
 const METADATA_MAX: usize = 1_000;
 
@@ -136,6 +136,7 @@ fn read_bounded(input: impl Read) -> Result<Vec<u8>, FileError> {
 
 fn read_metadata(input: &mut impl Read) -> Result<HashMap<String, Vec<u8>>, FileError> {
     let mut metadata = HashMap::new();
+    let mut bytes_left = METADATA_BYTES_MAX;
     loop {
         let mut count = varint(input)?;
         if count == 0 {
@@ -149,10 +150,12 @@ fn read_metadata(input: &mut impl Read) -> Result<HashMap<String, Vec<u8>>, File
             if metadata.len() == METADATA_MAX {
                 return Err(too_long());
             }
-            let name = read_sized(input, METADATA_BYTES_MAX)?;
+            let name = read_sized(input, bytes_left)?;
             let name = String::from_utf8(name)
                 .map_err(|_| FileError::invalid("a key in its Avro header is not valid UTF-8"))?;
-            let value = read_sized(input, METADATA_BYTES_MAX)?;
+            bytes_left -= name.len();
+            let value = read_sized(input, bytes_left)?;
+            bytes_left -= value.len();
             metadata.insert(name, value);
         }
     }

@@ -1,5 +1,6 @@
 use super::schema::{Node, NodeId, Schema};
 use crate::file_error::FileError;
+use crate::limits::COLUMNS_MAX;
 
 /// Types may be recursive; real ones are five levels deep.
 const DEPTH_MAX: usize = 64;
@@ -8,6 +9,10 @@ const DEPTH_MAX: usize = 64;
 const VALUES_PER_BYTE: usize = 16;
 /// Values that any block may have: the partition tuples of unpartitioned tables take no bytes.
 const VALUES_MIN: usize = 4_096;
+/// Most items of an array that is decoded. An item of one byte may take forty in memory, and a block is compressed.
+const ITEMS_MAX: usize = 4 * COLUMNS_MAX;
+/// Longest text, which is a path or a format's name. Callers keep the paths of many entries.
+const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 /// Decodes values from a block. Every method either advances past a value or fails, and after a failure the rest of the
 /// block is unusable.
@@ -151,7 +156,11 @@ impl<'a> Cursor<'a> {
 
     /// A nullable `string`.
     pub(crate) fn text(&mut self, node: NodeId) -> Result<Option<&'a str>, FileError> {
-        let text = self.bytes(node)?.map(std::str::from_utf8).transpose();
+        let bytes = self.bytes(node)?;
+        if bytes.is_some_and(|bytes| bytes.len() > TEXT_BYTES_MAX) {
+            return Err(FileError::invalid(format!("a path has more than {TEXT_BYTES_MAX} bytes")));
+        }
+        let text = bytes.map(std::str::from_utf8).transpose();
         text.map_err(|_| FileError::invalid("a string is not valid UTF-8"))
     }
 
@@ -163,7 +172,17 @@ impl<'a> Cursor<'a> {
     ) -> Result<(), FileError> {
         match self.resolve(node)? {
             Node::Null => Ok(()),
-            Node::Array(items) => self.blocks(|cursor| read(cursor, *items)),
+            Node::Array(items) => {
+                let mut n_items = 0;
+                self.blocks(|cursor| {
+                    n_items += 1;
+                    if n_items > ITEMS_MAX {
+                        let what = format!("a list has more than {ITEMS_MAX} items");
+                        return Err(FileError::invalid(what));
+                    }
+                    read(cursor, *items)
+                })
+            }
             _ => Err(unexpected("a list")),
         }
     }
@@ -292,6 +311,25 @@ mod tests {
         {"name": "f", "type": {"type": "map", "values": "bytes"}},
         {"name": "g", "type": {"type": "fixed", "name": "two", "size": 2}},
         {"name": "h", "type": ["null", "all"]}]}"#;
+
+    #[test]
+    fn decoded_lists_and_texts_are_bounded() {
+        let encode = |count: usize| {
+            let mut bytes = Vec::new();
+            crate::avro::write_bytes(&mut bytes, &vec![0; count]);
+            bytes.push(0);
+            bytes
+        };
+        let list = Schema::parse(br#"{"type": "array", "items": "long"}"#).unwrap();
+        let text = Schema::parse(b"\"string\"").unwrap();
+        for more in [0, 1] {
+            let bytes = encode(ITEMS_MAX + more);
+            let items = Cursor::new(&list, &bytes).items(list.root(), Cursor::skip);
+            assert_eq!(items.is_ok(), more == 0);
+            let bytes = encode(TEXT_BYTES_MAX + more);
+            assert_eq!(Cursor::new(&text, &bytes).text(text.root()).is_ok(), more == 0);
+        }
+    }
 
     #[test]
     fn numbers() {

@@ -2,6 +2,11 @@ use crate::error::Error;
 use crate::json::{Json, Object};
 use std::collections::HashMap;
 
+/// Longest schema. That of a manifest with a thousand partition fields has a tenth of this.
+const TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Most bytes of the full names of all types, each of which repeats its namespace.
+const NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The index of a type in its schema.
 pub(crate) type NodeId = usize;
 
@@ -44,6 +49,9 @@ pub(crate) struct Field {
 
 impl Schema {
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(Error::invalid("", format!("has more than {TEXT_BYTES_MAX} bytes")));
+        }
         let json = Json::parse(text)?;
         let mut parser = Parser::default();
         let root = parser.node(&json, "")?;
@@ -76,6 +84,7 @@ struct Parser {
     nodes: Vec<Node>,
     /// Named types, by full name.
     named: HashMap<String, NodeId>,
+    names_bytes: usize,
 }
 
 impl Parser {
@@ -184,6 +193,10 @@ impl Parser {
     fn name(&mut self, object: &Object, outer: &str) -> Result<(String, NodeId), Error> {
         let namespace = object.find("namespace")?.unwrap_or(outer);
         let name = full_name(object.need("name")?, namespace);
+        self.names_bytes += name.len();
+        if self.names_bytes > NAMES_BYTES_MAX {
+            return Err(Error::invalid("name", "the full names of the types are too long"));
+        }
         let namespace = name.rsplit_once('.').map_or("", |(space, _)| space);
         let namespace = namespace.to_owned();
         let id = self.add(Node::Null);
@@ -224,6 +237,21 @@ mod tests {
         };
         assert_eq!(branches[1], fields[0].node);
         assert_eq!(schema.fields(fields[2].node).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_long_namespace_is_not_repeated_without_end() {
+        let schema = |n_types: usize| {
+            let types = (0..n_types).map(|n| format!(r#"{{"type":"enum","name":"e{n}"}}"#));
+            let types = types.collect::<Vec<_>>().join(",");
+            let namespace = "n".repeat(1 << 20);
+            parse(&format!(
+                r#"{{"type":"record","name":"{namespace}.r","fields":[{{"type":[{types}]}}]}}"#
+            ))
+        };
+        assert!(schema(10).is_ok());
+        assert!(schema(10_000).unwrap_err().to_string().contains("too long"));
+        assert!(schema(50_000).unwrap_err().to_string().contains("has more than"));
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub struct Entry<'a> {
 }
 
 /// The position of a deletion vector in its Puffin file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DeletedAs {
     /// `content_offset`
     pub offset: u64,

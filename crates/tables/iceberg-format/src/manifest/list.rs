@@ -6,6 +6,9 @@ use crate::avro::{
 use crate::file_error::FileError;
 use std::io::Read;
 
+/// Most memory of the paths and partition summaries of a manifest list: 1,300 bytes for each of 100,000 manifests.
+const LIST_BYTES_MAX: usize = 128 * 1024 * 1024;
+
 /// A `manifest_file` of a manifest list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ManifestFile {
@@ -109,6 +112,7 @@ pub fn read_listed_manifests(
 ) -> Result<Vec<ListedManifest>, FileError> {
     let mut file = Container::open(input)?;
     let mut manifests = Vec::new();
+    let mut bytes = 0;
     while let Some(block) = file.next_block()? {
         let fields = file.schema.fields(file.schema.root());
         let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
@@ -120,7 +124,15 @@ pub fn read_listed_manifests(
                 );
                 return Err(FileError::invalid(what));
             }
-            manifests.push(read_manifest(&mut cursor, &file.schema, fields)?);
+            let listed = read_manifest(&mut cursor, &file.schema, fields)?;
+            bytes += listed.heap_bytes();
+            if bytes > LIST_BYTES_MAX {
+                let what = format!(
+                    "its entries take more than {LIST_BYTES_MAX} bytes: merge the manifests with an engine's rewrite_manifests"
+                );
+                return Err(FileError::invalid(what));
+            }
+            manifests.push(listed);
         }
         cursor.finish()?;
     }
@@ -207,6 +219,15 @@ fn read_summaries(
 }
 
 impl ListedManifest {
+    fn heap_bytes(&self) -> usize {
+        let summary_bytes = |summary: &FieldSummary| {
+            let bounds = summary.lower_bound.iter().chain(&summary.upper_bound);
+            size_of::<FieldSummary>() + bounds.map(|bound| bound.len()).sum::<usize>()
+        };
+        let summaries = self.partitions.iter().flatten();
+        self.manifest.path.len() + summaries.map(summary_bytes).sum::<usize>()
+    }
+
     /// Assigns `first_row_id`, from `next` on, to the data manifests that have none, and returns
     /// the next row id. Fails if row ids overflow, or a manifest has no row counts.
     pub fn give_row_ids(manifests: &mut [Self], mut next: i64) -> Result<i64, FileError> {
@@ -289,5 +310,29 @@ fn write_summary(out: &mut Vec<u8>, summary: &FieldSummary) {
     write_optional(out, summary.has_nans, |out, has| out.push(has.into()));
     for bound in [&summary.lower_bound, &summary.upper_bound] {
         write_optional(out, bound.as_deref(), write_bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_list_cannot_fill_the_memory() {
+        let lower_bound = Some(vec![0; LIST_BYTES_MAX / 64].into());
+        let listed = ListedManifest {
+            manifest: ManifestFile { spec_id: Some(0), ..ManifestFile::without_list("s3://b/m") },
+            counts: Some(ManifestCounts::default()),
+            partitions: Some(vec![FieldSummary { lower_bound, ..FieldSummary::default() }]),
+            ..ListedManifest::default()
+        };
+        let list =
+            ManifestList { format_version: 2, snapshot_id: 1, parent_id: None, sequence_number: 1 };
+        let file = list.write(&[listed], [7; 16]).unwrap();
+        assert_eq!(read_manifest_list(&file[..], 100).unwrap().len(), 1);
+        let header = file.windows(16).position(|bytes| bytes == [7; 16]).unwrap() + 16;
+        let file = [&file[..header], &file[header..].repeat(64)].concat();
+        let refusal = read_manifest_list(&file[..], 100).unwrap_err().to_string();
+        assert!(refusal.contains("its entries take more than"), "{refusal}");
     }
 }

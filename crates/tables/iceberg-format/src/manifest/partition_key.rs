@@ -1,5 +1,16 @@
 /// A partition tuple within its spec, in a canonical form: equal tuples are equal across type promotion.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Hash,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct PartitionKey(Box<[u8]>);
 
 impl PartitionKey {

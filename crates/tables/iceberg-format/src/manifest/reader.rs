@@ -2,9 +2,12 @@ use super::entry::{DataFile, Entry, EntryStatus, FileContent};
 use super::list::ManifestFile;
 use crate::avro::{Block, Container, Cursor, Position};
 use crate::file_error::FileError;
-use crate::json::{Json, Object};
+use crate::json::{Json, Object, parsed_size};
 use crate::schema::Schema;
 use std::io::Read;
+
+/// Most memory of the parsed table schema in a header.
+const SCHEMA_MEMORY_MAX: usize = 64 * 1024 * 1024;
 
 pub struct ManifestReader<R> {
     file: Container<R>,
@@ -59,7 +62,8 @@ impl<R: Read> ManifestReader<R> {
 
     /// The table schema that the writer of the manifest had, if the header has a valid one.
     pub fn table_schema(&self) -> Option<Schema> {
-        let json = Json::parse(self.file.metadata.get("schema")?).ok()?;
+        let text = self.file.metadata.get("schema")?;
+        let json = (parsed_size(text) <= SCHEMA_MEMORY_MAX).then(|| Json::parse(text))?.ok()?;
         Schema::read(json.as_object()?.clone()).ok()
     }
 

@@ -1,7 +1,7 @@
 //! What a manifest records about a new data file.
 
 /// A Parquet file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct NewDataFile {
     /// `file_path`: a URI.
     pub path: String,
@@ -17,7 +17,7 @@ pub struct NewDataFile {
 }
 
 /// The metrics of one column in a data file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ColumnFacts {
     pub id: i32,
     /// Its entry in `column_sizes`.

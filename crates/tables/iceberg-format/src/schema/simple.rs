@@ -1,7 +1,7 @@
 use super::types::numbers;
 use std::cmp::Ordering;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum SimpleType {
     Boolean,
     /// `int`, of 32 bits.

@@ -12,8 +12,10 @@ use std::sync::Arc;
 
 /// The column that names data files in files of positions.
 const PATH_COLUMN: i32 = 2_147_483_546;
+/// Most bytes of the paths, partitions and bounds of a snapshot's delete files, whose manifests are compressed.
+const ENTRIES_BYTES_MAX: usize = DELETE_FILES_MAX * 768;
 
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct DeleteFile {
     pub uri: Box<str>,
     pub(crate) size: u64,
@@ -29,7 +31,7 @@ pub struct DeleteFile {
 }
 
 /// What a column of a delete file holds.
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Range {
     column: i32,
     /// `None` when that is not known.
@@ -38,7 +40,7 @@ struct Range {
 }
 
 /// The least value and the greatest one, or what is beyond them.
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Bounds {
     low: Box<[u8]>,
     high: Box<[u8]>,
@@ -66,6 +68,8 @@ pub struct DeleteIndex {
     /// For the whole table.
     pub everywhere: Vec<Arc<DeleteFile>>,
     n_files: usize,
+    /// The bytes of their paths, partitions and bounds.
+    n_bytes: usize,
 }
 
 pub type Scope = (i32, PartitionKey);
@@ -110,7 +114,7 @@ impl DeleteIndex {
 
     /// Adds the delete files of later manifests, as if all had been loaded together.
     pub(super) fn append(&mut self, other: &Self) -> Result<(), Error> {
-        self.count(other.n_files)?;
+        self.count(other.n_files, other.n_bytes)?;
         for (path, vector) in &other.vectors {
             self.add_vector(path, Arc::clone(vector))?;
         }
@@ -126,8 +130,15 @@ impl DeleteIndex {
         Ok(())
     }
 
-    fn count(&mut self, n_files: usize) -> Result<(), Error> {
+    fn count(&mut self, n_files: usize, n_bytes: usize) -> Result<(), Error> {
         self.n_files += n_files;
+        self.n_bytes += n_bytes;
+        if self.n_bytes > ENTRIES_BYTES_MAX {
+            let what = format!(
+                "a table whose delete files have more than {ENTRIES_BYTES_MAX} bytes of paths and bounds (its owner can apply them with an engine's rewrite_data_files)"
+            );
+            return Err(Error::Unsupported { what });
+        }
         if self.n_files > DELETE_FILES_MAX {
             let what = format!(
                 "a table with more than {DELETE_FILES_MAX} delete files (its owner can apply them with an engine's rewrite_data_files)"
@@ -150,7 +161,6 @@ impl DeleteIndex {
         scope: Scope,
         global_specs: &BTreeSet<i32>,
     ) -> Result<(), Error> {
-        self.count(1)?;
         let file = &entry.file;
         if file.is_encrypted {
             return Err(Error::Inaccessible { what: "an encrypted delete file".to_owned() });
@@ -163,6 +173,7 @@ impl DeleteIndex {
         }
         let is_global = global_specs.contains(&scope.0);
         let deletes = Arc::new(DeleteFile::new(entry, scope.clone(), is_global));
+        self.count(1, deletes.heap_bytes() + referenced(file).map_or(0, str::len))?;
         match file.content {
             FileContent::Data => {
                 let what = "a delete manifest lists a data file".to_owned();
@@ -199,7 +210,7 @@ impl DeleteIndex {
 
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
-        self.n_files * 512
+        self.n_files * 384 + self.n_bytes
     }
 
     /// The deletes that apply to a data file. Fails if its deletion vector is older than the file,
@@ -286,6 +297,15 @@ impl DeleteFile {
         })
     }
 
+    fn heap_bytes(&self) -> usize {
+        let bounds = self.ranges.iter().filter_map(|range| range.bounds.as_ref());
+        let bounds: usize = bounds.map(|bounds| bounds.low.len() + bounds.high.len()).sum();
+        self.uri.len()
+            + self.scope.1.as_bytes().len()
+            + self.ranges.len() * size_of::<Range>()
+            + bounds
+    }
+
     fn new(entry: &Entry<'_>, scope: Scope, is_global: bool) -> Self {
         let file = &entry.file;
         let range = |column: &i32| Range {
@@ -295,14 +315,15 @@ impl DeleteFile {
                 .zip(find(&file.upper_bounds, *column))
                 .map(|(low, high)| Bounds { low: low.into(), high: high.into() }),
         };
+        let columns: BTreeSet<i32> = file.equality_ids.iter().copied().collect();
         Self {
             uri: file.path.into(),
             size: file.size,
             sequence_number: entry.sequence_number,
             n_records: file.n_records,
             vector: file.vector,
-            columns: file.equality_ids.iter().copied().collect(),
-            ranges: file.equality_ids.iter().map(range).collect(),
+            ranges: columns.iter().map(range).collect(),
+            columns,
             scope,
             is_global,
         }
