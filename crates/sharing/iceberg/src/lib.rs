@@ -46,3 +46,8 @@ mod streams;
 pub use delta::ConvertedCleanup;
 pub use replacements::Replacements;
 pub use routes::routes;
+
+use lakeport_table_read::worker::Handler;
+
+/// The tasks that this crate runs in workers.
+pub const TASKS: &[Handler] = &[Handler::of::<converted::DescribeFiles>()];

@@ -4,13 +4,15 @@ use crate::error::Error;
 use crate::features::Feature;
 use crate::iceberg::IcebergState;
 use crate::kernel::{Cancel, FileRow};
+use crate::low_level::read_footer;
 use crate::reader::{At, TableReader};
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
+use crate::worker::{Host, Task};
 use futures::future::BoxFuture;
 use lakeport_diagnostics::{Advice, Warning};
 use lakeport_kms::SourceEncryption;
-use parquet::file::metadata::ParquetMetaDataReader;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -158,18 +160,7 @@ impl TableReader {
         }
         drop(batches);
         let files = self.files_in(table.clone());
-        let find = move |cancel: &Cancel| {
-            for (uri, size) in first {
-                let file = Arc::new(files.until(cancel).parquet(&uri, size)?);
-                let footer = ParquetMetaDataReader::new().parse_and_finish(&*file);
-                let column =
-                    footer.and_then(|f| Calendar::of(&f).shifted_column(&file, &|_| false));
-                if let Some(column) = column.map_err(|error| file.explain(&error))? {
-                    return Ok(Some(column));
-                }
-            }
-            Ok(None)
-        };
+        let find = move |cancel: &Cancel| files.until(cancel).run(&FindShiftedColumn(first));
         self.run_blocking(CALENDAR_TIME, find).await
     }
 
@@ -231,6 +222,27 @@ impl TableReader {
             warnings,
             features,
         })
+    }
+}
+
+/// Returns the first [`Calendar::shifted_column`] of the files with these URIs and sizes.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindShiftedColumn(Vec<(String, u64)>);
+
+impl Task for FindShiftedColumn {
+    const NAME: &'static str = "calendar";
+    type Output = Option<String>;
+
+    fn run(self, host: &Host) -> Result<Option<String>, Error> {
+        for (uri, size) in self.0 {
+            let file = Arc::new(host.files().parquet(&uri, size)?);
+            let footer = read_footer(&*file);
+            let column = footer.and_then(|f| Calendar::of(&f).shifted_column(&file, &|_| false));
+            if let Some(column) = column.map_err(|error| file.explain(&error))? {
+                return Ok(Some(column));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -7,6 +7,7 @@ use crate::delta_schema::{self, Field, Kind};
 use crate::error::Error;
 use crate::iceberg::files::Files;
 use crate::kernel::{Cancel, FileRow};
+use crate::low_level::decode_schema;
 use crate::matching::children;
 use crate::reader::TableReader;
 use crate::schema::ColumnMapping;
@@ -15,7 +16,6 @@ use crate::table_ref::{TableRef, VectorLocation};
 use arrow::datatypes::{DataType, Fields};
 use futures::future::BoxFuture;
 use parquet::arrow::parquet_to_arrow_schema;
-use parquet::file::metadata::ParquetMetaDataReader;
 use std::collections::{BinaryHeap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -123,7 +123,7 @@ fn has_same_fields(field: &Field, stored: &DataType) -> bool {
 fn stored_columns(files: &Files, key: &str, size: u64) -> Option<Fields> {
     let footer = files.wait(files.footer(key, size, SCHEMA_BYTES_MAX));
     let (footer, _) = footer.ok()??;
-    let descriptor = ParquetMetaDataReader::decode_schema(&footer).ok()?;
+    let descriptor = decode_schema(&footer).ok()?;
     let schema = parquet_to_arrow_schema(&descriptor, None).ok()?;
     Some(schema.fields().clone())
 }

@@ -5,10 +5,9 @@ use crate::error::{Error, Kind};
 use crate::location::key_in;
 use lakeport_iceberg_format::{DataFile, avro_column_ids};
 use lakeport_object::{GetRequest, RangeSpec};
-use lakeport_table_read::low_level::{Cancel, Files};
+use lakeport_table_read::low_level::decode_schema;
 use lakeport_table_read::{StoreError, TableReader, TableRef};
 use lakeport_types::ObjectKey;
-use parquet::file::metadata::ParquetMetaDataReader;
 
 /// How much of a Parquet footer or an Avro header is read. Both begin with the schema, and this
 /// holds that of ten thousand columns.
@@ -48,12 +47,7 @@ impl ListedFile {
         reader: &TableReader,
         key: &str,
     ) -> Result<Vec<i32>, Error> {
-        let files = Files {
-            store: reader.table_store().clone(),
-            handle: reader.runtime().clone(),
-            table: TableRef::new(site.location.bucket(), ""),
-            cancel: Cancel::default(),
-        };
+        let files = reader.files_in(TableRef::new(site.location.bucket(), ""));
         let footer = match files.footer(key, self.size, SCHEMA_BYTES_MAX).await {
             Ok(Some((footer, _))) => footer,
             Ok(None) => return Ok(Vec::new()),
@@ -63,7 +57,7 @@ impl ListedFile {
             Err(error) => return Err(Error::invalid(format!("{}: {error}", self.path))),
         };
         let decode = move || {
-            let schema = ParquetMetaDataReader::decode_schema(&footer).ok();
+            let schema = decode_schema(&footer).ok();
             let columns = schema.iter().flat_map(|schema| schema.root_schema().get_fields());
             let columns = columns.map(|column| column.get_basic_info());
             Ok(columns.filter(|column| column.has_id()).map(|column| column.id()).collect())

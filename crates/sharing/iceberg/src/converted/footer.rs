@@ -1,35 +1,105 @@
-//! Reads the footers of new data files concurrently.
+//! Describes new data files from their footers, which a worker decodes.
 
-use bytes::Bytes;
-use futures::future::try_join_all;
-use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{Files, explain_store};
-use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use super::fit::{check, check_note};
+use super::hidden::HiddenColumns;
+use super::table::ConvertedTable;
+use lakeport_iceberg_format::{NewDataFile, SimpleType};
+use lakeport_table_read::low_level::{Files, any_id, decode_footer, explain_store};
+use lakeport_table_read::worker::{Host, Task};
+use lakeport_table_read::{ColumnMapping, Error, TableMetadata};
+use lakeport_table_write::FileStats;
+use lakeport_table_write::iceberg_schema::{columns_of, stored_entry};
+use parquet::file::metadata::ParquetMetaData;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
-/// Footers that are read concurrently.
+/// Files of one task.
 pub(super) const AT_ONCE: usize = 16;
-/// Longest footer: a thousand columns in a hundred row groups. [`AT_ONCE`] of them are in memory together.
+/// Longest footer: a thousand columns in a hundred row groups.
 const FOOTER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DataFile<'a> {
-    pub(super) key: &'a str,
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct DataFile {
+    pub(super) key: String,
     pub(super) size: u64,
+    /// Whether clients get another file in its place.
+    pub(super) is_replaced: bool,
 }
 
-/// The footers of some files, in the same order.
+/// A file that Iceberg readers read correctly. Its flags and columns are those of [`super::fit::Fit`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Described {
+    /// Its manifest entry, without the path.
+    pub(super) entry: NewDataFile,
+    pub(super) has_ids: bool,
+    pub(super) has_int96: bool,
+    pub(super) has_vague_times: bool,
+    /// Empty unless the file is replaced.
+    pub(super) measured: Vec<(Vec<String>, (i32, SimpleType))>,
+}
+
+/// Describes some files, in the same order, and adds their hidden columns to `hidden`.
 pub(super) fn read_footers(
     files: &Files,
-    wanted: &[DataFile<'_>],
-) -> Result<Vec<ParquetMetaData>, Error> {
-    let reads = wanted.iter().map(|file| files.footer(file.key, file.size, FOOTER_BYTES_MAX));
-    let footers = files.wait(try_join_all(reads)).map_err(explain_store)?;
-    let parse = |(file, footer): (&DataFile<'_>, Option<(Bytes, u64)>)| {
-        let footer = footer.filter(|(_, size)| *size == file.size);
-        let footer = footer.and_then(|(f, _)| ParquetMetaDataReader::decode_metadata(&f).ok());
-        footer.ok_or_else(|| Error::InvalidLog {
-            what: format!("'{}' is not a readable Parquet file of {} bytes", file.key, file.size),
-        })
-    };
-    wanted.iter().zip(footers).map(parse).collect()
+    table: &ConvertedTable,
+    wanted: Vec<DataFile>,
+    hidden: &mut HiddenColumns,
+) -> Result<Vec<Described>, Error> {
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let files =
+        files.with_tails(wanted.iter().map(|file| (file.key.clone(), file.size)).collect())?;
+    let metadata = Arc::clone(&table.metadata);
+    let (described, found) =
+        files.run(&DescribeFiles { metadata, mapping: table.mapping, files: wanted })?;
+    hidden.merge(found)?;
+    Ok(described)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DescribeFiles {
+    metadata: Arc<TableMetadata>,
+    mapping: ColumnMapping,
+    files: Vec<DataFile>,
+}
+
+impl Task for DescribeFiles {
+    const NAME: &'static str = "iceberg-entries";
+    type Output = (Vec<Described>, HiddenColumns);
+
+    fn run(self, host: &Host) -> Result<Self::Output, Error> {
+        let (columns, _) = columns_of(&self.metadata)?;
+        let mut hidden = HiddenColumns::default();
+        let mut described = Vec::new();
+        for file in &self.files {
+            let footer = read_footer(host.files(), file)?;
+            let schema = footer.file_metadata().schema_descr();
+            let fit = check(&columns, self.mapping, schema.root_schema())?;
+            check_note(footer.file_metadata())?;
+            hidden.add_file(&columns, schema)?;
+            let measured = fit.measured.iter().filter(|_| file.is_replaced);
+            described.push(Described {
+                measured: measured.map(|(path, column)| (path.clone(), *column)).collect(),
+                has_ids: any_id(schema.root_schema()),
+                has_int96: fit.has_int96,
+                has_vague_times: fit.has_vague_times,
+                entry: stored_entry(
+                    String::new(),
+                    file.size,
+                    &FileStats::of(&footer),
+                    fit.measured,
+                ),
+            });
+        }
+        Ok((described, hidden))
+    }
+}
+
+fn read_footer(files: &Files, file: &DataFile) -> Result<ParquetMetaData, Error> {
+    let footer = files.wait(files.footer(&file.key, file.size, FOOTER_BYTES_MAX));
+    let footer = footer.map_err(explain_store)?.filter(|(_, size)| *size == file.size);
+    footer.and_then(|(bytes, _)| decode_footer(&bytes).ok()).ok_or_else(|| Error::InvalidLog {
+        what: format!("'{}' is not a readable Parquet file of {} bytes", file.key, file.size),
+    })
 }

@@ -19,8 +19,8 @@ const FIRST_ID: i64 = 2_000_000_000;
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 /// The paths of hidden columns and of all fields in them.
-#[derive(Debug, Default)]
-pub(super) struct HiddenColumns {
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct HiddenColumns {
     paths: BTreeSet<Vec<String>>,
     n_bytes: usize,
 }
@@ -68,6 +68,10 @@ impl HiddenColumns {
     pub(super) fn add_mapping(&mut self, mapping: &str) -> Result<(), Error> {
         let all = entries(&serde_json::from_str(mapping).unwrap_or_default(), &[]).into_iter();
         all.filter(|(_, id)| *id >= Some(FIRST_ID)).try_for_each(|(path, _)| self.insert(path))
+    }
+
+    pub(super) fn merge(&mut self, other: Self) -> Result<(), Error> {
+        other.paths.into_iter().try_for_each(|path| self.insert(path))
     }
 
     /// Adds those of a data file whose types fit the table's `columns`.

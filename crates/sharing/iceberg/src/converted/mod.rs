@@ -5,8 +5,8 @@
 //! log alone can't guarantee that, so the footer of each data file is read once. Later versions
 //! reuse the entries of earlier manifests.
 //!
-//! A conversion runs on one thread of the table reader. It holds a 16-byte hash of each file, two
-//! manifests and a few footers in memory.
+//! A conversion runs on one thread of the table reader. It holds a 16-byte hash of each file and two
+//! manifests in memory. Workers decode the footers.
 
 mod added;
 mod copies;
@@ -21,6 +21,7 @@ mod write;
 
 pub(crate) use added::AddedManifests;
 pub(crate) use copies::CopiedTable;
+pub(crate) use footer::DescribeFiles;
 pub use table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile};
 pub(crate) use write::FileNames;
 pub use write::write_iceberg_metadata;

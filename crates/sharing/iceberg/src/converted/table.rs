@@ -27,6 +27,8 @@ pub struct ConvertedTable {
     pub(super) version: u64,
     pub(super) timestamp: i64,
     pub(super) uuid: Uuid,
+    /// What `columns` were derived from. Workers derive them again.
+    pub(super) metadata: Arc<TableMetadata>,
     pub(super) columns: Vec<Field>,
     pub(super) mapping: ColumnMapping,
     pub(super) last_column_id: i32,
@@ -105,6 +107,7 @@ impl ConvertedTable {
             variant: String::new(),
             is_reproducible: false,
             partition_type: partitions.avro_type(),
+            metadata: Arc::new(snapshot.metadata.clone()),
             columns,
             partitions,
             layout,

@@ -1,7 +1,6 @@
 //! Scans the files of a Delta table, and writes its Iceberg manifests.
 
-use super::fit::{Fit, check, check_note};
-use super::footer::{AT_ONCE, DataFile, read_footers};
+use super::footer::{AT_ONCE, DataFile, Described, read_footers};
 use super::hidden::HiddenColumns;
 use super::manifests::{Manifests, for_each_earlier};
 use super::metadata::metadata;
@@ -9,13 +8,9 @@ use super::table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile
 use crate::replacements::{Form, Replacement, Replacements};
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::NewDataFile;
-use lakeport_table_read::low_level::{
-    Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, any_id, explain_store,
-};
+use lakeport_table_read::low_level::{Cancel, Files, NAME_MAPPING, SHOW_DEADLINE, explain_store};
 use lakeport_table_read::{ColumnMapping, Error, FileBatch, FileRow, TableReader, TableSnapshot};
-use lakeport_table_write::FileStats;
 use lakeport_table_write::iceberg_schema::stored_entry;
-use parquet::file::metadata::ParquetMetaData;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -183,18 +178,17 @@ impl<'a> NewFile<'a> {
         self.replacement.map_or(self.size, |replacement| replacement.size)
     }
 
-    /// Builds its manifest entry. A replacement has the Parquet types of the file with this footer.
-    fn entry(&self, footer: &ParquetMetaData, fit: Fit) -> Result<NewDataFile, Error> {
-        let uri = self.uri.clone();
-        let measured = fit.measured;
+    /// Builds its manifest entry. A replacement has the Parquet types of the described file.
+    fn entry(&self, stored: Described) -> Result<NewDataFile, Error> {
+        let path = self.uri.clone();
         let Some(replacement) = self.replacement else {
-            return Ok(stored_entry(uri, self.size, &FileStats::of(footer), measured));
+            return Ok(NewDataFile { path, ..stored.entry });
         };
         if let Some(stats) = replacement.stats()? {
-            return Ok(stored_entry(uri, replacement.size, &stats, measured));
+            return Ok(stored_entry(path, replacement.size, &stats, stored.measured));
         }
-        let entry = stored_entry(uri, replacement.size, &FileStats::of(footer), measured);
-        Ok(NewDataFile { split_offsets: Vec::new(), ..entry })
+        let size = i64::try_from(replacement.size).unwrap_or(i64::MAX);
+        Ok(NewDataFile { path, size, split_offsets: Vec::new(), ..stored.entry })
     }
 }
 
@@ -207,21 +201,21 @@ pub(super) fn describe(
     replacements: &Replacements,
     hidden: &mut HiddenColumns,
 ) -> Result<Vec<(NewDataFile, bool)>, Error> {
-    let wanted = new.iter().map(|file| DataFile { key: &file.key, size: file.size });
-    let footers = read_footers(files, &wanted.collect::<Vec<_>>())?;
-    let described = new.iter().zip(&footers).map(|(file, footer)| {
-        let root = footer.file_metadata().schema_descr().root_schema();
-        let fit = check(&table.columns, table.mapping, root)?;
-        check_note(footer.file_metadata())?;
-        hidden.add_file(&table.columns, footer.file_metadata().schema_descr())?;
+    let wanted = new.iter().map(|file| DataFile {
+        key: file.key.clone(),
+        size: file.size,
+        is_replaced: file.replacement.is_some(),
+    });
+    let stored = read_footers(files, table, wanted.collect(), hidden)?;
+    let described = new.iter().zip(stored).map(|(file, stored)| {
         let needs = file.replacement.map(|_| replacements.needs).unwrap_or_default();
         let gains_columns = needs.ignores_partition_values && !file.partition.is_empty();
-        if gains_columns && table.mapping == ColumnMapping::None && any_id(root) {
+        if gains_columns && table.mapping == ColumnMapping::None && stored.has_ids {
             let what = "its files have field ids, and its partition columns have none".to_owned();
             return Err(Error::Unsupported { what });
         }
-        let is_vague = fit.has_vague_times || fit.has_int96 && !needs.misreads_int96_zone;
-        Ok((file.entry(footer, fit)?, is_vague))
+        let is_vague = stored.has_vague_times || stored.has_int96 && !needs.misreads_int96_zone;
+        Ok((file.entry(stored)?, is_vague))
     });
     described.collect()
 }

@@ -1,22 +1,17 @@
 //! Single columns of a Parquet file, found by their ids, or by names in a file that has none.
 
-use super::deletes::DeleteFile;
 use super::files::{Files, ParquetFile};
 use super::footers::{NameMapping, any_id};
 use crate::error::Error;
+use crate::low_level::{Batches, open_parquet};
 use arrow::array::{Array, ArrayRef, RecordBatch, make_array};
 use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Fields};
 use arrow::error::ArrowError;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
-};
+use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use parquet::errors::ParquetError;
 use parquet::schema::types::SchemaDescriptor;
-
-/// Rows that are decoded at once.
-const BATCH_ROWS: usize = 8_192;
 
 pub(crate) struct WantedColumn {
     pub(crate) id: i32,
@@ -27,26 +22,18 @@ pub(crate) struct WantedColumn {
 /// Some rows: how many, and the values of each column; `None` for one that the file has not.
 pub(crate) type Columns = (usize, Vec<Option<ArrayRef>>);
 
-/// Columns of a file, batch after batch.
+/// Decodes columns of a file in batches. It runs only in workers.
 pub(crate) struct ColumnReader {
     file: ParquetFile,
     /// Where each of them is found; `None` for one that the file has not.
     paths: Vec<Option<Vec<String>>>,
     /// The type that the file stores for each of them.
     types: Vec<Option<DataType>>,
-    batches: ParquetRecordBatchReader,
+    batches: Batches,
     has_ids: bool,
 }
 
 impl ColumnReader {
-    pub(crate) fn of_deletes(
-        files: &Files,
-        file: &DeleteFile,
-        wanted: &[WantedColumn],
-    ) -> Result<Self, Error> {
-        Self::open(files, &file.uri, file.size, wanted, None)
-    }
-
     /// `mapping` says which columns the fields without ids are.
     pub(crate) fn open(
         files: &Files,
@@ -66,8 +53,8 @@ impl ColumnReader {
     ) -> Result<Self, ParquetError> {
         // What a writer notes of its own types says nothing about the table's.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(file.clone(), options)?;
-        let schema = builder.parquet_schema();
+        let metadata = open_parquet(&file, options)?;
+        let schema = metadata.parquet_schema();
         let has_ids = any_id(schema.root_schema());
         let leaves = wanted.iter().map(|wanted| {
             leaf(schema, wanted, None).or_else(|| leaf(schema, wanted, Some(mapping?)))
@@ -76,16 +63,11 @@ impl ColumnReader {
         let path = |at: usize| schema.column(at).path().parts().to_vec();
         let paths: Vec<_> = leaves.iter().map(|at| at.map(path)).collect();
         let stored =
-            |path: &Option<Vec<String>>| type_at(builder.schema().fields(), path.as_ref()?);
+            |path: &Option<Vec<String>>| type_at(metadata.schema().fields(), path.as_ref()?);
         let types = paths.iter().map(stored).collect();
         let mask = ProjectionMask::leaves(schema, leaves.into_iter().flatten());
-        Ok(Self {
-            file,
-            paths,
-            types,
-            has_ids,
-            batches: builder.with_projection(mask).with_batch_size(BATCH_ROWS).build()?,
-        })
+        let batches = Batches::new(file.clone(), &metadata, &mask)?;
+        Ok(Self { file, paths, types, has_ids, batches })
     }
 
     /// Whether the file says which column is which.

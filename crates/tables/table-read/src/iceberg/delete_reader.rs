@@ -1,7 +1,7 @@
 //! Gives compaction the same deleted rows and column names that queries find, from the same caches.
 
-use super::deletes::{Applicable, DeleteFile, DeleteIndex, DeleteTarget};
-use super::equality::{DeletedKeys, KeyColumns};
+use super::deletes::{Applicable, DeleteIndex, DeleteTarget};
+use super::equality::KeyColumns;
 use super::files::Files;
 use super::gather::{DeleteCaches, Gatherer, RecentKeys};
 use super::state::shared_names;
@@ -26,18 +26,6 @@ impl DeleteReader {
         let gatherer =
             Gatherer { files, index, columns, caches: &self.0, recent: RecentKeys::default() };
         gatherer.by_position(target, deletes)
-    }
-
-    /// Passes on the keys of equality delete files, in as many parts as the memory limit requires.
-    /// Stops at the first error of `apply`.
-    pub fn keys_in_parts(
-        &self,
-        files: &Files,
-        deletes: &[Arc<DeleteFile>],
-        columns: &KeyColumns,
-        apply: impl FnMut(&DeletedKeys) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        DeletedKeys::in_parts(files, deletes, columns, &self.0.keys, apply)
     }
 
     /// The names by which recipients find columns in the table's data files, by field id. New files must use them too.

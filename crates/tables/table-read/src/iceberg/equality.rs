@@ -1,18 +1,16 @@
 //! Equality deletes: a row is deleted when its values in some columns are among those of a delete file
 //! that is younger than the row.
 
-use super::columns::{ColumnReader, WantedColumn};
 use super::deletes::{DeleteFile, DeleteTarget};
-use super::fallbacks::NAME_MAPPING;
 use super::files::Files;
 use super::footers::NameMapping;
+use super::keys::{KeyFile, Keys};
 use crate::error::Error;
-use crate::limits::DELETED_KEYS_BYTES_MAX;
-use arrow::array::{ArrayRef, AsArray, Float64Array, UInt32Array, new_null_array};
-use arrow::compute::{CastOptions, cast_with_options, take};
+use crate::limits::{DELETED_KEYS_BYTES_MAX, VECTOR_BYTES_MAX};
+use arrow::array::{ArrayRef, AsArray, Float64Array};
+use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Float64Type, TimeUnit};
 use arrow::error::ArrowError;
-use arrow::row::{RowConverter, Rows, SortField};
 use lakeport_iceberg_format::{DeletedRows, SimpleType};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 mod tests;
 
 /// A column whose values are compared.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct KeyColumn {
     /// Its type; [`SimpleType::Other`] for a dropped column that had unrelated types. Values are then
     /// compared in the type that the delete files have.
@@ -64,18 +62,8 @@ impl Drop for DeletedKeys {
     }
 }
 
-/// Reads values of some columns in the form in which equal ones have equal bytes.
-struct Keys<'a> {
-    uri: &'a str,
-    reader: ColumnReader,
-    kinds: Vec<DataType>,
-    /// Of the columns that the file lacks, the values of all rows that are not null.
-    lacking: Vec<Option<ArrayRef>>,
-    converter: RowConverter,
-}
-
 impl DeletedKeys {
-    /// Gathers the values of delete files that compare the same columns.
+    /// Gathers the values of delete files that compare the same columns. Workers decode the files.
     pub(crate) fn read(
         files: &Files,
         deletes: &[Arc<DeleteFile>],
@@ -83,36 +71,34 @@ impl DeletedKeys {
         of_all: Arc<KeyBytes>,
     ) -> Result<Self, Error> {
         let mut this = Self::empty(of_all);
+        let told = Told::default();
         for file in deletes {
-            let mut keys = Keys::of_deletes(files, file, columns, &this.kinds)?;
-            this.kinds.clone_from(&keys.kinds);
-            while let Some(rows) = keys.next()? {
-                for row in &rows {
-                    this.add(row.as_ref(), file.sequence_number)?;
-                }
-            }
+            let settled = std::mem::take(&mut this.kinds);
+            let keys = KeyFile::of_deletes(file, columns, &told, &settled);
+            this.kinds = keys.read_in_worker(files, |key| this.add(key, file.sequence_number))?;
         }
         Ok(this)
     }
 
-    /// Hands the same values to `apply` part by part, for who has more of them than memory takes. What is in
-    /// no part is not deleted, so the parts can be applied one after the other.
-    pub(crate) fn in_parts(
+    /// Hands the same values to `apply` in as many parts as the memory limit requires. A row is deleted if any part has
+    /// its values. It decodes the files itself, so only a worker may call it.
+    pub fn in_parts(
         files: &Files,
         deletes: &[Arc<DeleteFile>],
         columns: &KeyColumns,
-        of_all: &Arc<KeyBytes>,
         mut apply: impl FnMut(&Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut part = Self::empty(Arc::clone(of_all));
+        let mut part = Self::empty(Arc::default());
+        let told = Told::default();
         for file in deletes {
-            let mut keys = Keys::of_deletes(files, file, columns, &part.kinds)?;
+            let settled = part.kinds.clone();
+            let mut keys = Keys::open(files, &KeyFile::of_deletes(file, columns, &told, &settled))?;
             part.kinds.clone_from(&keys.kinds);
             while let Some(rows) = keys.next()? {
                 // The next rows still fit into the other half.
                 if part.bytes > DELETED_KEYS_BYTES_MAX / 2 {
                     apply(&part)?;
-                    part = Self::empty(Arc::clone(of_all));
+                    part = Self::empty(Arc::default());
                     part.kinds.clone_from(&keys.kinds);
                 }
                 for row in &rows {
@@ -151,7 +137,8 @@ impl DeletedKeys {
         self.bytes
     }
 
-    /// Finds the rows of a data file that they delete. Reads only the columns that are compared.
+    /// Finds the rows of a data file that they delete. It decodes the compared columns itself, so only a worker may
+    /// call it.
     pub fn find_in(
         &self,
         files: &Files,
@@ -160,117 +147,83 @@ impl DeletedKeys {
         columns: &KeyColumns,
         told: &Told<'_>,
     ) -> Result<DeletedRows, Error> {
-        let mut keys =
-            Keys::open(files, target.uri, target.size, compared, columns, told, &self.kinds)?;
-        let mut found = DeletedRows::default();
-        let mut at = 0;
+        let mut keys = Keys::open(files, &self.keys_of(target, compared, columns, told))?;
+        let mut search = Search::new(self, target);
         while let Some(rows) = keys.next()? {
-            for row in &rows {
-                let key: &[u8] = row.as_ref();
-                let age = self.ages.get(key);
-                if age.is_some_and(|age| *age > target.sequence_number) {
-                    found.insert(at);
-                }
-                at += 1;
-            }
+            rows.iter().try_for_each(|row| search.add(row.as_ref()))?;
         }
-        Ok(found)
-    }
-}
-
-impl<'a> Keys<'a> {
-    /// The values of a delete file, which must have all columns that it compares.
-    fn of_deletes(
-        files: &Files,
-        file: &'a DeleteFile,
-        columns: &KeyColumns,
-        kinds: &[DataType],
-    ) -> Result<Self, Error> {
-        let told = Told::default();
-        let keys = Self::open(files, &file.uri, file.size, &file.columns, columns, &told, kinds)?;
-        if !keys.reader.has_all() {
-            let what = format!("'{}' lacks its equality columns", file.uri);
-            return Err(Error::invalid_metadata(what));
-        }
-        Ok(keys)
+        Ok(search.found)
     }
 
-    /// Opens a file, given by its URI and size. `settled` are the types to compare in, if another file
-    /// has settled them.
-    fn open(
+    /// As [`Self::find_in`], for the node: a worker decodes the file.
+    pub(crate) fn find_by_worker(
+        &self,
         files: &Files,
-        uri: &'a str,
-        size: u64,
+        target: &DeleteTarget<'_>,
         compared: &BTreeSet<i32>,
         columns: &KeyColumns,
         told: &Told<'_>,
-        settled: &[DataType],
-    ) -> Result<Self, Error> {
-        let wanted = compared.iter().map(|id| WantedColumn { id: *id, name: None });
-        let wanted: Vec<WantedColumn> = wanted.collect();
-        let reader = ColumnReader::open(files, uri, size, &wanted, told.mapping)?;
-        if !reader.has_ids() && told.mapping.is_none() {
-            let what = format!(
-                "equality deletes can't be applied, because '{uri}' has no field ids; if it is a data \
-                 file, set the table property {NAME_MAPPING}"
-            );
-            return Err(Error::Unsupported { what });
-        }
-        let mut kinds = Vec::new();
-        let mut lacking = Vec::new();
-        for (at, id) in compared.iter().enumerate() {
-            let unsupported = |problem: String| Error::Unsupported {
-                what: format!("equality deletes compare the column with id {id}, which {problem}"),
-            };
-            // A dropped column may be in none of the schemas that the table still has.
-            let column = columns.get(id);
-            let stored = reader.stored_type(at);
-            let kind = settled.get(at).cloned();
-            let kind = kind.or_else(|| common_type(column?.kind));
-            let kind = kind.or_else(|| comparison_type(stored?));
-            let kind =
-                kind.ok_or_else(|| unsupported(format!("has no primitive type in '{uri}'")))?;
-            if let Some(stored) = stored.filter(|stored| !is_comparable(stored, &kind)) {
-                return Err(unsupported(format!("is {kind}, but {stored} in '{uri}'")));
-            }
-            let value = told.values.get(id).filter(|_| stored.is_none());
-            if value.is_none() && stored.is_none() && column.is_some_and(|c| c.has_default) {
-                return Err(unsupported(format!("has a default value that '{uri}' lacks")));
-            }
-            let value = value.map(|value| as_common(value, &kind)).transpose();
-            lacking.push(value.map_err(|error| broken(uri, &error))?);
-            kinds.push(kind);
-        }
-        let fields = kinds.iter().cloned().map(SortField::new).collect();
-        Ok(Self {
-            uri,
-            reader,
-            kinds,
-            lacking,
-            converter: RowConverter::new(fields).map_err(|error| broken(uri, &error))?,
-        })
+    ) -> Result<DeletedRows, Error> {
+        let mut search = Search::new(self, target);
+        let keys = self.keys_of(target, compared, columns, told);
+        keys.read_in_worker(files, |key| search.add(key))?;
+        Ok(search.found)
     }
 
-    /// The next rows, each as the bytes of its values.
-    fn next(&mut self) -> Result<Option<Rows>, Error> {
-        let Some(batch) = self.reader.next() else {
-            return Ok(None);
-        };
-        let (n_rows, columns) = batch?;
-        let columns = columns.into_iter().zip(&self.kinds).zip(&self.lacking);
-        let columns = columns.map(|((column, kind), lacking)| match (column, lacking) {
-            (Some(column), _) => as_common(&column, kind),
-            (None, Some(value)) => take(value, &UInt32Array::from(vec![0; n_rows]), None),
-            (None, None) => Ok(new_null_array(kind, n_rows)),
-        });
-        let columns: Result<Vec<ArrayRef>, ArrowError> = columns.collect();
-        let rows = columns.and_then(|columns| self.converter.convert_columns(&columns));
-        rows.map(Some).map_err(|error| broken(self.uri, &error))
+    fn keys_of<'a>(
+        &'a self,
+        target: &DeleteTarget<'a>,
+        compared: &'a BTreeSet<i32>,
+        columns: &'a KeyColumns,
+        told: &'a Told<'a>,
+    ) -> KeyFile<'a> {
+        let DeleteTarget { uri, size, .. } = *target;
+        KeyFile { uri, size, is_delete_file: false, compared, columns, told, settled: &self.kinds }
     }
 }
 
-fn broken(uri: &str, error: &ArrowError) -> Error {
-    Error::invalid_metadata(format!("the values of '{uri}' can't be compared: {error}"))
+/// Looks up the keys of a data file, row by row.
+struct Search<'a> {
+    deleted: &'a DeletedKeys,
+    /// The data sequence number of the file.
+    age: i64,
+    n_rows: u64,
+    found: DeletedRows,
+}
+
+impl<'a> Search<'a> {
+    /// The size of the result is checked once in this many rows.
+    const CHECKED_ROWS: u64 = 1 << 20;
+
+    fn new(deleted: &'a DeletedKeys, target: &DeleteTarget<'_>) -> Self {
+        Self { deleted, age: target.sequence_number, n_rows: 0, found: DeletedRows::default() }
+    }
+
+    fn add(&mut self, key: &[u8]) -> Result<(), Error> {
+        if self.deleted.ages.get(key).is_some_and(|age| *age > self.age) {
+            self.found.insert(self.n_rows);
+        }
+        self.n_rows += 1;
+        if self.n_rows.is_multiple_of(Self::CHECKED_ROWS)
+            && self.found.memory() as u64 > VECTOR_BYTES_MAX
+        {
+            let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
+            return Err(Error::Unsupported { what });
+        }
+        Ok(())
+    }
+}
+
+impl<'a> KeyFile<'a> {
+    fn of_deletes(
+        file: &'a DeleteFile,
+        columns: &'a KeyColumns,
+        told: &'a Told<'a>,
+        settled: &'a [DataType],
+    ) -> Self {
+        let DeleteFile { uri, size, columns: compared, .. } = file;
+        Self { uri, size: *size, is_delete_file: true, compared, columns, told, settled }
+    }
 }
 
 /// The type in which values of a column are compared: files may have narrower ones.
@@ -293,7 +246,7 @@ pub fn common_type(kind: SimpleType) -> Option<DataType> {
 }
 
 /// The same for a column of which only the stored type is known.
-fn comparison_type(stored: &DataType) -> Option<DataType> {
+pub(super) fn comparison_type(stored: &DataType) -> Option<DataType> {
     use DataType as D;
     Some(match stored {
         integer if integer.is_integer() => D::Int64,
@@ -307,7 +260,7 @@ fn comparison_type(stored: &DataType) -> Option<DataType> {
 }
 
 /// Whether a cast keeps different values apart. Arrow also casts `"007"` to 7 and 1.2 to 1.
-fn is_comparable(stored: &DataType, kind: &DataType) -> bool {
+pub(super) fn is_comparable(stored: &DataType, kind: &DataType) -> bool {
     use DataType as D;
     matches!(
         (stored, kind),
@@ -317,7 +270,7 @@ fn is_comparable(stored: &DataType, kind: &DataType) -> bool {
     ) || comparison_type(stored) == comparison_type(kind)
 }
 
-fn as_common(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
+pub(super) fn as_common(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
     // What does not fit is an error, not a null that equals others.
     let strict = CastOptions { safe: false, ..CastOptions::default() };
     let column = cast_with_options(column, kind, &strict)?;

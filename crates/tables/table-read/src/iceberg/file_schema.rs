@@ -2,6 +2,7 @@
 
 use super::files::{Files, explain_store};
 use crate::error::Error;
+use crate::low_level::decode_schema;
 use crate::matching::{children, field_id};
 use crate::store::StoreError;
 use crate::variant;
@@ -10,9 +11,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::basic::Type as PhysicalType;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::ParquetMetaDataReader;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use serde_json::value::RawValue;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -117,7 +118,7 @@ async fn read_footer(files: &Files, file: &FileRef) -> Result<FileSchema, Error>
 
 impl FileSchema {
     fn decode(footer: &[u8]) -> Result<Self, ParquetError> {
-        let descriptor = ParquetMetaDataReader::decode_schema(footer)?;
+        let descriptor = decode_schema(footer)?;
         let schema = parquet_to_arrow_schema(&descriptor, None)?;
         let mut leaves = descriptor.columns().iter();
         let has_int96 = leaves.any(|leaf| leaf.physical_type() == PhysicalType::INT96);
@@ -162,18 +163,25 @@ fn without_shredding_schemas(fields: &Fields) -> Fields {
     fields.collect()
 }
 
-/// The whole footer is decoded only if it mentions an index.
+/// Finds the key-value entry `pandas` by its bytes, so that the row groups before it need not be decoded.
 fn pandas_index(footer: &[u8]) -> Option<Vec<String>> {
-    const KEY: &str = "index_columns";
-    footer.windows(KEY.len()).find(|w| *w == KEY.as_bytes())?;
-    let metadata = ParquetMetaDataReader::decode_metadata(footer).ok()?;
-    let mut entries = metadata.file_metadata().key_value_metadata()?.iter();
-    let pandas = entries.find(|entry| entry.key == "pandas")?.value.as_ref()?;
-    let pandas: serde_json::Value = serde_json::from_str(pandas).ok()?;
+    /// The key in Thrift's compact encoding, and the header of its value.
+    const KEY: &[u8] = b"\x18\x06pandas\x18";
+
+    #[derive(serde::Deserialize)]
+    struct Pandas<'a> {
+        #[serde(borrow)]
+        index_columns: Vec<&'a RawValue>,
+    }
+
+    let entry = &footer[memchr::memmem::rfind(footer, KEY)? + KEY.len()..];
+    // The value's length is a varint, whose last byte lacks the high bit.
+    let value = &entry[entry.iter().position(|byte| *byte < 0x80)? + 1..];
+    let pandas: Pandas<'_> =
+        serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
     // A range index is an object here, and no field of the file.
-    let names = pandas.get(KEY)?.as_array()?.iter();
-    let names = names.filter_map(|name| Some(name.as_str()?.to_owned()));
-    Some(names.collect())
+    let names = pandas.index_columns.iter().map(|name| serde_json::from_str(name.get()));
+    Some(names.filter_map(Result::ok).collect())
 }
 
 pub(crate) fn digest(value: &impl Hash) -> Digest {
@@ -196,4 +204,30 @@ pub(crate) fn digest(value: &impl Hash) -> Digest {
     let mut digest = Digest::default();
     hasher.0.finalize_xof().fill(&mut digest);
     digest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow::datatypes::Schema;
+    use parquet::arrow::ArrowWriter;
+    use parquet::file::metadata::KeyValue;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "imitates another writer")]
+    fn the_index_of_a_data_frame_is_found() {
+        let index = |key: &str, value: String| {
+            let schema = Schema::new(vec![Field::new("pandas", DataType::Int64, true)]);
+            let mut writer = ArrowWriter::try_new(Vec::new(), Arc::new(schema), None).unwrap();
+            writer.append_key_value_metadata(KeyValue::new(key.to_owned(), value));
+            pandas_index(&writer.into_inner().unwrap())
+        };
+        for padding in [0, 100, 20_000] {
+            let other = "x".repeat(padding);
+            let value = format!(r#"{{"a":"{other}","index_columns":[{{"kind":"range"}},"day"]}}"#);
+            assert_eq!(index("pandas", value.clone()), Some(vec!["day".to_owned()]));
+            assert_eq!(index("other", value), None);
+        }
+        assert_eq!(index("pandas", "{".to_owned()), None);
+    }
 }

@@ -9,10 +9,10 @@ use lakeport_iceberg_format::{Json, TableMetadata};
 use parquet::schema::types::Type;
 
 /// Which names mean which columns, level by level.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct NameMapping(Vec<Mapped>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 struct Mapped {
     names: Vec<Box<str>>,
     id: Option<i32>,

@@ -45,7 +45,7 @@ pub(crate) struct DeleteCaches {
     positions: Cache<String, Arc<Positions>, ByMemory>,
     vectors: Cache<[u8; 32], Gathered, ByMemory>,
     /// Bytes that deleted values take now, in all queries.
-    pub(crate) keys: Arc<KeyBytes>,
+    keys: Arc<KeyBytes>,
     pub(super) inventories: InventoryCaches,
     pub(crate) appends: AppendCache,
 }
@@ -177,7 +177,7 @@ impl Gatherer<'_> {
             done.push((&file.columns, file.is_global()));
             let keys = self.keys(file)?;
             let told = fallbacks.told(target, file.columns.iter().copied(), self.columns);
-            rows |= &keys.find_in(self.files, target, &file.columns, self.columns, &told)?;
+            rows |= &keys.find_by_worker(self.files, target, &file.columns, self.columns, &told)?;
         }
         Ok(rows)
     }

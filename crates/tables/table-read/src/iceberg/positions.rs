@@ -1,18 +1,56 @@
 use super::columns::{ColumnReader, WantedColumn};
 use super::deletes::DeleteFile;
-use super::files::Files;
+use super::files::{Files, explain};
 use crate::error::Error;
+use crate::limits::RESULT_BYTES_MAX;
+use crate::worker::{Blob, Host, Task};
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::Int64Type;
 use lakeport_iceberg_format::DeletedRows;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 /// What a file of deleted positions holds, by the data files that it names.
 #[derive(Debug, Default)]
 pub(crate) struct Positions(HashMap<Box<str>, DeletedRows>);
 
+/// Returns the rows that a position delete file names in each data file, as deletion vectors.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadPositions {
+    uri: Box<str>,
+    size: u64,
+}
+
+impl Task for ReadPositions {
+    const NAME: &'static str = "position-deletes";
+    type Output = Vec<(Box<str>, Blob)>;
+
+    fn run(self, host: &Host) -> Result<Self::Output, Error> {
+        let positions = Positions::decode(host.files(), &self)?;
+        if positions.memory() > RESULT_BYTES_MAX {
+            let what = format!(
+                "a delete file whose positions take more than {} MiB (its owner can apply them with an engine's rewrite_data_files)",
+                RESULT_BYTES_MAX >> 20
+            );
+            return Err(Error::Unsupported { what });
+        }
+        let vectors = positions.0.into_iter();
+        Ok(vectors.map(|(path, rows)| (path, Blob(rows.to_blob().into()))).collect())
+    }
+}
+
 impl Positions {
+    /// Has a worker decode a delete file.
     pub(crate) fn read(files: &Files, file: &DeleteFile) -> Result<Self, Error> {
+        let vectors = files.run(&ReadPositions { uri: file.uri.clone(), size: file.size })?;
+        let rows = vectors.into_iter().map(|(path, Blob(vector))| {
+            let rows = DeletedRows::from_blob(&vector);
+            Ok((path, rows.map_err(|error| explain(&file.uri, error))?))
+        });
+        rows.collect::<Result<_, Error>>().map(Self)
+    }
+
+    fn decode(files: &Files, file: &ReadPositions) -> Result<Self, Error> {
         let wanted = [
             WantedColumn { id: 2_147_483_546, name: Some("file_path") },
             WantedColumn { id: 2_147_483_545, name: Some("pos") },
@@ -21,7 +59,7 @@ impl Positions {
             let what = format!("'{}' is not a position delete file", file.uri);
             Error::invalid_metadata(what)
         };
-        let mut reader = ColumnReader::of_deletes(files, file, &wanted)?;
+        let mut reader = ColumnReader::open(files, &file.uri, file.size, &wanted, None)?;
         let mut this = Self::default();
         while let Some(batch) = reader.next() {
             let (n_rows, columns) = batch?;

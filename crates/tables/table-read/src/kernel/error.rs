@@ -47,7 +47,24 @@ pub(crate) fn explain(error: KernelError) -> Error {
     }
 }
 
+/// Wraps an error so that [`explain`] returns it unchanged.
+pub(super) fn for_kernel(error: Error) -> KernelError {
+    KernelError::GenericError { source: Box::new(error) }
+}
+
+/// What the failure of a task that read a log file means.
+pub(super) fn of_worker(error: Error) -> Error {
+    match error {
+        Error::InvalidMetadata { what } => Error::InvalidLog { what: shorten(what) },
+        Error::Store(error) => of_store(error),
+        other => other,
+    }
+}
+
 fn of_found(error: &(dyn std::error::Error + 'static)) -> Error {
+    if let Some(own) = error_chain(error).find_map(|cause| cause.downcast_ref::<Error>()) {
+        return own.clone();
+    }
     match find_store_error(error) {
         Some(error) => of_store(error),
         None => Error::InvalidLog { what: shorten(error.to_string()) },

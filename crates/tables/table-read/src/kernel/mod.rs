@@ -7,12 +7,16 @@ mod checkpoint;
 mod clustering;
 mod columns;
 mod commits;
+mod engine;
 mod error;
 mod executor;
 mod file_shape;
+mod flat_schema;
 mod log;
 mod needed_files;
 mod own_files;
+mod parquet_handler;
+mod parquet_tasks;
 mod pool;
 mod read;
 mod records;
@@ -26,14 +30,15 @@ pub use checkpoint::{CheckpointError, CheckpointFile};
 pub use columns::{DeletionVector, FileBatch, FileRow};
 pub use commits::FileAction;
 pub(crate) use commits::{CommitFacts, commit_facts, list_commits, read_commit_files};
+pub(crate) use engine::{KernelEngine, build_engine};
 pub(crate) use executor::Executor;
 pub use file_shape::FileShape;
 pub use needed_files::NeededFiles;
 pub(crate) use own_files::{OwnFile, OwnVector};
+pub(crate) use parquet_tasks::{ReadActions, ReadSchema};
 pub(crate) use pool::{KernelPool, guarded};
 pub(crate) use read::{
-    KernelEngine, Loaded, build_engine, checkpoint_of, load, load_later, load_newer, scan_files,
-    version_as_of, version_from,
+    Loaded, checkpoint_of, load, load_later, load_newer, scan_files, version_as_of, version_from,
 };
 pub use removed::RemovedFile;
 pub use view_files::{VectorContent, ViewFile, ViewVector};

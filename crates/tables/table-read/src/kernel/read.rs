@@ -3,24 +3,15 @@
 use super::cancel::Cancel;
 use super::columns::FileBatch;
 use super::error::explain;
-use super::executor::Executor;
-use super::scoped_store::ScopedStore;
 use crate::error::Error;
-use crate::limits::{BATCH_ROWS, READ_AHEAD};
 use crate::snapshot::{TableMetadata, TableProtocol};
-use crate::store::ReadOnlyStore;
-use crate::table_ref::TableRef;
 use crate::totals::Totals;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
 use delta_kernel::history_manager::{HistoryCommitType, first_version_after, latest_version_as_of};
 use delta_kernel::scan::StatsOptions;
 use delta_kernel::{Engine, Snapshot, SnapshotRef};
-use delta_kernel_default_engine::{DefaultEngine, DefaultEngineBuilder};
-use std::num::NonZero;
 use std::sync::Arc;
 use url::Url;
-
-pub(crate) type KernelEngine = Arc<DefaultEngine<Executor>>;
 
 /// The kernel knows the table by this name only; where it really is, the scoped store knows.
 const ROOT: &str = "lakeport://table/";
@@ -40,20 +31,6 @@ pub(crate) struct Loaded {
     pub(crate) timestamp: Option<i64>,
     /// From the version's checksum file, if its writer made one.
     pub(crate) totals: Option<Totals>,
-}
-
-pub(crate) fn build_engine(
-    store: &ReadOnlyStore,
-    table: &TableRef,
-    executor: &Arc<Executor>,
-) -> KernelEngine {
-    let store = ScopedStore::new(store.clone(), table);
-    let engine = DefaultEngineBuilder::new(Arc::new(store))
-        .with_task_executor(Arc::clone(executor))
-        .with_buffer_size(NonZero::new(READ_AHEAD).expect("not zero"))
-        .with_batch_size(NonZero::new(BATCH_ROWS).expect("not zero"))
-        .build();
-    Arc::new(engine)
 }
 
 /// The table's state at a version, or now.

@@ -1,6 +1,6 @@
 use crate::limits::{COMMIT_BYTES_MAX, HINT_BYTES_MAX, READ_BYTES_MAX};
 use crate::log_files::{LAST_CHECKPOINT, LogFolder};
-use crate::store::{ObjectFacts, ReadOnlyStore, StoreError};
+use crate::store::{Body, ObjectFacts, ObjectReads, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,8 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
-    ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload,
-    PutResult, Result,
+    ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use std::fmt;
 use std::ops::Range;
@@ -31,8 +30,6 @@ pub(crate) struct ScopedStore {
     verified_ms: Arc<AtomicI64>,
 }
 
-/// Ranges of one file read at once.
-const RANGES_AT_ONCE: usize = 4;
 /// Folder of the log, relative to the table.
 const LOG: &str = "_delta_log/";
 
@@ -45,15 +42,13 @@ impl ScopedStore {
 
     /// The key behind a path. Sidecars may be named by their absolute path: it is accepted when it
     /// leads into this very log.
-    fn key(&self, path: &Path) -> Result<String, StoreError> {
+    pub(super) fn key(&self, path: &Path) -> Result<String, StoreError> {
         let path = path.as_ref();
         let in_log = path
             .strip_prefix(LOG)
             .or_else(|| path.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix(LOG)));
         match in_log {
-            Some(rest) if !rest.split('/').any(|part| part == "..") => {
-                Ok(format!("{}{LOG}{rest}", self.prefix))
-            }
+            Some(rest) if stays_inside(rest) => Ok(format!("{}{LOG}{rest}", self.prefix)),
             _ => Err(StoreError::NotFound { key: path.to_owned() }),
         }
     }
@@ -97,6 +92,40 @@ impl ScopedStore {
         })
     }
 
+    async fn read_bounded(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
+        let limit = limit_of(key);
+        let (facts, range, body) = self.store.read(&self.table.bucket, key, range).await?;
+        if range.end - range.start > limit {
+            return Err(StoreError::TooLarge { key: key.to_owned(), limit });
+        }
+        Ok((facts, range, body))
+    }
+
+    /// The store in which to repeat a read that failed, or that found a file of this time. A scan reads files long after
+    /// their listing, when a rebuild may have put another table's in their place.
+    async fn before_rebuild(&self, written_ms: Option<i64>) -> Result<Option<Self>, StoreError> {
+        if written_ms.is_some_and(|time| time <= self.verified_ms.load(Ordering::Relaxed)) {
+            return Ok(None);
+        }
+        if let Some(view) = self.store.ended_view(&self.table).await? {
+            return Ok(Some(Self { store: self.store.with_view(view), ..self.clone() }));
+        }
+        self.verified_ms.fetch_max(written_ms.unwrap_or(0), Ordering::Relaxed);
+        Ok(None)
+    }
+
+    fn check_in_log(&self, bucket: &str, key: &str) -> Result<(), StoreError> {
+        let name = key.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix(LOG));
+        if bucket == self.table.bucket && name.is_some_and(stays_inside) {
+            return Ok(());
+        }
+        Err(StoreError::NotFound { key: key.to_owned() })
+    }
+
     async fn fetch(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let key = self.key(location).map_err(wrap)?;
         if location.filename() == Some(LAST_CHECKPOINT) {
@@ -125,12 +154,7 @@ impl ScopedStore {
                 Some(facts.size.saturating_sub(n)..facts.size)
             }
         };
-        let limit = limit_of(&key);
-        let (facts, range, body) =
-            self.store.read(&self.table.bucket, &key, range).await.map_err(wrap)?;
-        if range.end - range.start > limit {
-            return Err(wrap(StoreError::TooLarge { key, limit }));
-        }
+        let (facts, range, body) = self.read_bounded(&key, range).await.map_err(wrap)?;
         let meta = self.meta(&facts).ok_or_else(no_meta)?;
         options.check_preconditions(&meta)?;
         Ok(GetResult {
@@ -141,6 +165,14 @@ impl ScopedStore {
             extensions: Default::default(),
         })
     }
+}
+
+fn stays_inside(path: &str) -> bool {
+    !path.split('/').any(|part| part == "..")
+}
+
+fn written_ms(facts: &ObjectFacts) -> Option<i64> {
+    facts.modified.0.try_into().ok()
 }
 
 /// Most bytes that are read of an object at this path.
@@ -174,30 +206,44 @@ impl fmt::Debug for ScopedStore {
     }
 }
 
+/// The reads of the workers that decode checkpoints.
 #[async_trait]
-impl ObjectStore for ScopedStore {
-    /// A scan reads commits long after their listing, when a rebuild may have put another table's in their place.
-    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let found = self.fetch(location, options.clone()).await;
-        let written_ms =
-            found.as_ref().ok().map(|found| found.meta.last_modified.timestamp_millis());
-        if written_ms.is_some_and(|time| time <= self.verified_ms.load(Ordering::Relaxed)) {
-            return found;
+impl ObjectReads for ScopedStore {
+    async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
+        self.check_in_log(bucket, key)?;
+        let found = self.store.head(bucket, key).await;
+        let written = found.as_ref().ok().and_then(written_ms);
+        match self.before_rebuild(written).await? {
+            Some(own) => own.store.head(bucket, key).await,
+            None => found,
         }
-        if let Some(view) = self.store.ended_view(&self.table).await.map_err(wrap)? {
-            let own = Self { store: self.store.with_view(view), ..self.clone() };
-            return own.fetch(location, options).await;
-        }
-        self.verified_ms.fetch_max(written_ms.unwrap_or(0), Ordering::Relaxed);
-        found
     }
 
-    /// Each range by itself: columns of a row group lie side by side, and read as one they would
-    /// take the memory of the whole group twice.
-    async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        let reads: Vec<_> =
-            ranges.iter().map(|range| self.get_range(location, range.clone())).collect();
-        stream::iter(reads).buffered(RANGES_AT_ONCE).try_collect().await
+    async fn read(
+        &self,
+        bucket: &str,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
+        self.check_in_log(bucket, key)?;
+        let found = self.read_bounded(key, range.clone()).await;
+        let written = found.as_ref().ok().and_then(|(facts, _, _)| written_ms(facts));
+        match self.before_rebuild(written).await? {
+            Some(own) => own.read_bounded(key, range).await,
+            None => found,
+        }
+    }
+}
+
+#[async_trait]
+impl ObjectStore for ScopedStore {
+    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        let found = self.fetch(location, options.clone()).await;
+        let written = found.as_ref().ok().map(|found| found.meta.last_modified.timestamp_millis());
+        match self.before_rebuild(written).await.map_err(wrap)? {
+            Some(own) => own.fetch(location, options).await,
+            None => found,
+        }
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {

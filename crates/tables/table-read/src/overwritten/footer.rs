@@ -1,22 +1,50 @@
 //! Compares a data file's footer with its entry, which is all that can be done when the store no longer knows the original.
 
 use super::ListedFile;
-use crate::iceberg::files::Files;
+use crate::error::Error;
+use crate::iceberg::files::{Files, explain_store};
+use crate::low_level::decode_footer;
 use crate::store::StoreError;
+use crate::worker::{Host, Task};
 use parquet::basic::ConvertedType;
-use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::statistics::Statistics;
+use serde::{Deserialize, Serialize};
 
 const FOOTER_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether a file's footer contradicts its listed statistics. One that can't be decoded does not.
-pub(super) async fn has_other_footer(files: &Files, file: &ListedFile) -> Result<bool, StoreError> {
-    let footer = match files.footer(&file.key, file.size, FOOTER_BYTES_MAX).await {
+/// Whether the footer of one of these files contradicts its listed statistics. An invalid footer does not.
+pub(super) fn any_other_footer(files: &Files, listed: Vec<ListedFile>) -> Result<bool, Error> {
+    if listed.is_empty() {
+        return Ok(false);
+    }
+    let wanted = listed.iter().map(|file| (file.key.clone(), file.size));
+    files.with_tails(wanted.collect())?.run(&CompareFooters(listed))
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CompareFooters(Vec<ListedFile>);
+
+impl Task for CompareFooters {
+    const NAME: &'static str = "compare-footers";
+    type Output = bool;
+
+    fn run(self, host: &Host) -> Result<bool, Error> {
+        for file in &self.0 {
+            if has_other_footer(host.files(), file).map_err(explain_store)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn has_other_footer(files: &Files, file: &ListedFile) -> Result<bool, StoreError> {
+    let footer = match files.wait(files.footer(&file.key, file.size, FOOTER_BYTES_MAX)) {
         Err(StoreError::NotFound { .. }) => None,
         footer => footer?,
     };
-    let Some(Ok(footer)) = footer.map(|(bytes, _)| ParquetMetaDataReader::decode_metadata(&bytes))
-    else {
+    let Some(Ok(footer)) = footer.map(|(bytes, _)| decode_footer(&bytes)) else {
         return Ok(false);
     };
     let is_outside = |chunk: &ColumnChunkMetaData| {

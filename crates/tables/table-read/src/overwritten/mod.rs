@@ -13,7 +13,8 @@ use crate::iceberg::files::{Files, explain_store};
 use crate::reader::TableReader;
 use crate::store::{KeyContent, StoreError};
 use crate::table_ref::TableRef;
-use footer::has_other_footer;
+pub(crate) use footer::CompareFooters;
+use footer::any_other_footer;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -25,13 +26,13 @@ use verdict::{Verdict, WriteOrder, is_later};
 const LOOKUPS_AT_ONCE: usize = 64;
 /// Footers that one request reads. In a table that was copied log first, every file is a candidate.
 const FOOTERS_MAX: usize = 128;
-const FOOTERS_AT_ONCE: usize = 16;
 /// Columns of a file whose bounds are compared.
 pub(crate) const BOUNDS_MAX: usize = 32;
 /// A manifest whose object is younger than its snapshot by more than this was copied here.
 pub(crate) const COPIED_AFTER_MS: i64 = 2_000;
 
 /// A data file as a commit or a manifest lists it.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ListedFile {
     pub(crate) key: String,
     pub(crate) size: u64,
@@ -174,10 +175,7 @@ impl Lookups {
         }
         candidates.truncate(self.n_footers_left);
         self.n_footers_left -= candidates.len();
-        let footers = stream::iter(candidates).map(|file| has_other_footer(files, file));
-        let differ: Result<Vec<bool>, _> =
-            files.wait(footers.buffered(FOOTERS_AT_ONCE).try_collect());
-        Ok(differ.map_err(explain_store)?.contains(&true))
+        any_other_footer(files, candidates.into_iter().cloned().collect())
     }
 }
 

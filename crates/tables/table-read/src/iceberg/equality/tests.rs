@@ -1,8 +1,8 @@
 //! Rows of data files whose columns the table has to tell.
 
 use super::*;
-use crate::kernel::Cancel;
-use crate::store::{MemoryTableStore, ReadOnlyStore};
+use crate::reader::{Settings, TableReader};
+use crate::store::MemoryTableStore;
 use crate::table_ref::TableRef;
 use arrow::array::{Int64Array, RecordBatch, StringArray};
 use lakeport_iceberg_format::{Json, PartitionKey};
@@ -24,16 +24,9 @@ impl Folder {
     fn new() -> Self {
         let runtime = Runtime::new().unwrap();
         let store = Arc::new(MemoryTableStore::new());
-        Self {
-            files: Files {
-                store: ReadOnlyStore::new(store.clone()),
-                handle: runtime.handle().clone(),
-                table: TableRef::new("lake", "t"),
-                cancel: Cancel::default(),
-            },
-            store,
-            _runtime: runtime,
-        }
+        let reader = TableReader::new(store.clone(), Settings::default(), runtime.handle().clone());
+        let files = reader.unwrap().files_in(TableRef::new("lake", "t"));
+        Self { files, store, _runtime: runtime }
     }
 
     /// Writes a file without ids of columns, and returns its size.
@@ -82,14 +75,17 @@ fn files_that_do_not_name_their_columns() {
     let size = folder.write("deletes", deletes);
     let uri = "s3://lake/t/deletes";
     let all = told(Some(&mapping), None);
-    let keys = Keys::open(&folder.files, uri, size, &compared, &columns, &all, &[]);
-    let mut keys = keys.unwrap();
+    let keys = KeyFile {
+        uri,
+        size,
+        is_delete_file: true,
+        compared: &compared,
+        columns: &columns,
+        told: &all,
+        settled: &[],
+    };
     let mut deleted = DeletedKeys::empty(Arc::default());
-    while let Some(rows) = keys.next().unwrap() {
-        for row in &rows {
-            deleted.add(row.as_ref(), 2).unwrap();
-        }
-    }
+    deleted.kinds = keys.read_in_worker(&folder.files, |key| deleted.add(key, 2)).unwrap();
 
     let ids = || ("nr", numbers(&[1, 2, 3]));
     let find = |data: Vec<(&str, ArrayRef)>, told: &Told<'_>| {
@@ -102,6 +98,10 @@ fn files_that_do_not_name_their_columns() {
             partition: PartitionKey::default(),
         };
         let found = deleted.find_in(&folder.files, &target, &compared, &columns, told);
+        assert_eq!(
+            deleted.find_by_worker(&folder.files, &target, &compared, &columns, told),
+            found
+        );
         found.map(|rows| rows.iter().collect::<Vec<u64>>())
     };
     let regions = || ("region", texts(&["emea", "emea", "apac"]));
