@@ -12,6 +12,7 @@ from pathlib import Path
 from statistics import median
 
 import judge
+from harness import processes
 from run import set_apart
 from topology import TOPOLOGIES
 
@@ -34,8 +35,7 @@ class Usage:
 
 
 def usage_of(pid: int) -> Usage:
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    return Usage(int(status["RssAnon"].split()[0]) / 1024, len(os.listdir(f"/proc/{pid}/fd")))
+    return Usage(processes.memory_bytes(pid, "RssAnon") / 2**20, len(os.listdir(f"/proc/{pid}/fd")))
 
 
 def thirds(values: list[float]) -> list[float]:

@@ -44,7 +44,9 @@ def main() -> None:
             result: dict[str, Any] = json.loads(site.ops.run(f"python3 {FOLDER}/on_ops.py", PRIVATE_CA, timeout=3600))
             print(result, flush=True)
             result["sparkBytes"] = spark_bytes(site)
-            peak = "awk '/VmHWM/ { print $2 }' /proc/$(cat /run/lakeport.pid)/status"
+            # The sum over the node and its workers.
+            peak = ("cd /proc && node=$(cat /run/lakeport.pid) && for pid in $node $(cat $node/task/*/children); do cat $pid/status; done"
+                    " | awk '/VmHWM/ { sum += $2 } END { print sum }'")
             result["peakMiB"] = [int(node.run(peak)) >> 10 for node in site.nodes]
         finally:
             site.close()

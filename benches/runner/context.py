@@ -16,6 +16,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+from harness import processes
+
 
 class Fault(Exception):
     """A benchmark can't go on, or what it measured is wrong."""
@@ -89,22 +91,18 @@ class Server:
         return time.monotonic() - began
 
     def cpu_seconds(self):
-        """Processor time since its start."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        """Processor time since its start, with that of its workers."""
+        return processes.cpu_seconds(self.process.pid)
 
-    def resident_bytes(self, name="VmRSS:"):
-        for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith(name):
-                return int(line.split()[1]) << 10
-        return 0
+    def resident_bytes(self):
+        return processes.memory_bytes(self.process.pid)
 
     def peak_resident_bytes(self):
         """The most that it has had since its start, or since `forget_peak`."""
-        return self.resident_bytes("VmHWM:")
+        return processes.memory_bytes(self.process.pid, "VmHWM")
 
     def forget_peak(self):
-        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
+        processes.reset_peak(self.process.pid)
 
 
 class Nginx:

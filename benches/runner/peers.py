@@ -17,6 +17,7 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
+from harness.processes import cpu_seconds
 
 from runner.context import Context, Fault, free_port
 
@@ -132,8 +133,7 @@ class Store:
         raise Fault(f"these groups did not get their preferred leaders: {misplaced}")
 
     def cpu_seconds(self) -> float:
-        stats = [Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split() for process in self.processes]
-        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+        return sum(cpu_seconds(process.pid) for process in self.processes)
 
     def drop_page_cache(self) -> None:
         os.sync()

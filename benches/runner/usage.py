@@ -4,17 +4,14 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from harness.processes import cpu_seconds
+
 from runner.context import Fault
 
 Usage = dict[str, float]
 # Servers below both rates have no background work left.
 QUIET_CORES, QUIET_BYTES_PER_S = 0.5, 4e6
 SETTLE_LIMIT_S = 60
-
-
-def cpu_seconds(pid: int) -> float:
-    """From the clock that clock_getcpuclockid(3) names. The ticks of /proc are too coarse for idle servers."""
-    return time.clock_gettime(~pid << 3 | 2)
 
 
 def counters(pids: list[int]) -> Usage:

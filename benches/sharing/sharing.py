@@ -23,6 +23,8 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from harness import processes
+
 SIZES = (1, 1_000, 100_000, 1_000_000)
 FORMATS = {"parquet": {}, "delta": {"delta-sharing-capabilities": "responseformat=delta"}}
 SHARE, SCHEMA, BUCKET = "bench", "s", "sharing-bench"
@@ -66,21 +68,14 @@ class Process:
         self.pid = pid
 
     def memory(self, name):
-        if self.pid is None:
-            return None
-        for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
-            if line.startswith(name):
-                return int(line.split()[1]) * 1024
+        return None if self.pid is None else processes.memory_bytes(self.pid, name)
 
     def reset_peak(self):
         if self.pid is not None:
-            Path(f"/proc/{self.pid}/clear_refs").write_text("5")
+            processes.reset_peak(self.pid)
 
     def cpu(self):
-        if self.pid is None:
-            return 0.0
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return 0.0 if self.pid is None else processes.cpu_seconds(self.pid)
 
 
 def ask(connection, profile, base, schema, table, headers):

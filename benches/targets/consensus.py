@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from botocore.exceptions import BotoCoreError, ClientError
+from harness import processes
 from harness.cluster import Cluster
 from harness.store import wait_for
 from runner.context import Context
@@ -44,8 +45,7 @@ def start(context: Context) -> Iterator[list[Cluster]]:
 
 
 def cpu_seconds(cluster: Cluster) -> float:
-    """By the clocks of clock_getcpuclockid(3), since the ticks in /proc are too coarse for an idle process."""
-    return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in cluster.nodes)
+    return sum(processes.cpu_seconds(node.process.pid) for node in cluster.nodes)
 
 
 def idle(context: Context, clusters: list[Cluster]) -> Iterator[Figure]:

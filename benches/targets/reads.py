@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
+from harness import processes
 from runner import peers, usage
 from runner.context import Context, Fault
 from runner.download import File
@@ -157,10 +158,9 @@ def large(context: Context, stores: Stores) -> Iterator[Figure]:
     once()
     usage.settle(ours.pids)
     for pid in ours.pids:
-        # Resets the peak of its resident memory.
-        Path(f"/proc/{pid}/clear_refs").write_text("5")
+        processes.reset_peak(pid)
     rounds = [of | {"idle_cores": base} for (of,) in alternate(context, partial(usage.repeat, round_seconds(context), once))]
-    memory = sum(int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10 for pid in ours.pids)
+    memory = sum(processes.memory_bytes(pid, "VmHWM") for pid in ours.pids)
     for file in files[::FILES]:
         file.verify(source(context).read_bytes())
     yield Figure("table ÷ peak resident memory of all nodes in later reads", [first["bytes"] / memory], raw=memory)

@@ -7,8 +7,8 @@ import statistics
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
+from harness import processes
 from runner.results import table
 
 SIZE, KEYS = 4 << 20, 600
@@ -61,8 +61,7 @@ def written_alone(folder):
 
 def cpu_seconds(cluster):
     """Processor time of all nodes so far."""
-    fields = [Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split() for node in cluster.nodes]
-    return sum(int(user) + int(system) for *_, user, system in (some[:13] for some in fields)) / os.sysconf("SC_CLK_TCK")
+    return sum(processes.cpu_seconds(node.process.pid) for node in cluster.nodes)
 
 
 def replace(cluster, disk):

@@ -5,6 +5,8 @@ import os
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from harness import processes
+
 GROUPS = Path("/sys/fs/cgroup")
 # What a worn disk still does.
 SLOW_IOPS = 20
@@ -34,6 +36,9 @@ def held(node, kind, **limits):
                 if error.errno != errno.ENODEV:
                     raise
         move(node.process.pid, group)
+        with suppress(*processes.ENDED):
+            for worker in processes.workers(node.process.pid):
+                move(worker, group)
         yield
     finally:
         for pid in (group / "cgroup.procs").read_text().split():

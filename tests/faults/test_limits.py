@@ -20,6 +20,7 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from botocore.exceptions import ClientError
+from harness import processes
 from harness.selection import LONG
 from harness.store import ROOT, Store, wait_for, wipe
 from pyiceberg.catalog import load_catalog
@@ -76,8 +77,7 @@ def metric(store, name):
 
 
 def heap_bytes(store):
-    status = Path(f"/proc/{store.process.pid}/status").read_text()
-    return int(status.split("RssAnon:")[1].split()[0]) * KIB
+    return processes.memory_bytes(store.process.pid, "RssAnon")
 
 
 # Both are most of a stripe at 8+4. The second needs 8 GB on the drives, which is too much for the rotation.

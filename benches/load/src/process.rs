@@ -1,5 +1,6 @@
 //! What processes use: processor time and memory, from `/proc`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Default)]
@@ -16,14 +17,27 @@ impl Usage {
     }
 }
 
-/// Sum over the processes; one that is gone counts as nothing.
+/// Sum over the processes and their children, such as a node's workers. One that is gone counts as nothing.
 pub(crate) fn usage(pids: &[u32]) -> Usage {
-    pids.iter().filter_map(|pid| read(&pid.to_string())).fold(Usage::default(), |sum, one| Usage {
+    let all: BTreeSet<u32> =
+        pids.iter().flat_map(|pid| children(*pid)).chain(pids.iter().copied()).collect();
+    all.iter().filter_map(|pid| read(&pid.to_string())).fold(Usage::default(), |sum, one| Usage {
         user: sum.user + one.user,
         system: sum.system + one.system,
         resident_bytes: sum.resident_bytes + one.resident_bytes,
         peak_resident_bytes: sum.peak_resident_bytes + one.peak_resident_bytes,
     })
+}
+
+fn children(pid: u32) -> Vec<u32> {
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let lists = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
+    let lists: Vec<String> = lists.collect();
+    lists
+        .iter()
+        .flat_map(|list| list.split_whitespace())
+        .filter_map(|pid| pid.parse().ok())
+        .collect()
 }
 
 /// The load generator itself.
@@ -46,8 +60,9 @@ fn read(pid: &str) -> Option<Usage> {
         number.and_then(|n| n.parse().ok()).unwrap_or(0)
     };
     Some(Usage {
-        user: time(11)?,
-        system: time(12)?,
+        // The second of each is that of the children that have ended.
+        user: time(11)? + time(13)?,
+        system: time(12)? + time(14)?,
         resident_bytes: kib("VmRSS:") << 10,
         peak_resident_bytes: kib("VmHWM:") << 10,
     })
