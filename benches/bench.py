@@ -4,8 +4,8 @@
     bench.py [PART...] --binary LAKEPORT --tools FOLDER [--quick] [--label WORD]
 
 Parts: erasure, s3, minio, encryption, tpch, one-drive, metadata, million, sharing, selective, filtered, wan, paging, fairness, audit,
-cluster, saturation, ranges, replication, transport, catalog, full-node, targets, patterns, older, commits, disks; all of them when none is
-named. See docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
+cluster, saturation, ranges, replication, transport, catalog, full-node, targets, patterns, older, commits, disks, isolation; all of them
+when none is named. See docs/reference/performance.md for what each measures, how long it takes and how to read it. --quick
 takes a few minutes for all, with less of everything: good for trying, not for numbers to keep.
 """
 
@@ -20,7 +20,7 @@ from runner.context import Context
 
 PARTS = ["erasure", "s3", "minio", "encryption", "tpch", "one-drive", "metadata", "million", "sharing", "selective", "paging",
          "filtered", "wan", "fairness", "audit", "cluster", "saturation", "ranges", "replication", "transport", "catalog", "full-node",
-         "targets", "patterns", "older", "commits", "disks"]
+         "targets", "patterns", "older", "commits", "disks", "isolation"]
 
 
 def main():
@@ -40,8 +40,10 @@ def main():
                         "of `targets`: disk, read, seek, idle, commits, columns, filter, tenants, read-tls, put, speedtest, large; "
                         "of `patterns`: spark-two-columns and the like; of `older`: get, listing, spark-listing, writers, first-read, idle, failover; "
                         "of `commits`: delta-append, iceberg, long-log, many-files; "
-                        "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash")
-    parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older`, `commits` and `selective` to compare with")
+                        "of `disks`: small-put, poll, copies, simultaneous, large-get, large-put, no-flash; "
+                        "of `isolation`: files, damage, neighbours, filter-cpu")
+    parser.add_argument("--seed", type=int, default=1, help="first seed of the section `damage` (default: %(default)s)")
+    parser.add_argument("--old-binary", type=Path, help="an older lakeport, for the parts `older`, `commits`, `selective` and `isolation` to compare with")
     parser.add_argument("--default-geometry", action="store_true", help="keep 8+4 on four nodes, instead of MinIO's 12+4")
     parser.add_argument("--label", help="appended to the names of the results")
     parser.add_argument("--quick", action="store_true")

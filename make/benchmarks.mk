@@ -23,6 +23,11 @@ bench-commits: build venv last-release ## CPU time of small commits, beside the 
 bench-listing: build venv last-release ## Spark's listing of a million clean files, beside the last release's binary
 	@"$(VENV)/bin/python" benches/bench.py older --sections spark-listing $(BESIDE_LAST_RELEASE) $(BENCH)
 
+# With cgroup v2 the harness needs a cgroup of its own, below which it limits the memory of each node.
+OWN_CGROUP = $(if $(and $(wildcard /sys/fs/cgroup/cgroup.controllers),$(wildcard /run/systemd/system)),systemd-run --quiet --scope -p Delegate=yes)
+bench-isolation: build venv balancers last-release ## Hostile files and greedy recipients on four nodes under a memory limit; fails if a target is missed (as root)
+	@AWS_EC2_METADATA_DISABLED=true $(OWN_CGROUP) "$(VENV)/bin/python" benches/bench.py isolation $(BESIDE_LAST_RELEASE) $(BENCH)
+
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml

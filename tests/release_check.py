@@ -41,6 +41,8 @@ FAILURES_MAX = 5
 NOTE = re.compile(r"^result note: (.*)$", re.MULTILINE)
 # What the binary is compiled from.
 SOURCES = ("crates", "Cargo.toml", "Cargo.lock", "docs/operations/metrics.md")
+# Where benchmarks keep their figures. In the checkout they would count as a change to it.
+FIGURES = "$(CARGO_TARGET_DIR)/figures"
 GATE, GATE_LIMIT_S = "gate", 150 * 60
 # Four hours of faults.
 DAY_SEEDS, DAY_SEED_S = range(1, 25), 600
@@ -118,6 +120,8 @@ def all_suites(root: Path) -> list[Suite]:
         *(Suite(f"faults/{name[5:-3]}", ("last-release", "faults", f"FAULTS={name}")) for name in faults),
         Suite("kill", ("kill",)),
         Suite("writers", ("last-release", "writers-matrix"), ("root",)),
+        *(Suite(f"isolation/{name}", ("bench-isolation", f"BENCH=--sections {name} --label {name} --results {FIGURES}"), ("root",))
+          for name in ("files", "damage", "neighbours", "filter-cpu")),
         Suite("model/checks", ("model-tests",)),
         Suite("model/seeds", ("model", "SEEDS=1..100")),
         Suite("model/access", ("model", "SEEDS=1..300", "MODEL=--access")),

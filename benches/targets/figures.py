@@ -21,12 +21,16 @@ class Figure:
     at_least: float | None = None
     raw: Any = field(default=None, repr=False)
 
+    def is_missed(self) -> bool:
+        value = median(self.rounds)
+        return (self.at_most is not None and value > self.at_most) or (self.at_least is not None and value < self.at_least)
+
     def cells(self) -> list[str]:
-        value, target = median(self.rounds), ""
+        value, target, verdict = median(self.rounds), "", "**missed**" if self.is_missed() else "met"
         if self.at_most is not None:
-            target = f"at most {self.at_most}: {'met' if value <= self.at_most else '**missed**'}"
+            target = f"at most {self.at_most}: {verdict}"
         if self.at_least is not None:
-            target = f"at least {self.at_least}: {'met' if value >= self.at_least else '**missed**'}"
+            target = f"at least {self.at_least}: {verdict}"
         return [self.name, short(value) or "0", "; ".join(short(one) or "0" for one in self.rounds), target]
 
 
