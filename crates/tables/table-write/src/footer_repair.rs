@@ -4,13 +4,14 @@
 //! file with a name that they generated can be affected, and [`data_file_name`] gives later files other names. A candidate
 //! whose footer is sound is noted in a record in the table's location, so it is read once.
 
-use futures::{StreamExt, TryStreamExt, stream};
-use lakeport_table_read::low_level::{Files, has_new_column_order};
-use lakeport_table_read::{Payload, StoreError, TableRef, TableStore, WriteMode};
-use parquet::file::metadata::ParquetMetaDataReader;
+use lakeport_table_read::low_level::{Files, decode_footer, has_new_column_order};
+use lakeport_table_read::worker::{Host, Task};
+use lakeport_table_read::{Error, Payload, StoreError, TableRef, TableStore, WriteMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::panic::resume_unwind;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
@@ -21,7 +22,8 @@ const SOUND_MAX: usize = 500_000;
 const RECORD_BYTES_MAX: u64 = 16 << 20;
 /// Footers that one check reads: each costs a request to the store.
 const FOOTERS_MAX: usize = 10_000;
-const FOOTERS_AT_ONCE: usize = 8;
+/// Each of them takes a worker.
+const FOOTERS_AT_ONCE: usize = 4;
 /// No footer that Lakeport wrote is larger.
 const FOOTER_BYTES_MAX: u64 = 32 << 20;
 /// The `created_by` of the data files of all affected releases.
@@ -50,10 +52,31 @@ struct State {
     n_candidates: usize,
 }
 
-/// A file whose footer is to be read.
+/// A file whose footer is to be read, and the task that reads it.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Candidate {
     pub(crate) key: String,
     pub(crate) size: u64,
+}
+
+impl Task for Candidate {
+    const NAME: &'static str = "footer check";
+    /// Whether the file needs repair; `None` if it is missing or damaged.
+    type Output = Option<bool>;
+
+    fn run(self, host: &Host) -> Result<Option<bool>, Error> {
+        let files = host.files();
+        let footer = match files.wait(files.footer(&self.key, self.size, FOOTER_BYTES_MAX)) {
+            Err(StoreError::NotFound { .. } | StoreError::Damaged { .. }) => None,
+            read => read?,
+        };
+        Ok(footer.and_then(|(bytes, _)| decode_footer(&bytes).ok()).map(|footer| {
+            let is_ours = footer.file_metadata().created_by() == Some(AFFECTED_WRITER);
+            let mut chunks = footer.row_groups().iter().flat_map(|group| group.columns());
+            let has_column_index = chunks.any(|chunk| chunk.column_index_offset().is_some());
+            is_ours && (has_column_index || has_new_column_order(&footer))
+        }))
+    }
 }
 
 impl FooterCheck {
@@ -101,31 +124,33 @@ impl FooterCheck {
         state.n_candidates <= FOOTERS_MAX
     }
 
-    /// Reads the footers of candidates, and returns for each whether it needs repair.
-    pub(crate) async fn read(
-        &self,
-        files: &Files,
-        candidates: Vec<Candidate>,
-    ) -> Result<Vec<bool>, StoreError> {
-        let reads = candidates.into_iter().map(|candidate| self.needs_repair(files, candidate));
-        stream::iter(reads).buffered(FOOTERS_AT_ONCE).try_collect().await
+    /// Has workers read the footers of candidates, and returns for each whether it needs repair. Blocks.
+    pub(crate) fn read(&self, files: &Files, candidates: &[Candidate]) -> Result<Vec<bool>, Error> {
+        let check = |part: &[Candidate]| -> Result<Vec<bool>, Error> {
+            part.iter().map(|file| self.needs_repair(files, file)).collect()
+        };
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for part in candidates.chunks(candidates.len().div_ceil(FOOTERS_AT_ONCE).max(1)) {
+                let builder = thread::Builder::new().name("tables-footers".to_owned());
+                let spawned = builder.spawn_scoped(scope, move || check(part));
+                threads.push(spawned.map_err(|_| Error::Busy)?);
+            }
+            let mut verdicts = Vec::with_capacity(candidates.len());
+            for thread in threads {
+                verdicts.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic))?);
+            }
+            Ok(verdicts)
+        })
     }
 
     /// A missing or damaged file is neither repaired nor noted as sound.
-    async fn needs_repair(&self, files: &Files, file: Candidate) -> Result<bool, StoreError> {
-        let footer = match files.footer(&file.key, file.size, FOOTER_BYTES_MAX).await {
-            Err(StoreError::NotFound { .. } | StoreError::Damaged { .. }) => None,
-            read => read?,
-        };
-        let footer = footer.map(|(bytes, _)| ParquetMetaDataReader::decode_metadata(&bytes));
-        let Some(Ok(footer)) = footer else {
-            return Ok(false);
-        };
-        let is_ours = footer.file_metadata().created_by() == Some(AFFECTED_WRITER);
-        let mut chunks = footer.row_groups().iter().flat_map(|group| group.columns());
-        let has_column_index = chunks.any(|chunk| chunk.column_index_offset().is_some());
-        if is_ours && (has_column_index || has_new_column_order(&footer)) {
-            return Ok(true);
+    fn needs_repair(&self, files: &Files, file: &Candidate) -> Result<bool, Error> {
+        match files.run(file) {
+            Ok(Some(false)) => {}
+            Ok(Some(true)) => return Ok(true),
+            Ok(None) | Err(Error::Undecodable { .. }) => return Ok(false),
+            Err(error) => return Err(error),
         }
         let mut state = self.state();
         if state.record.sound.len() < SOUND_MAX {

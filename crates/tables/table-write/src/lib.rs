@@ -8,6 +8,7 @@
 //! - [`FooterCheck`] finds the data files of earlier releases that older readers reject, for both compactions.
 //! - [`SnapshotBuilder`] builds every Iceberg snapshot that Lakeport commits.
 //! - [`iceberg_schema`] translates the schema of a Delta table to Iceberg, for files and manifests that Iceberg engines read.
+//! - [`TASKS`] are the parts of maintenance that decode a table's Parquet files, and so run in worker processes.
 //! - [`low_level`] has the further parts that `lakeport-table-import` is built from.
 //!
 //! The crate has no HTTP client and prints nothing: callers provide the store, the catalog, the
@@ -22,6 +23,7 @@ mod delta_commit;
 mod delta_encryption;
 mod delta_features;
 mod delta_maintenance;
+mod fault;
 mod file_io;
 mod footer_repair;
 mod iceberg_commit;
@@ -31,6 +33,7 @@ pub mod low_level;
 mod redact;
 pub mod restore;
 mod retry;
+mod tasks;
 
 pub use conversions::{ColumnForm, Conversions};
 pub use data_file::{
@@ -62,6 +65,7 @@ pub use iceberg_schema::CopyLayout;
 pub use lakeport_table_read::arrays;
 pub use redact::{MetadataFile, RedactError};
 pub use retry::{COMMIT_TRIES, back_off};
+pub use tasks::TASKS;
 
 /// Most files that an overwrite removes. Its commit is built in memory, and names each of them.
 pub const OVERWRITE_FILES_MAX: usize = 1_000_000;

@@ -16,9 +16,6 @@ use lakeport_types::ObjectKey;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-/// A file is held in memory twice. A checkpoint of this size has millions of files.
-const FILE_BYTES_MAX: u64 = 512 << 20;
-
 /// What is known of the data files.
 #[derive(Default)]
 struct Files {
@@ -104,18 +101,8 @@ impl Run<'_> {
         kind: MetadataFile,
         files: &mut Files,
     ) -> Result<Result<bool, String>, AdminError> {
-        let bytes = match self
-            .admin
-            .tables
-            .table_store()
-            .read_all(&folder.bucket, &object.key, FILE_BYTES_MAX)
-            .await
-        {
-            Ok(bytes) => bytes,
-            Err(StoreError::NotFound { .. }) => return Ok(Ok(false)),
-            Err(error @ StoreError::Unavailable { .. }) => return Err(unavailable(error)),
-            Err(error) => return Ok(Err(error.to_string())),
-        };
+        let table = self.admin.tables.files_in(folder.clone());
+        let object_key = object.key.clone();
         let folder = folder.clone();
         let names = self.admin.gateway.file_names().clone();
         let mut own = std::mem::take(files);
@@ -137,12 +124,18 @@ impl Run<'_> {
                 }
                 is_gone
             };
-            (kind.redact(&bytes, &mut is_erased), own)
+            (kind.redact(&table, &object_key, &mut is_erased), own)
         };
         let redacted;
         (redacted, *files) = tokio::task::spawn_blocking(work).await.map_err(unavailable)?;
         match redacted {
-            Err(why) => return Ok(Err(why.to_string())),
+            Err(why) => {
+                return match why.downcast_ref::<StoreError>() {
+                    Some(StoreError::NotFound { .. }) => Ok(Ok(false)),
+                    Some(StoreError::Unavailable { .. }) => Err(unavailable(why)),
+                    _ => Ok(Err(why.to_string())),
+                };
+            }
             Ok(None) => return Ok(Ok(false)),
             Ok(Some(_)) if self.admin.engine.is_locked(object) => {
                 return Ok(Err("Object Lock protects it".to_owned()));

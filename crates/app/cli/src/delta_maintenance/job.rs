@@ -107,6 +107,7 @@ impl Job {
             let has_more = plan.is_partial;
             let progress = Progress::new(plan.bytes(), self.out);
             let done = maintenance.compact(plan, |bytes| progress.add(bytes)).await?;
+            done.check()?;
             if done.n_removed == 0 || !has_more {
                 left.extend(done.skipped.first().map(|file| {
                     format!(
@@ -178,6 +179,13 @@ impl Job {
             self.out.note(&text);
         }
         self.warn_of_skipped(&done.skipped);
+        if let Err(error) = done.check() {
+            if let Some(version) = done.version {
+                let n_files = done.n_removed;
+                self.out.note(&format!("{n_files} other files were compacted, version {version}"));
+            }
+            return Err(self.explain(&error));
+        }
         if has_more {
             self.out.note("there are more files to compact or check: run the command again");
         }

@@ -32,11 +32,16 @@ impl LeftFiles {
         self.files.contains_key(&file.uri)
     }
 
-    /// Records a file. One that can't be rewritten without loss causes a warning, and a damaged one
-    /// fails the run.
+    /// Records a file. One that can't be rewritten without loss, or that ends a worker, causes a
+    /// warning. A damaged one fails the run.
     pub(super) fn add(&mut self, file: &SurveyedFile, why: &TableError) {
         let reason = match why {
             TableError::Unsupported { what } | TableError::Inaccessible { what } => what.clone(),
+            TableError::Undecodable { path, why } if file.uri.ends_with(path.as_str()) => {
+                format!("it can't be decoded: {why}")
+            }
+            // It names a delete file.
+            TableError::Undecodable { .. } => why.to_string(),
             other => {
                 let message = format!("'{}': {other}", file.uri);
                 self.failure.get_or_insert_with(|| Error::invalid(message));

@@ -22,7 +22,6 @@ use lakeport_table_write::low_level::of_files;
 use lakeport_table_write::low_level::{Change, CommitError, Committer, OldFile, Operation, owned};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The largest log entry that is undone. It is read into memory.
@@ -102,8 +101,7 @@ impl Table<'_> {
         effects.compare(&self.target(base)?.columns, &target.columns);
         if !is_append {
             let columns = target.columns.clone();
-            let scratch = preparation.scratch.clone();
-            let read = self.rows_of(reader, &before, columns.clone(), scratch);
+            let read = self.rows_of(reader, &before, columns.clone());
             preparation.stored = Some(StoredRows { columns, read });
         }
         preparation.table = Some(target);
@@ -116,7 +114,6 @@ impl Table<'_> {
         reader: &Arc<TableReader>,
         snapshot: &Arc<TableSnapshot>,
         columns: Vec<Column>,
-        scratch: PathBuf,
     ) -> ReadRows {
         let store = Arc::clone(&self.store);
         let reader = Arc::clone(reader);
@@ -124,7 +121,8 @@ impl Table<'_> {
         Box::new(move |sink: Sink<'_>| {
             let handle = reader.runtime();
             let table = &snapshot.table;
-            let files = FileReader { store: &*store, handle, table, folder: &scratch };
+            let files = reader.files_in(table.clone());
+            let files = FileReader(&files);
             let shape = FileShape::of(&snapshot).map_err(unreadable)?;
             let mut all = Vec::new();
             let mut source = SourceEncryption::default();
@@ -157,7 +155,6 @@ impl Table<'_> {
                 taken?;
                 read.map_err(|error| match error {
                     MaintenanceError::Table(Error::Store(error)) => error.into(),
-                    MaintenanceError::Local { path, source } => ImportError::local(path, source),
                     other => cannot_read(other),
                 })?;
                 source

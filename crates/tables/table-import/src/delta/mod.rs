@@ -131,8 +131,7 @@ impl Table<'_> {
             Mode::Undo => Box::pin(self.plan_undo(&reader, &base, &mut preparation)).await?,
             _ => {
                 let target = self.target(&base)?;
-                let scratch = preparation.scratch.clone();
-                let read = self.rows_of(&reader, &base, target.columns.clone(), scratch);
+                let read = self.rows_of(&reader, &base, target.columns.clone());
                 preparation.set_table(target, read)?;
                 (base.metadata.clone(), Vec::new())
             }

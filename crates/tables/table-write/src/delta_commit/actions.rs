@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lakeport_env::{Mutant, Randomness, SystemRandom};
 use lakeport_table_read::{DeletionVector, FileRow, TableMetadata, TableSnapshot};
 use lakeport_types::TimestampMs;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -29,7 +29,7 @@ pub struct AddFile {
 }
 
 /// A live file, as the log has it.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct OldFile {
     pub path: String,
     pub size: u64,
@@ -44,7 +44,7 @@ pub struct OldFile {
 }
 
 /// Its deletion vector, as the log has it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OldVector {
     pub(crate) storage_type: String,

@@ -1,10 +1,11 @@
 //! Finds what a rewrite of a data file would lose. Such a file stays as it is.
 
 use arrow::datatypes::{DataType, Field, Fields};
-use lakeport_table_read::LocalFile;
-use lakeport_table_read::low_level::{Calendar, FileShape, may_have_nanos, precision};
+use lakeport_table_read::low_level::{
+    Calendar, FileShape, ParquetFile, may_have_nanos, open_parquet, precision,
+};
 use lakeport_table_read::matching::{Basis, Matcher, Rule, children};
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use parquet::errors::ParquetError;
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ const ROW_TRACKING_PREFIXES: [&str; 2] = ["_row-id-col-", "_row-commit-version-c
 
 /// What would be lost, and the remedy; `None` if nothing would. `hidden` names the columns of row tracking.
 pub(super) fn find_blocker(
-    file: &LocalFile,
+    file: &ParquetFile,
     shape: &FileShape,
     hidden: &[String],
 ) -> Result<Option<String>, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-    let metadata = ArrowReaderMetadata::load(file, options)?;
+    let metadata = open_parquet(file, options)?;
     let is_data = |field: &&Arc<Field>| {
         let mut known = shape.partitions.iter().chain(hidden).map(String::as_str).chain(INTERNAL);
         !known.any(|name| name.to_lowercase() == field.name().to_lowercase())

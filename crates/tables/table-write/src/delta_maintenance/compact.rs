@@ -1,17 +1,19 @@
 //! Puts small files together.
 
-use super::columns::Columns;
+use super::merge::Layout;
 use super::plan::{CompactionPlan, FILES_MAX, Group, Planner};
 use super::refusals::check_rewritable;
-use super::rewrite::Rewrite;
-use super::{DeltaMaintenance, MaintenanceError, STEP_DEADLINE, new_id, temporary_file};
+use super::rewrite::{Left, Rewrite};
+use super::{DeltaMaintenance, MaintenanceError, STEP_DEADLINE, new_id};
 use crate::delta_commit::{
     AddFile, Change, Committed, Committer, OldFile, Operation, Partition, owned,
 };
 use crate::delta_encryption::{of_files, of_last_commit};
 use crate::footer_repair::Candidate;
-use crate::{FooterCheck, WriteSpec, data_file_name};
+use crate::{FooterCheck, data_file_name};
 use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_env::Priority;
+use lakeport_table_read::low_level::Cancel;
 use lakeport_table_read::{At, Content, Error, SourceEncryption, TableSnapshot, commit_path};
 use std::sync::Arc;
 
@@ -34,16 +36,18 @@ pub struct Compacted {
     pub added_bytes: u64,
     /// Files that stay as they are, since others have changed some of them meanwhile.
     pub n_left: u64,
-    /// Files that stay as they are, since a rewrite would lose some of their values.
+    /// Files that stay as they are: first those that no worker can decode, then those of which a rewrite would lose values.
     pub skipped: Vec<SkippedFile>,
+    /// Files that are missing or invalid. See [`Self::check`].
+    pub damaged: Vec<SkippedFile>,
 }
 
-/// A file that can't be rewritten without loss.
+/// A file that can't be rewritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SkippedFile {
     /// As the log has it.
     pub path: String,
-    /// The column, and the remedy.
+    /// The cause, and the remedy.
     pub reason: String,
 }
 
@@ -67,7 +71,7 @@ impl DeltaMaintenance {
         target_bytes: u64,
     ) -> Result<CompactionPlan, MaintenanceError> {
         let footers = FooterCheck::load(&*self.store, &self.table).await?;
-        self.plan(target_bytes, Some(footers)).await
+        self.plan(target_bytes, Some(Arc::new(footers))).await
     }
 
     /// As [`Self::plan_compaction`], but looks only for files with deleted rows.
@@ -78,11 +82,15 @@ impl DeltaMaintenance {
     async fn plan(
         &self,
         target_bytes: u64,
-        footers: Option<FooterCheck>,
+        footers: Option<Arc<FooterCheck>>,
     ) -> Result<CompactionPlan, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         check_rewritable(&snapshot)?;
-        let columns = Columns::of(&snapshot)?;
+        let layout = Layout::of(&snapshot)?;
+        layout.columns().map_err(|error| match error {
+            Error::Unsupported { what } => MaintenanceError::refused(what),
+            other => other.into(),
+        })?;
         let mut planner = Planner::new(target_bytes);
         let mut unchecked = Vec::new();
         let mut files = self.reader.files(&snapshot).await?;
@@ -106,13 +114,13 @@ impl DeltaMaintenance {
             self.add_checked(footers, unchecked, &mut planner).await?;
         }
         let groups = planner.groups();
-        Ok(CompactionPlan { snapshot, columns, target_bytes, groups, footers, is_partial })
+        Ok(CompactionPlan { snapshot, layout, target_bytes, groups, footers, is_partial })
     }
 
     /// Reads the footers of files, and then adds the files to the plan.
     async fn add_checked(
         &self,
-        footers: &FooterCheck,
+        footers: &Arc<FooterCheck>,
         mut unchecked: Vec<(Partition, OldFile)>,
         planner: &mut Planner,
     ) -> Result<(), MaintenanceError> {
@@ -122,7 +130,10 @@ impl DeltaMaintenance {
             let key = self.table.resolve(&file.path);
             key.map(|key| candidates.push(Candidate { key, size: file.size })).is_ok()
         });
-        let verdicts = footers.read(&self.reader.files_in(self.table.clone()), candidates).await?;
+        let files = self.reader.files_in(self.table.clone());
+        let footers = Arc::clone(footers);
+        let read = move |cancel: &Cancel| footers.read(&files.until(cancel), &candidates);
+        let verdicts = self.reader.run_blocking(STEP_DEADLINE, read).await?;
         for ((partition, file), needs_repair) in unchecked.into_iter().zip(verdicts) {
             planner.add(partition, OldFile { needs_repair, ..file });
         }
@@ -145,7 +156,12 @@ impl DeltaMaintenance {
             Committer::new(&*self.store, &*self.clock, &self.reader, &plan.snapshot);
         let target_bytes = plan.target_bytes;
         let operation = Operation::Optimize { target_bytes };
-        let spec = Arc::new(self.write_spec(&plan.snapshot).await?);
+        let mut layout = plan.layout;
+        layout.clustering = self.clustering_columns(&plan.snapshot).await?;
+        // An invalid property is reported even if there is nothing to write.
+        layout.write_spec()?;
+        let layout = Arc::new(layout);
+        let mut left = Left::default();
         let mut all = Compacted::default();
         let mut groups = plan.groups.into_iter().peekable();
         while groups.peek().is_some() {
@@ -154,30 +170,27 @@ impl DeltaMaintenance {
             committer.source = of_entry;
             let files = part.into_iter().zip(sources).map(|(group, source)| {
                 let bytes = group.bytes();
-                let done = self.replace(group, source, plan.columns.clone(), Arc::clone(&spec));
+                let done = self.replace(group, source, Arc::clone(&layout));
                 async move { Ok::<_, MaintenanceError>((done.await?, bytes)) }
             });
             let files = stream::iter(files).buffer_unordered(self.files_at_once);
             let files = files.inspect_ok(|(_, bytes)| seen(*bytes));
             let files: Vec<_> = files.map_ok(|(done, _)| done).try_collect().await?;
-            let (mut changes, skipped): (Vec<Change>, Vec<_>) = files.into_iter().unzip();
-            all.skipped.extend(skipped.into_iter().flatten());
+            let (mut changes, of_groups): (Vec<Change>, Vec<Left>) = files.into_iter().unzip();
+            of_groups.into_iter().for_each(|more| left.extend(more));
             changes.retain(|change| !change.removed.is_empty());
             // The retention of the removed files counts from the date of the commit.
             self.guarded_time()?;
             all.add(&committer.commit(&operation, changes).await?);
         }
+        all.skipped = [left.undecodable, left.blocked].concat();
+        all.damaged = left.damaged;
         Ok(all)
     }
 
-    /// The table's write properties, and the statistics that clustering requires.
-    async fn write_spec(&self, snapshot: &TableSnapshot) -> Result<WriteSpec, Error> {
-        let mut spec = WriteSpec::delta(&snapshot.metadata)?;
-        let log = snapshot.log()?.clone();
-        let clustering =
-            self.reader.run_blocking(STEP_DEADLINE, move |_| log.clustering_columns()).await?;
-        spec.require_delta_stats(&clustering);
-        Ok(spec)
+    async fn clustering_columns(&self, table: &TableSnapshot) -> Result<Vec<Vec<String>>, Error> {
+        let log = table.log()?.clone();
+        self.reader.run_blocking(STEP_DEADLINE, move |_| log.clustering_columns()).await
     }
 
     /// How the inputs of each group are encrypted, and those of their log entry. Nothing is rewritten unless all of them can
@@ -210,38 +223,44 @@ impl DeltaMaintenance {
         &self,
         mut group: Group,
         source: SourceEncryption,
-        columns: Columns,
-        spec: Arc<WriteSpec>,
-    ) -> Result<(Change, Vec<SkippedFile>), MaintenanceError> {
-        let id = new_id();
-        let local = temporary_file(&self.scratch)?;
-        let rewrite = Rewrite {
-            store: Arc::clone(&self.store),
-            handle: self.reader.runtime().clone(),
-            table: self.table.clone(),
-            columns,
-            spec,
-            files: group.files.clone(),
-            output: local.clone(),
+        layout: Arc<Layout>,
+    ) -> Result<(Change, Left), MaintenanceError> {
+        let files = self.reader.files_in(self.table.clone());
+        let scratch = self.scratch.clone();
+        let old = std::mem::take(&mut group.files);
+        let run = move |cancel: &Cancel| {
+            let rewrite = Rewrite { files: files.until(cancel), layout, scratch };
+            Ok(Priority::Background.sync_scope(|| rewrite.run(old)))
         };
-        let run = move |cancel: &_| Ok(rewrite.run(cancel));
         let outcome = self.reader.run_blocking(STEP_DEADLINE, run).await??;
         group.files = outcome.rewritten;
-        let size = local.size();
         let mut added = Vec::new();
-        if let Some(stats) = outcome.stats {
-            let path = sibling_path(&group, &data_file_name(format!("part-00000-{id}")));
+        if let Some((local, stats)) = outcome.new {
+            let size = local.size();
+            let path = sibling_path(&group, &data_file_name(format!("part-00000-{}", new_id())));
             let content = Content::of_local(local);
             let files = [(content, self.table.resolve(&path)?)];
             self.store.upload(&self.table.bucket, &files, &source, &|_| ()).await?;
             added.push(AddFile { path, size, partition_values: group.partition.clone(), stats });
         }
         let change = Change { partition: group.partition, removed: group.files, added };
-        Ok((change, outcome.skipped))
+        Ok((change, outcome.left))
     }
 }
 
 impl Compacted {
+    /// Fails if the table has a damaged file, although its other files are compacted.
+    pub fn check(&self) -> Result<(), MaintenanceError> {
+        let Some(SkippedFile { path, reason }) = self.damaged.first() else {
+            return Ok(());
+        };
+        let what = match self.damaged.len() - 1 {
+            0 => reason.clone(),
+            n => format!("{reason} (and {n} more files are damaged)"),
+        };
+        Err(MaintenanceError::File { path: path.clone(), what })
+    }
+
     fn add(&mut self, done: &Committed) {
         self.version = done.version.or(self.version);
         for Change { removed, added, .. } in &done.applied {

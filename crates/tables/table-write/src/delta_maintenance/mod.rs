@@ -2,8 +2,8 @@
 //! written, and files that no version needs any more are deleted.
 //!
 //! [`DeltaMaintenance`] works on one table, as a client of its store: it reads as everybody does, and writes by a
-//! [`TableStore`]. Data files are brought to this machine and put together there, in encrypted temporary files, so
-//! memory does not grow with them. New files take the encryption of their inputs.
+//! [`TableStore`]. A worker task reads old data files in ranges and encodes the new one, which waits for its upload in an
+//! encrypted temporary file, so memory does not grow with them. New files take the encryption of their inputs.
 //!
 //! **Invariant:** a table changes by one conditional put of an entry whose files are all there; what goes
 //! wrong before leaves files that nobody needs. No file is deleted that the last version has, that the log
@@ -15,8 +15,10 @@ mod checkpoint;
 mod columns;
 mod compact;
 mod error;
+mod merge;
 mod needed;
 mod plan;
+mod read;
 mod refusals;
 mod rewrite;
 mod scheduled;
@@ -25,8 +27,9 @@ mod vacuum;
 pub use checkpoint::Checkpointed;
 pub use compact::{Compacted, SkippedFile};
 pub use error::MaintenanceError;
+pub(crate) use merge::Merge;
 pub use plan::CompactionPlan;
-pub use rewrite::FileReader;
+pub use read::FileReader;
 pub use scheduled::ScheduledRun;
 pub use vacuum::{COMMIT_TIME, Garbage, GarbageFile};
 
@@ -67,7 +70,7 @@ pub struct DeltaMaintenance {
 }
 
 impl DeltaMaintenance {
-    /// Nothing is read yet. `scratch` is a folder for anonymous temporary files, as large as some of the table's.
+    /// Nothing is read yet. `scratch` is a folder for anonymous temporary files, as large as the new data files.
     /// Reads run on the runtime of `handle`, a multi-threaded one.
     pub fn new(
         store: Arc<dyn TableStore>,

@@ -2,7 +2,7 @@
 //!
 //! A file that an engine has clustered is never merged with another, which would widen its bounds.
 
-use super::columns::Columns;
+use super::merge::Layout;
 use crate::FooterCheck;
 pub(super) use crate::delta_commit::OldFile;
 use crate::delta_commit::Partition;
@@ -24,11 +24,11 @@ const DOMINANT_BYTES_MIN: u64 = 8 << 20;
 /// Files of a table that are to become others.
 pub struct CompactionPlan {
     pub(super) snapshot: Arc<TableSnapshot>,
-    pub(super) columns: Columns,
+    pub(super) layout: Layout,
     pub(super) target_bytes: u64,
     pub(super) groups: Vec<Group>,
     /// The search for files that need repair, if the plan made one.
-    pub(super) footers: Option<FooterCheck>,
+    pub(super) footers: Option<Arc<FooterCheck>>,
     /// Whether there are more, for another plan.
     pub is_partial: bool,
 }

@@ -1,207 +1,114 @@
-//! Makes one file of several, on a thread that may wait.
+//! Has a worker make one file of several, and keeps that in a temporary file.
 
-use super::blockers::find_blocker;
-use super::columns::{Columns, annotates_variants};
 use super::compact::SkippedFile;
+use super::merge::{Layout, Merge, Merged};
 use super::plan::OldFile;
+use super::read::{FileReader, reason};
 use super::{MaintenanceError, temporary_file};
-use crate::{FileWriter, WriteError, WriteSpec};
-use arrow::array::RecordBatch;
-use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
-use lakeport_iceberg_format::DeletedRows;
-use lakeport_table_read::low_level::{Cancel, FileShape};
-use lakeport_table_read::{Error, LocalFile, StoreError, TableRef, TableStore, VectorLocation};
-use parquet::file::metadata::KeyValue;
-use std::io::{self, Write};
-use std::ops::Range;
-use std::path::Path;
+use crate::fault::{Fault, sift};
+use lakeport_table_read::low_level::Files;
+use lakeport_table_read::{Error, LocalFile};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::runtime::Handle;
 
-/// Stands around a deletion vector in its file: the length before it, and the checksum behind.
-const AROUND_VECTOR: u64 = 4 + 4;
-/// Where the first vector of a file begins: behind the version.
-const FIRST_VECTOR: i32 = 1;
-
-/// Old files, and what is needed to read them.
 pub(super) struct Rewrite {
-    pub(super) store: Arc<dyn TableStore>,
-    pub(super) handle: Handle,
-    pub(super) table: TableRef,
-    pub(super) columns: Columns,
-    pub(super) spec: Arc<WriteSpec>,
-    pub(super) files: Vec<OldFile>,
-    /// The new file on this machine. The old one that is being read is in the same folder.
-    pub(super) output: LocalFile,
+    pub(super) files: Files,
+    pub(super) layout: Arc<Layout>,
+    /// The folder for the new file.
+    pub(super) scratch: PathBuf,
 }
 
+#[derive(Default)]
 pub(super) struct Outcome {
-    /// Those whose rows are in the new file. Empty if a single file that is not due was left.
+    /// The files whose live rows are in the new file. Empty if a single file that is not due was left.
     pub(super) rewritten: Vec<OldFile>,
-    pub(super) skipped: Vec<SkippedFile>,
-    /// Of the new file; `None` when it is not needed.
-    pub(super) stats: Option<String>,
+    /// The new file and its statistics; `None` if it is not needed.
+    pub(super) new: Option<(LocalFile, String)>,
+    pub(super) left: Left,
+}
+
+/// The files that stay as they are, by cause.
+#[derive(Default)]
+pub(super) struct Left {
+    /// They exceed a worker's memory, or crash it.
+    pub(super) undecodable: Vec<SkippedFile>,
+    /// A rewrite would lose some of their values.
+    pub(super) blocked: Vec<SkippedFile>,
+    /// They are missing or invalid.
+    pub(super) damaged: Vec<SkippedFile>,
+}
+
+impl Left {
+    pub(super) fn extend(&mut self, more: Self) {
+        self.undecodable.extend(more.undecodable);
+        self.blocked.extend(more.blocked);
+        self.damaged.extend(more.damaged);
+    }
+
+    fn add(&mut self, old: OldFile, error: Error) {
+        let path = old.path;
+        if let Error::Undecodable { why, .. } = error {
+            let reason = format!("it can't be decoded: {why}");
+            self.undecodable.push(SkippedFile { path, reason });
+        } else {
+            self.damaged.push(SkippedFile { path, reason: reason(error) });
+        }
+    }
 }
 
 impl Rewrite {
-    /// Whether variants get Parquet's annotation. Iceberg clients need it and older Parquet readers fail at it, so the new
-    /// file follows the latest input that has a variant.
-    fn is_annotated(
+    /// Writes the live rows of a group into a new file. A file that can't be read does not block the others. Blocks.
+    pub(super) fn run(&self, group: Vec<OldFile>) -> Result<Outcome, MaintenanceError> {
+        let sifted = sift(group, |group| self.merge(group))?;
+        let mut outcome = Outcome::default();
+        sifted.faulty.into_iter().for_each(|(old, error)| outcome.left.add(old, error));
+        let Some((new, merged)) = sifted.output? else {
+            return Ok(outcome);
+        };
+        let mut blocked: BTreeMap<usize, String> = merged.blocked.into_iter().collect();
+        for (at, old) in sifted.files.into_iter().enumerate() {
+            match blocked.remove(&at) {
+                Some(reason) => outcome.left.blocked.push(SkippedFile { path: old.path, reason }),
+                None => outcome.rewritten.push(old),
+            }
+        }
+        if gains_nothing(&outcome.rewritten) {
+            outcome.rewritten.clear();
+        } else {
+            outcome.new = merged.stats.map(|stats| (new, stats));
+        }
+        Ok(outcome)
+    }
+
+    /// Runs one task. Its result is `None` if the files are not worth one.
+    fn merge(
         &self,
-        reader: &FileReader<'_>,
-        cancel: &Cancel,
-    ) -> Result<bool, MaintenanceError> {
-        let files = self.files.iter().rev();
-        for old in files.take_while(|_| self.columns.has_variants() && !cancel.is_cancelled()) {
-            if let Some(is_annotated) = annotates_variants(&reader.fetch(old)?) {
-                return Ok(is_annotated);
-            }
+        group: &[OldFile],
+    ) -> Result<Result<Option<(LocalFile, Merged)>, Fault>, MaintenanceError> {
+        if gains_nothing(group) {
+            return Ok(Ok(None));
         }
-        Ok(false)
-    }
-
-    /// Writes the rows that are left into a new file.
-    pub(super) fn run(&self, cancel: &Cancel) -> Result<Outcome, MaintenanceError> {
-        let failed =
-            |e: WriteError| MaintenanceError::local(self.output.path(), io::Error::other(e));
-        let mut calendar: Option<KeyValue> = None;
-        let mut rewritten = Vec::new();
-        let mut skipped = Vec::new();
-        let reader = FileReader {
-            store: &*self.store,
-            handle: &self.handle,
-            table: &self.table,
-            folder: self.output.path(),
-        };
-        let descriptor = self.is_annotated(&reader, cancel)?.then_some(&self.columns.descriptor);
-        let mut new =
-            FileWriter::new(&self.spec, &self.columns.schema, descriptor, self.output.clone())
-                .map_err(failed)?;
-        for old in &self.files {
-            if cancel.is_cancelled() {
-                return Err(Error::Cancelled.into());
-            }
-            let deleted = reader.deleted_rows(old)?;
-            let rows = reader.fetch(old)?;
-            let blocker = find_blocker(&rows, &self.columns.shape, &self.columns.hidden);
-            let blocker = blocker.map(|found| found.or_else(|| self.columns.blocker(old)));
-            if let Some(reason) = blocker.map_err(|error| fault(old, error.to_string()))? {
-                let path = old.path.clone();
-                skipped.push(SkippedFile { path, reason });
-                continue;
-            }
-            let read = self.columns.read(old, rows, &deleted, &mut |batch| {
-                new.write(batch).map_err(|error| error.to_string())
-            });
-            calendar = calendar.or(read.map_err(|what| fault(old, what))?);
-            rewritten.push(old.clone());
-        }
-        if let Some(calendar) = calendar {
-            new.add_metadata(calendar);
-        }
-        let stats = new.finish().map_err(failed)?;
-        if matches!(&rewritten[..], [only] if !only.is_due()) {
-            rewritten.clear();
-        }
-        Ok(Outcome {
-            stats: (stats.n_rows > 0 && !rewritten.is_empty())
-                .then(|| self.spec.delta_stats(&stats)),
-            rewritten,
-            skipped,
-        })
-    }
-}
-
-/// Reads the data files of a table through temporary files in `folder`. All reads block.
-pub struct FileReader<'a> {
-    pub store: &'a dyn TableStore,
-    pub handle: &'a Handle,
-    pub table: &'a TableRef,
-    pub folder: &'a Path,
-}
-
-impl FileReader<'_> {
-    /// Passes on the rows of a file that are not deleted. Fails if they lack one of its values.
-    pub fn read_rows(
-        &self,
-        old: &OldFile,
-        shape: &FileShape,
-        each: &mut dyn FnMut(&RecordBatch) -> Result<(), String>,
-    ) -> Result<(), MaintenanceError> {
-        let deleted = self.deleted_rows(old)?;
-        let rows = self.fetch(old)?;
-        match find_blocker(&rows, shape, &[]).map_err(|error| fault(old, error.to_string()))? {
-            Some(reason) => Err(fault(old, reason)),
-            None => shape.read(rows, &deleted, each).map(drop).map_err(|what| fault(old, what)),
-        }
-    }
-
-    /// Brings an old file here as a whole: column by column it would be many small reads.
-    fn fetch(&self, old: &OldFile) -> Result<LocalFile, MaintenanceError> {
-        let key = self.table.resolve(&old.path)?;
-        let folder = self.folder;
-        let local = |error: io::Error| MaintenanceError::local(folder, error);
-        let mut file = temporary_file(folder)?;
-        self.handle.block_on(async {
-            let read = self.store.read(&self.table.bucket, &key, None).await;
-            let (_, _, mut body) = read.map_err(|error| missing(old, error))?;
-            while let Some(piece) = body.next().await {
-                file.write_all(&piece?).map_err(local)?;
-            }
-            Ok::<(), MaintenanceError>(())
-        })?;
-        Ok(file)
-    }
-
-    fn deleted_rows(&self, old: &OldFile) -> Result<DeletedRows, MaintenanceError> {
-        let Some(vector) = &old.vector else {
-            return Ok(DeletedRows::default());
-        };
-        let rows = match self.table.resolve_vector(&vector.as_row())? {
-            VectorLocation::Inline => DeletedRows::from_inline(&vector.path_or_inline_dv),
-            VectorLocation::Object(key) => {
-                let start = vector.offset.unwrap_or(FIRST_VECTOR).max(0).unsigned_abs();
-                let len = u64::from(vector.size_in_bytes.max(0).unsigned_abs()) + AROUND_VECTOR;
-                let start = u64::from(start);
-                let blob = self.read(&key, start..start + len);
-                DeletedRows::from_blob(&blob.map_err(|error| missing(old, error))?)
-            }
-            VectorLocation::Virtual(_) => {
-                let what = "a Delta log names a deletion vector of an Iceberg table".to_owned();
-                return Err(Error::Internal { what }.into());
+        let mut new = temporary_file(&self.scratch)?;
+        let task = Merge { layout: Arc::clone(&self.layout), files: group.to_vec() };
+        let mut running = self.files.start(&task)?;
+        let output = loop {
+            match running.receive() {
+                Ok(Some(piece)) => new
+                    .write_all(&piece.body)
+                    .map_err(|error| MaintenanceError::local(&self.scratch, error))?,
+                Ok(None) => break running.finish(),
+                Err(error) => break Err(error),
             }
         };
-        let rows = rows.map_err(|error| fault(old, error.to_string()))?;
-        // Rows would come back, or others go.
-        if i64::try_from(rows.len()) != Ok(vector.cardinality) {
-            let found = rows.len();
-            let recorded = vector.cardinality;
-            let what =
-                format!("its deletion vector deletes {found} rows, but the log records {recorded}");
-            return Err(fault(old, what));
-        }
-        Ok(rows)
-    }
-
-    fn read(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
-        self.handle.block_on(async {
-            let read = self.store.read(&self.table.bucket, key, Some(range));
-            let (_, _, body) = read.await?;
-            let pieces: Vec<Bytes> = body.try_collect().await?;
-            Ok(pieces.concat())
-        })
+        let reader = FileReader(&self.files);
+        let position = |key: &str| group.iter().position(|old| reader.uses(old, key));
+        let merged = output.unwrap_or_else(|error| Err(Fault::of_task(error, position)));
+        Ok(merged.map(|merged| Some((new, merged))))
     }
 }
 
-fn fault(old: &OldFile, what: String) -> MaintenanceError {
-    MaintenanceError::File { path: old.path.clone(), what }
-}
-
-/// A file that the table needs and that is not there is the fault of the table.
-fn missing(old: &OldFile, error: StoreError) -> MaintenanceError {
-    match error {
-        StoreError::NotFound { key } => fault(old, format!("there is no object '{key}'")),
-        other => other.into(),
-    }
+fn gains_nothing(files: &[OldFile]) -> bool {
+    files.len() < 2 && !files.iter().any(OldFile::is_due)
 }

@@ -135,6 +135,7 @@ impl DeltaMaintenance {
             let reason = &file.reason;
             shortened(&format!("{n} files were not compacted, such as '{path}': {reason}"))
         });
+        done.check()?;
         // Files that others committed in between were not in the plan.
         let version = done.version.unwrap_or(planned);
         Ok((!is_partial && done.n_left == 0 && version <= planned + 1).then_some(version))

@@ -13,6 +13,7 @@ use lakeport_iceberg_format::{
     ManifestReader, ManifestWriter, NewDataFile, PartitionKey, TableMetadata,
 };
 use lakeport_table_read::low_level::Scope;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -53,7 +54,7 @@ struct OpenManifest {
 }
 
 /// The partition of a new file, with the Avro type that it is encoded in.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartitionTuple {
     spec_id: i32,
     key: PartitionKey,

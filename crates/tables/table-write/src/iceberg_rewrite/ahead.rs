@@ -1,8 +1,7 @@
-//! Reads the rows of files on a thread of its own, a little ahead of who writes them: packing rows takes a core, and
-//! so does unpacking them.
+//! Reads the rows of files on a second thread, a little ahead of the writer: encoding takes a core, and so does decoding.
 
-use super::fault::{Fault, is_about_files};
 use super::input::{Input, Inputs};
+use crate::fault::{Fault, is_about_files};
 use arrow::array::RecordBatch;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_table_read::Error;
@@ -10,9 +9,6 @@ use lakeport_table_read::low_level::guarded;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-/// Kilobytes of rows that may wait to be written: enough to do while the next file is fetched.
-const WAITING_KB_MAX: u32 = 32 * 1024;
 
 pub(super) struct Rows {
     /// The file that they are from, by its index in the survey.
@@ -33,29 +29,32 @@ pub(super) struct Read {
 pub(super) struct Reader<'a> {
     inputs: &'a Inputs<'a>,
     rows: Sender<Rows>,
+    /// One permit for each kilobyte of rows that may wait to be written.
     room: Arc<Semaphore>,
+    room_kb: u32,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(inputs: &'a Inputs<'a>, rows: Sender<Rows>) -> Self {
-        Self { inputs, rows, room: Arc::new(Semaphore::new(WAITING_KB_MAX as usize)) }
+    pub(super) fn new(inputs: &'a Inputs<'a>, rows: Sender<Rows>, waiting_bytes: usize) -> Self {
+        let room_kb = kilobytes(waiting_bytes);
+        Self { inputs, rows, room: Arc::new(Semaphore::new(room_kb as usize)), room_kb }
     }
 
-    /// Reads one file after the other, without the rows that are deleted. Nothing is read of a
+    /// Reads the survey's files in turn, each without its `deleted` rows. Nothing is read of a
     /// single file that has nothing to win. After an error, the rows that were handed on are of no
     /// use.
-    pub(super) fn run(self, wanted: &[(usize, DeletedRows)]) -> Result<Read, Fault> {
+    pub(super) fn run(self, deleted: &[DeletedRows]) -> Result<Read, Fault> {
         let inputs = self.inputs;
         let mut left = Vec::new();
-        let mut opened = wanted.iter().filter_map(|(at, deleted)| {
-            let input = match decode(|| inputs.open(*at)) {
+        let mut opened = deleted.iter().enumerate().filter_map(|(at, deleted)| {
+            let input = match decode(|| inputs.open(at)) {
                 Err(why) if is_about_files(&why) => {
-                    left.push((*at, why));
+                    left.push((at, why));
                     return None;
                 }
                 input => input.map_err(Fault::from),
             };
-            Some(input.map(|input| (*at, input, deleted)))
+            Some(input.map(|input| (at, input, deleted)))
         });
         let first: Vec<_> = opened.by_ref().take(2).collect::<Result<_, _>>()?;
         let is_due = |at: usize| inputs.survey.files[at].is_due;
@@ -81,18 +80,26 @@ impl<'a> Reader<'a> {
             if batch.num_rows() == 0 {
                 continue;
             }
-            let kb = u32::try_from(batch.get_array_memory_size() / 1024).unwrap_or(u32::MAX);
-            let room = Arc::clone(&self.room).acquire_many_owned(kb.clamp(1, WAITING_KB_MAX));
-            let rows = Rows {
-                at,
-                batch,
-                _room: files.handle.block_on(room).map_err(|_| Error::Cancelled)?,
-            };
-            // Whoever writes them has given up, and says why.
+            let kb = kilobytes(batch.get_array_memory_size());
+            let rows = Rows { at, batch, _room: self.wait_for_room(kb)? };
+            // The writer has stopped, and reports why.
             self.rows.send(rows).map_err(|_| Error::Cancelled)?;
+            if kb >= self.room_kb {
+                // If encoding so large a batch ends the worker, its file must be the one that was read last.
+                drop(self.wait_for_room(kb)?);
+            }
         }
         Ok(())
     }
+
+    fn wait_for_room(&self, kb: u32) -> Result<OwnedSemaphorePermit, Error> {
+        let room = Arc::clone(&self.room).acquire_many_owned(kb.min(self.room_kb));
+        self.inputs.files.handle.block_on(room).map_err(|_| Error::Cancelled)
+    }
+}
+
+fn kilobytes(bytes: usize) -> u32 {
+    u32::try_from(bytes / 1024).unwrap_or(u32::MAX).max(1)
 }
 
 /// A decoder that panics is a fault of the file.

@@ -1,39 +1,40 @@
-//! Writes the rows of some files into new ones, as few as their size allows.
+//! Has a worker rewrite a group of files, and stores the new files that it sends.
 
-use super::ahead::{Read, Reader};
 use super::deleted::deleted_rows;
-use super::fault::Fault;
-use super::input::Inputs;
-use super::new_files::{Layout, NewFiles};
+use super::excerpt::Excerpt;
+use super::merge::Merge;
 use super::survey::Survey;
+use super::upload::store_files;
+use crate::fault::Fault;
 use crate::{FileIo, PartitionTuple};
-use lakeport_iceberg_format::{DeletedRows, NewDataFile};
+use lakeport_iceberg_format::NewDataFile;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{DeleteReader, Files};
-use std::panic::resume_unwind;
-use std::sync::{Arc, mpsc};
-use std::thread;
+use lakeport_table_read::worker::Blob;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
-/// Files that may turn out to be damaged while they are read. Each costs what was written until then: with the next one
-/// nothing is written, so that others have their turn first.
+/// Files of a group that may turn out to be damaged. Each wastes what was written until then, so the group is given up at
+/// the next one, and other groups have their turn first.
 const DAMAGED_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct RewriteOptions {
-    /// Bytes after which the next one is begun.
+    /// The size at which a new file is closed.
     pub bytes_max: u64,
     /// The table's data folder, as a URI without a slash at the end.
     pub folder: String,
-    /// The start of their names, which nothing else uses: a number and `.parquet` follow.
+    /// The start of the new files' names, which nothing else uses: a number and `.parquet` follow.
     pub name: String,
-    /// Memory for sorting. More rows are sorted through temporary files in the data folder.
+    /// Memory for sorting, if the worker's limit allows so much. More rows are sorted through temporary files in the data
+    /// folder.
     pub sort_bytes_max: usize,
     /// Receives the bytes of old files as their rows are written. Rows of an abandoned file count twice.
     pub progress: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
 /// What became of some files, which are named by their indexes in the survey.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rewritten {
     /// Those whose rows are in the new files.
     pub old: Vec<usize>,
@@ -46,7 +47,7 @@ pub struct Rewritten {
     pub left: Vec<(usize, Error)>,
 }
 
-/// Writes files of one partition again.
+/// Rewrites files of one partition. Blocks.
 pub(super) fn rewrite(
     files: &Files,
     survey: &Survey,
@@ -55,74 +56,47 @@ pub(super) fn rewrite(
     delete_reader: &DeleteReader,
     store: &Arc<FileIo>,
 ) -> Result<Rewritten, Error> {
-    let inputs = Inputs::new(files, survey)?;
     wanted.retain(|at| *at < survey.files.len());
-    let Some(first) = wanted.first().map(|at| &survey.files[*at]) else {
-        return Ok(Rewritten::default());
-    };
-    let layout = match Layout::of(&inputs, first) {
-        Ok(layout) => layout,
-        Err(why) => {
-            return Ok(Rewritten {
-                left: wanted.into_iter().map(|at| (at, why.clone())).collect(),
-                ..Rewritten::default()
-            });
-        }
-    };
     let mut readable = Vec::new();
     let mut left = Vec::new();
-    let deleted = deleted_rows(&inputs, &wanted, delete_reader)?;
+    let deleted = deleted_rows(files, survey, &wanted, delete_reader)?;
     for (at, deleted) in wanted.into_iter().zip(deleted) {
         match deleted {
             Ok(deleted) => readable.push((at, deleted)),
             Err(why) => left.push((at, why)),
         }
     }
-    let mut new_files = NewFiles::new(&inputs, options, &layout, store);
-    for n_damaged in 1.. {
-        let Fault { at, error } = match write(&inputs, &readable, &mut new_files) {
+    for n_damaged in 0..=DAMAGED_MAX {
+        if readable.is_empty() {
+            break;
+        }
+        let task = Merge {
+            excerpt: Excerpt::of(survey, readable.iter().map(|(at, _)| *at)),
+            deleted: readable.iter().map(|(_, rows)| Blob(rows.to_blob().into())).collect(),
+            bytes_max: options.bytes_max,
+            folder: options.folder.clone(),
+            // An abandoned attempt may have stored files, and a name is never used twice.
+            name: match n_damaged {
+                0 => options.name.clone(),
+                n => format!("{}-{n}", options.name),
+            },
+            sort_bytes_max: options.sort_bytes_max,
+        };
+        let merged = store_files(files, &task, options, store);
+        match merged.unwrap_or_else(|error| Err(task.excerpt.blame(error))) {
             Ok(mut written) => {
+                let of_left = written.left.iter_mut().map(|(at, _)| at);
+                for at in written.old.iter_mut().chain(of_left) {
+                    *at = readable.get(*at).ok_or_else(crate::tasks::bad_answer)?.0;
+                }
                 written.left.extend(left);
                 return Ok(written);
             }
-            Err(fault) => fault,
-        };
-        // It shall not keep the others from being written.
-        let Some(at) = at else {
-            return Err(error);
-        };
-        readable.retain(|(other, _)| *other != at);
-        left.push((at, error));
-        if n_damaged > DAMAGED_MAX {
-            break;
+            Err(Fault { at: Some(at), error }) if at < readable.len() => {
+                left.push((readable.remove(at).0, error));
+            }
+            Err(Fault { error, .. }) => return Err(error),
         }
     }
     Ok(Rewritten { left, ..Rewritten::default() })
-}
-
-/// Writes what is left of files, while the next rows are read.
-fn write(
-    inputs: &Inputs<'_>,
-    readable: &[(usize, DeletedRows)],
-    new_files: &mut NewFiles<'_>,
-) -> Result<Rewritten, Fault> {
-    let (sender, rows) = mpsc::channel();
-    let reader = Reader::new(inputs, sender);
-    let Read { old, left } = thread::scope(|scope| -> Result<Read, Fault> {
-        let builder = thread::Builder::new().name("tables-rewrite".to_owned());
-        let read = move || lakeport_env::Priority::Background.sync_scope(|| reader.run(readable));
-        let reading = builder.spawn_scoped(scope, read);
-        let reading = reading.map_err(|_| Error::Busy)?;
-        let written = new_files.take(rows);
-        let read = reading.join().unwrap_or_else(|panic| resume_unwind(panic));
-        written.and(read)
-    })?;
-    let mut new = new_files.finish()?;
-    if let [only] = old[..] {
-        for file in new.iter_mut().filter(|file| file.sort_order_id.is_none()) {
-            // The rows are still in their order.
-            file.sort_order_id = inputs.survey.files[only].sort_order_id;
-        }
-    }
-    Ok(Rewritten { old, new, moved: std::mem::take(&mut new_files.moved), left })
 }

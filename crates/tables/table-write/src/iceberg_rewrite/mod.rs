@@ -5,23 +5,25 @@
 //! values of today; so do their identities and ages, where the table keeps these. What can't be written without a
 //! change is left alone.
 //!
-//! All of it runs on the threads that also read tables for recipients, and on one more that reads while they write.
-//! Beside the deletes of a partition, memory holds the row group that is being written and the one that is being
-//! sent, what is read ahead, and some thousand rows: half a gigabyte at the very most. A table with a sort order adds
-//! [`RewriteOptions::sort_bytes_max`], and the rows that move to other partitions add 64 MiB.
+//! The node reads manifests, stores new files and decides their encryption. Worker tasks decode and encode Parquet: one
+//! checks footers for the survey, one applies equality deletes, and one merges a group of files. Of a new file, the node
+//! holds only the pieces that wait for the store.
 
 mod ahead;
 pub(crate) mod convert;
 mod deleted;
 mod derived;
 mod encryption;
-mod fault;
+mod excerpt;
 mod group;
 mod identify;
 mod idle;
 mod input;
+mod merge;
 mod mode;
 mod new_files;
+mod open;
+mod outdated;
 mod output;
 mod projection;
 mod readers;
@@ -32,11 +34,16 @@ mod survey;
 mod suspects;
 mod table_columns;
 mod target;
+mod upload;
 mod values;
 
+pub(crate) use deleted::FindDeleted;
 pub use derived::DerivedValue;
 pub use group::{RewriteOptions, Rewritten};
+pub(crate) use merge::Merge;
 pub use mode::{RewriteMode, Selection};
+pub(crate) use open::{open_for_footer, open_for_rows};
+pub(crate) use outdated::FindOutdated;
 pub use readers::{IcebergReader, ParquetReader, StoredFile};
 pub use scan::{EachBatch, RowFilter};
 pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
@@ -44,6 +51,7 @@ pub use survey::{SkipReason, Skipped, Survey, SurveyedFile};
 use crate::FileIo;
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
+use lakeport_env::Priority;
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE, SURVEY_DEADLINE};
 use lakeport_table_read::{Error, TableReader, TableRef};
@@ -87,14 +95,16 @@ pub fn rewrite_files<'a>(
         let store = Arc::new(encryption::writer_for(&store, &survey, &wanted, &options).await?);
         let rewrite = move |cancel: &Cancel| {
             let files = files.until(cancel);
-            group::rewrite(&files, &survey, wanted, &options, &delete_reader, &store)
+            Priority::Background.sync_scope(|| {
+                group::rewrite(&files, &survey, wanted, &options, &delete_reader, &store)
+            })
         };
         reader.run_blocking(REWRITE_DEADLINE, rewrite).await
     })
 }
 
 /// Passes on all rows of `main` that are not deleted, or fails. `io` inherits the encryption of
-/// their files. Blocks.
+/// their files. Blocks, and decodes the files in the calling process.
 pub fn read_rows(
     reader: &TableReader,
     locations: TableRef,
@@ -127,7 +137,7 @@ pub fn read_rows(
     survey.files.sort_by_key(|file| file.sequence_number);
     let inputs = input::Inputs::new(&files, &survey)?;
     for (at, file) in survey.files.iter().enumerate() {
-        for deleted in deleted::deleted_rows(&inputs, &[at], &deletes)? {
+        for deleted in deleted::deleted_rows(&files, &survey, &[at], &deletes)? {
             let deleted = deleted?;
             let mut rows = inputs.open(at)?.rows(&deleted)?;
             while let Some(batch) = rows.next(&inputs.target)? {

@@ -1,10 +1,11 @@
 //! What a run is asked to rewrite.
 
 use crate::FooterCheck;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Which files are rewritten, and what may be assumed about them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RewriteMode {
     /// Small files, files with many deleted rows, and files that lack values which only metadata has. A file that
     /// engines read differently from one another is left alone.

@@ -1,20 +1,22 @@
 //! Writes rows into new data files of the target size.
 
 use super::ahead::Rows;
-use super::fault::Fault;
 use super::group::RewriteOptions;
 use super::input::Inputs;
+use super::merge::Buffers;
 use super::mode::RewriteMode;
-use super::output::{self, Upload};
+use super::output::{self, NewFile};
 use super::sort::{SortKeys, Sorter};
 use super::strays::Strays;
 use super::survey::SurveyedFile;
 use super::target::unsupported;
 use crate::data_file::{Partitioning, partition_folder};
-use crate::{FileIo, FileWriter, PartitionTuple, WriteSpec, data_file_name};
+use crate::fault::Fault;
+use crate::{PartitionTuple, WriteSpec, data_file_name};
 use arrow::array::RecordBatch;
 use lakeport_iceberg_format::{IdentityField, NewDataFile, PartitionKey};
 use lakeport_table_read::Error;
+use lakeport_table_read::worker::Host;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -70,17 +72,16 @@ pub(super) struct NewFiles<'a> {
     inputs: &'a Inputs<'a>,
     options: &'a RewriteOptions,
     layout: &'a Layout,
-    store: &'a Arc<FileIo>,
+    host: &'a Host,
     sorter: Option<Sorter<'a>>,
     /// Rows in the sorter, and the bytes of old files that are reported as done when these are written.
     unsorted: (u64, u64),
     /// The file that is being written, and its URI.
-    open: Option<(FileWriter<Upload>, String)>,
+    open: Option<(NewFile, String)>,
     done: Vec<NewDataFile>,
     strays: Option<Strays<'a>>,
     /// The files of other partitions. They are not sorted.
     pub(super) moved: Vec<(NewDataFile, PartitionTuple)>,
-    /// Counts abandoned files too: a name is never used twice.
     n_begun: usize,
 }
 
@@ -89,35 +90,28 @@ impl<'a> NewFiles<'a> {
         inputs: &'a Inputs<'a>,
         options: &'a RewriteOptions,
         layout: &'a Layout,
-        store: &'a Arc<FileIo>,
+        buffers: &Buffers,
+        host: &'a Host,
     ) -> Self {
         let keys = layout.sort.as_ref();
+        let partitioning = layout.partitioning.as_ref();
         Self {
             inputs,
             options,
             layout,
-            store,
-            sorter: keys.map(|keys| Sorter::new(keys, inputs, options, store)),
+            host,
+            sorter: keys.map(|keys| Sorter::new(keys, inputs, options, buffers.sort, host)),
             unsorted: (0, 0),
             open: None,
             done: Vec::new(),
-            strays: None,
+            strays: partitioning.map(|by| Strays::new(by, &layout.key, buffers.strays)),
             moved: Vec::new(),
             n_begun: 0,
         }
     }
 
-    /// Takes all rows that come. Rows from an earlier call are abandoned.
+    /// Takes all rows that come.
     pub(super) fn take(&mut self, rows: Receiver<Rows>) -> Result<(), Fault> {
-        self.open = None;
-        self.done.clear();
-        self.moved.clear();
-        let layout = self.layout;
-        self.strays = layout.partitioning.as_ref().map(|by| Strays::new(by, &layout.key));
-        if let Some(sorter) = &mut self.sorter {
-            sorter.clear();
-            self.unsorted = (0, 0);
-        }
         for rows in rows {
             let fault = |error| Fault {
                 at: matches!(error, Error::Unsupported { .. }).then_some(rows.at),
@@ -202,14 +196,14 @@ impl<'a> NewFiles<'a> {
         Ok(())
     }
 
-    fn begin(&mut self, partition_folder: &str) -> Result<(FileWriter<Upload>, String), Error> {
+    fn begin(&mut self, partition_folder: &str) -> Result<(NewFile, String), Error> {
         let name = data_file_name(format!("{}-{:05}", self.options.name, self.n_begun));
         self.n_begun += 1;
         let folder = &self.options.folder;
         let spec = &self.layout.spec;
         let path = spec.path_in(folder, partition_folder, &name);
         let uri = format!("{folder}/{path}");
-        Ok((output::begin(self.inputs, self.store, &uri, spec)?, uri))
+        Ok((output::begin(self.inputs, self.host, &uri, spec)?, uri))
     }
 
     fn end(&mut self) -> Result<(), Error> {

@@ -6,20 +6,23 @@ use lakeport_iceberg_format::PartitionKey;
 use lakeport_table_read::Error;
 use std::collections::BTreeMap;
 
-/// The memory of the rows that wait. Each time it is full, each of their partitions gets a file.
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 pub(super) struct Strays<'a> {
     partitioning: &'a Partitioning,
     /// The partition of the files that are rewritten.
     own: &'a PartitionKey,
     waiting: BTreeMap<Partition, Vec<RecordBatch>>,
     n_bytes: usize,
+    /// Whenever so many bytes wait, each of their partitions gets a file.
+    bytes_max: usize,
 }
 
 impl<'a> Strays<'a> {
-    pub(super) fn new(partitioning: &'a Partitioning, own: &'a PartitionKey) -> Self {
-        Self { partitioning, own, waiting: BTreeMap::new(), n_bytes: 0 }
+    pub(super) fn new(
+        partitioning: &'a Partitioning,
+        own: &'a PartitionKey,
+        bytes_max: usize,
+    ) -> Self {
+        Self { partitioning, own, waiting: BTreeMap::new(), n_bytes: 0, bytes_max }
     }
 
     /// Keeps the rows of other partitions, and returns the rest.
@@ -37,7 +40,7 @@ impl<'a> Strays<'a> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.n_bytes >= WAITING_BYTES_MAX
+        self.n_bytes >= self.bytes_max
     }
 
     /// Removes and returns the waiting rows.

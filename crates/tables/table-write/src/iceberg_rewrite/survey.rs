@@ -1,10 +1,9 @@
 //! A look at all files of a table, for whoever decides which of them are to be written again.
 
-use super::ahead::decode;
-use super::fault::is_about_files;
-use super::input::Inputs;
 use super::mode::{RewriteMode, Selection};
+use super::outdated::outdated_files;
 use super::suspects::Suspects;
+use crate::fault::is_about_files;
 use crate::footer_repair::Candidate;
 use lakeport_iceberg_format::{
     DataFile, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey, TableMetadata,
@@ -14,6 +13,7 @@ use lakeport_table_read::low_level::{
     Applicable, DeleteIndex, DeleteReader, DeleteTarget, Files, KeyColumns, NameMapping,
     PartitionCheck, Scope, explain, key_columns, manifests_of, without_partitions,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ pub struct Skipped {
 }
 
 /// A data file that may be written again.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SurveyedFile {
     pub uri: Box<str>,
     /// Bytes.
@@ -75,7 +75,8 @@ pub struct SurveyedFile {
     pub sequence_number: i64,
     pub spec_id: i32,
     pub partition: PartitionKey,
-    /// The manifest that names it.
+    /// The manifest that names it. Workers don't get it.
+    #[serde(skip)]
     pub manifest: Arc<str>,
     /// Whether it should be rewritten even alone: much of it is deleted, it is outdated, or all files are rewritten.
     pub is_due: bool,
@@ -252,24 +253,9 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Marks outdated files as due. So are files that can't be projected: the attempt to rewrite them reports why.
+    /// Marks outdated files as due.
     fn check_footers(&mut self) -> Result<(), Error> {
-        if self.doubtful.is_empty() {
-            return Ok(());
-        }
-        // A table whose columns can't be written is reported when there is something to compact.
-        let Ok(inputs) = Inputs::new(self.files, &self.survey) else {
-            return Ok(());
-        };
-        let mut due = Vec::new();
-        for at in &self.doubtful {
-            match decode(|| inputs.is_outdated(&self.survey.files[*at])) {
-                Ok(false) => {}
-                Err(error) if !is_about_files(&error) => return Err(error),
-                Ok(true) | Err(_) => due.push(*at),
-            }
-        }
-        for at in due {
+        for at in outdated_files(self.files, &self.survey, std::mem::take(&mut self.doubtful))? {
             self.survey.files[at].is_due = true;
         }
         Ok(())
@@ -285,7 +271,7 @@ impl Look<'_> {
             candidates
                 .push(Candidate { key: self.files.key(&file.uri)?.to_owned(), size: file.size });
         }
-        let verdicts = self.files.wait(footers.read(self.files, candidates))?;
+        let verdicts = footers.read(self.files, &candidates)?;
         for (at, needs_repair) in self.unchecked.iter().zip(verdicts) {
             let file = &mut self.survey.files[*at];
             file.needs_repair = needs_repair;
@@ -325,8 +311,11 @@ impl Look<'_> {
         }
         let index = &self.survey.deletes;
         let columns = &self.survey.columns;
-        let rows = self.delete_reader.by_position(self.files, index, columns, target, deletes)?;
-        Ok(rows.len())
+        match self.delete_reader.by_position(self.files, index, columns, target, deletes) {
+            // The file becomes due, and the attempt to rewrite it reports the error.
+            Err(error) if is_about_files(&error) => Ok(at_most),
+            rows => Ok(rows?.len()),
+        }
     }
 
     /// Decides which files are worn, now that it is known how many rows the others have.

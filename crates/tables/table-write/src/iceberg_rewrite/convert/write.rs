@@ -3,7 +3,6 @@
 use super::DeleteSurvey;
 use crate::iceberg_rewrite::RewriteOptions;
 use crate::iceberg_rewrite::deleted::{deleted_rows, target_of};
-use crate::iceberg_rewrite::input::Inputs;
 use crate::{FileIo, FileWriter, NewDeletes, WriteError, WriteSpec};
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
@@ -48,11 +47,10 @@ pub(super) fn convert(
     store: &FileIo,
 ) -> Result<Converted, Error> {
     let data = &*survey.data;
-    let inputs = Inputs::new(files, data)?;
     let spec = WriteSpec::iceberg(&data.table)?;
     let mut done = Converted::default();
     let mut changed = Vec::new();
-    for (&at, rows) in wanted.iter().zip(deleted_rows(&inputs, wanted, reader)?) {
+    for (&at, rows) in wanted.iter().zip(deleted_rows(files, data, wanted, reader)?) {
         let file = &data.files[at];
         match rows {
             Err(why) => done.left.push((at, why)),

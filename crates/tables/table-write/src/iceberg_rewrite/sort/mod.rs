@@ -10,14 +10,13 @@ pub(super) use keys::SortKeys;
 
 use super::group::RewriteOptions;
 use super::input::Inputs;
-use crate::FileIo;
 use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
 use arrow::error::ArrowError;
 use arrow::row::Rows;
 use lakeport_table_read::Error;
+use lakeport_table_read::worker::Host;
 use runs::Runs;
-use std::sync::Arc;
 
 /// Bytes of a batch of sorted rows, about.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
@@ -40,22 +39,17 @@ impl<'a> Sorter<'a> {
         keys: &'a SortKeys,
         inputs: &'a Inputs<'a>,
         options: &'a RewriteOptions,
-        store: &'a Arc<FileIo>,
+        bytes_max: usize,
+        host: &'a Host,
     ) -> Self {
         Self {
             keys,
-            bytes_max: options.sort_bytes_max,
+            bytes_max,
             buffer: Vec::new(),
             n_bytes: 0,
             batch_rows: 8_192,
-            runs: Runs::new(keys, inputs, options, store),
+            runs: Runs::new(keys, inputs, options, host),
         }
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.buffer.clear();
-        self.n_bytes = 0;
-        self.runs.clear();
     }
 
     pub(super) fn push(&mut self, batch: RecordBatch) -> Result<(), Error> {

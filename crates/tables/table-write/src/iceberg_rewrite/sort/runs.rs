@@ -1,18 +1,18 @@
 //! Sorted runs in temporary files, and their merge.
 
 use super::{Sink, SortKeys, unsortable};
+use crate::WriteSpec;
 use crate::iceberg_rewrite::group::RewriteOptions;
-use crate::iceberg_rewrite::input::Inputs;
+use crate::iceberg_rewrite::input::{Inputs, column_windows};
 use crate::iceberg_rewrite::output;
-use crate::{FileIo, WriteSpec};
 use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
 use arrow::row::{Row, Rows};
 use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{ParquetFile, Windows};
-use parquet::arrow::arrow_reader::{
-    ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
-};
+use lakeport_table_read::low_level::{Batches, ParquetFile, open_parquet};
+use lakeport_table_read::worker::Host;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ArrowReaderOptions;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -30,9 +30,8 @@ pub(super) struct Runs<'a> {
     keys: &'a SortKeys,
     inputs: &'a Inputs<'a>,
     options: &'a RewriteOptions,
-    store: &'a Arc<FileIo>,
+    host: &'a Host,
     waiting: VecDeque<Run>,
-    /// Counts abandoned runs too: a name is never used twice.
     n_written: usize,
 }
 
@@ -44,7 +43,7 @@ pub(super) struct Run {
 /// A position in a run.
 struct Cursor {
     file: ParquetFile,
-    batches: ParquetRecordBatchReader,
+    batches: Batches,
     batch: RecordBatch,
     keys: Rows,
     row: usize,
@@ -55,17 +54,13 @@ impl<'a> Runs<'a> {
         keys: &'a SortKeys,
         inputs: &'a Inputs<'a>,
         options: &'a RewriteOptions,
-        store: &'a Arc<FileIo>,
+        host: &'a Host,
     ) -> Self {
-        Self { keys, inputs, options, store, waiting: VecDeque::new(), n_written: 0 }
+        Self { keys, inputs, options, host, waiting: VecDeque::new(), n_written: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.waiting.clear();
     }
 
     pub(super) fn push(&mut self, run: Run) {
@@ -82,7 +77,7 @@ impl<'a> Runs<'a> {
         let name = &self.options.name;
         let uri = format!("{folder}/{name}-sort-{:05}.parquet", self.n_written);
         let spec = WriteSpec::spill(PAGE_BYTES, ROW_GROUP_BYTES);
-        let mut file = output::begin(self.inputs, self.store, &uri, &spec)?;
+        let mut file = output::begin(self.inputs, self.host, &uri, &spec)?;
         fill(&mut |batch| Ok(file.write(batch)?))?;
         let (_, size) = output::finish(file)?;
         Ok(Run { uri, size })
@@ -129,21 +124,17 @@ impl<'a> Runs<'a> {
 
     fn open(&self, run: &Run, batch_rows: usize) -> Result<Option<Cursor>, Error> {
         let target = &self.inputs.target;
-        let windows = Windows { bytes: WINDOW_BYTES, number: 2 * target.descriptor.num_columns() };
+        let windows = column_windows(WINDOW_BYTES, target.descriptor.num_columns());
         let file = self.inputs.files.parquet_in(&run.uri, run.size, windows)?;
         let options = ArrowReaderOptions::new().with_schema(Arc::clone(&target.schema));
-        let batches = ParquetRecordBatchReaderBuilder::try_new_with_options(file.clone(), options)
-            .and_then(|builder| builder.with_batch_size(batch_rows).build())
+        let batches = open_parquet(&file, options)
+            .and_then(|metadata| Batches::new(file.clone(), &metadata, &ProjectionMask::all()))
             .map_err(|error| file.explain(&error))?;
-        self.advance(file, batches)
+        self.advance(file, batches.with_batch_rows(batch_rows))
     }
 
     /// A cursor at the start of the next batch; `None` at the end of the run.
-    fn advance(
-        &self,
-        file: ParquetFile,
-        mut batches: ParquetRecordBatchReader,
-    ) -> Result<Option<Cursor>, Error> {
+    fn advance(&self, file: ParquetFile, mut batches: Batches) -> Result<Option<Cursor>, Error> {
         let Some(batch) = batches.next() else {
             return Ok(None);
         };
