@@ -8,6 +8,15 @@ mod help;
 mod names;
 mod verbs;
 
-fn main() -> std::process::ExitCode {
-    cli::run()
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    match lakeport_worker::enter() {
+        // A worker with arguments runs a command for the console.
+        Ok(true) if std::env::args_os().len() == 1 => {
+            lakeport_node::run_worker().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+        }
+        Ok(_) => cli::run(),
+        Err(_) => ExitCode::FAILURE,
+    }
 }

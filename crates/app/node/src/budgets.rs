@@ -10,6 +10,8 @@ const MIB: usize = 1 << 20;
 const BUDGET_MIN: usize = 16 * MIB;
 /// Above this a size is a typing error.
 const BUDGET_MAX: usize = 64 << 40;
+/// Below this, ordinary files would end a worker.
+const WORKER_BYTES_MIN: usize = 128 * MIB;
 /// About one stripe. With more in flight, clients queue behind heal at the drives.
 const HEAL_BYTES_PER_DRIVE: usize = 16 * MIB;
 
@@ -54,6 +56,10 @@ pub(crate) struct BudgetArgs {
     /// per 128MiB of --memory)
     #[arg(long, env = "LAKEPORT_QUERY_THREADS", value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
     query_threads: Option<u16>,
+    /// Limit of one worker process, which decodes Parquet files and runs the console's imports (default: 1/8 of
+    /// --memory, at least 512MiB and at most 2GiB)
+    #[arg(long, env = "LAKEPORT_WORKER_MEMORY", value_name = "SIZE", value_parser = parse_worker_memory)]
+    worker_memory: Option<usize>,
     /// Client connections at once; more wait (default: one per 2MiB of --memory and at least 10000, but no more than
     /// a third of the open file limit, or a quarter with --public-address)
     #[arg(long, env = "LAKEPORT_MAX_CONNECTIONS", value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
@@ -62,6 +68,14 @@ pub(crate) struct BudgetArgs {
     /// --memory and at least 10000, but no more than a sixth of the open file limit)
     #[arg(long, env = "LAKEPORT_PUBLIC_MAX_CONNECTIONS", value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
     public_max_connections: Option<u32>,
+}
+
+fn parse_worker_memory(text: &str) -> Result<usize, String> {
+    let bytes = parse_budget(text)?;
+    if bytes < WORKER_BYTES_MIN {
+        return Err("a worker needs at least 128MiB".to_owned());
+    }
+    Ok(bytes)
 }
 
 fn parse_budget(text: &str) -> Result<usize, String> {
@@ -92,6 +106,7 @@ pub(crate) struct Budgets {
     pub(crate) catalog_cache_bytes: usize,
     pub(crate) metadata_cache_bytes: usize,
     pub(crate) metadata_write_buffer_bytes: usize,
+    pub(crate) worker_bytes: usize,
     pub(crate) cpus: usize,
     pub(crate) query_threads: usize,
     pub(crate) connections: usize,
@@ -141,6 +156,7 @@ impl BudgetArgs {
             metadata_write_buffer_bytes: self
                 .metadata_write_buffer
                 .unwrap_or(part(16).min(4096 * MIB)),
+            worker_bytes: self.worker_memory.unwrap_or(part(8).clamp(512 * MIB, 2_048 * MIB)),
             cpus,
             query_threads: self.query_threads.map_or(threads, usize::from),
             // An upload may have a spool file besides its socket, and recipients upload nothing. That leaves a third
@@ -175,6 +191,7 @@ impl Budgets {
             budgets_mib,
             cpus = self.cpus,
             query_threads = self.query_threads,
+            worker_memory_mib = self.worker_bytes / MIB,
             max_connections = self.connections,
             "resource limits"
         );
@@ -201,10 +218,15 @@ impl Budgets {
         }
     }
 
-    /// Downloads at once on the public listener. Once half of the memory for reads is in use, a new download gets
+    /// Downloads of recipients at once. Once half of the memory for reads is in use, a new download gets
     /// 256 KiB of it, so these always leave a quarter to the store's own users.
-    pub(crate) fn public_downloads(&self) -> usize {
+    pub(crate) fn recipient_downloads(&self) -> usize {
         self.of_objects().read_memory_bytes / MIB
+    }
+
+    /// Memory for the request bodies of recipients. Its reserve, a quarter, must have room for the largest query.
+    pub(crate) fn recipient_body_bytes(&self) -> usize {
+        (self.memory_bytes / 32).max(20 * MIB)
     }
 
     pub(crate) fn of_tables(&self) -> lakeport_table_read::Settings {
@@ -212,6 +234,18 @@ impl Budgets {
             threads: self.query_threads,
             cache_bytes: self.table_cache_bytes as u64,
             ..lakeport_table_read::Settings::default()
+        }
+    }
+
+    /// Each query thread may have a worker. Their allowances take up to a quarter of the memory, their shared memory an eighth,
+    /// and the large ones another quarter, or one limit if that is more.
+    pub(crate) fn of_workers(&self) -> lakeport_worker::Limits {
+        let allowance = (self.memory_bytes / 4 / self.query_threads).clamp(32 * MIB, 128 * MIB);
+        lakeport_worker::Limits {
+            allowance_bytes: allowance as u64,
+            shared_bytes: self.memory_bytes as u64 / 8,
+            n_large: (self.memory_bytes / 4 / self.worker_bytes).max(1),
+            limit_bytes: self.worker_bytes as u64,
         }
     }
 
@@ -236,6 +270,8 @@ mod tests {
         assert_eq!((small.upload_bytes, large.upload_bytes), (128 * MIB, 64 << 30));
         assert_eq!((small.heal_bytes, large.heal_bytes), (16 * MIB, 384 * MIB));
         assert_eq!((small.query_threads, large.query_threads), (8, 128));
+        assert_eq!((small.worker_bytes, large.worker_bytes), (512 * MIB, 2 << 30));
+        assert_eq!((small.of_workers().n_large, large.of_workers().n_large), (1, 64));
         assert_eq!(small.rewrites(), 2);
         assert_eq!(large.rewrites(), 64);
         assert_eq!((small.connections, large.connections), (1_365, 262_144));

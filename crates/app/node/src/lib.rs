@@ -56,6 +56,7 @@ mod survey;
 mod usage;
 mod version;
 mod watchdog;
+mod workers;
 mod zone;
 
 pub use args::ServerArgs;
@@ -63,6 +64,7 @@ pub use leave::{code_of, leave};
 pub use recover::{RecoverArgs, recover};
 pub use restore::LocalRestorer;
 pub use start::run;
+pub use workers::run_worker;
 
 fn state_name(state: lakeport_proto::control::DriveState) -> &'static str {
     use lakeport_proto::control::DriveState as State;

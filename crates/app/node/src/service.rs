@@ -162,6 +162,7 @@ impl Service {
         healer.report_layouts_to(Arc::clone(&health.layout_notices));
         let replacer = replacer(setup, &store, &healer);
         let budgets = setup.budgets;
+        super::workers::install(&budgets, &store.node.client()).context("setting up workers")?;
         let tables =
             super::apis::table_reader(&engine, &budgets).context("starting the table engine")?;
         let sharing = Pipeline::new(
@@ -565,7 +566,8 @@ fn gateway(
     let settings = GatewaySettings {
         sharing_endpoint: sharing_endpoint()?,
         public_listener: public.map(|public| public.url.clone()),
-        public_downloads_max: Some(setup.budgets.public_downloads()),
+        recipient_body_bytes: Some(setup.budgets.recipient_body_bytes()),
+        recipient_downloads_max: Some(setup.budgets.recipient_downloads()),
         has_implicit_root: setup.choices.has_implicit_root,
         ca_file: setup.args.ca_file.clone(),
         identity_proxy: setup.args.identity_proxy.clone(),

@@ -315,6 +315,13 @@ impl From<lakeport_table_read::Error> for Error {
                      cause. If an earlier version lacks a file, reload the table, and give a stream a new checkpoint",
                 )
             }
+            Table::Undecodable { .. } => {
+                tracing::warn!(%error, "a file of a shared table can't be decoded");
+                Self::unsupported(
+                    "the shared table can't be read: one of its files is damaged, or too large for the server; ask its \
+                     provider, whose server log names the file",
+                )
+            }
             Table::OutsidePath { .. } => {
                 tracing::warn!(%error, "a shared table refers to files outside its location");
                 Self::unsupported(

@@ -2,7 +2,7 @@ use crate::store::StoreError;
 use lakeport_diagnostics::Code;
 use lakeport_types::{ErrorClass, HasClass, UnreadableState};
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum Error {
     /// There is no log where a table should be, or no such table in the catalog.
     #[error("there is no table at '{table}'")]
@@ -76,7 +76,11 @@ pub enum Error {
         "a file needs a copy because {cause}, and the table is shared with `--rewrite never`: ask its provider to share it {}",
         Code::RewriteNeeded.advice()
     )]
-    CopyRefused { cause: &'static str },
+    #[serde(skip)]
+    CopyRefused {
+        #[serde(skip)]
+        cause: &'static str,
+    },
     /// An Iceberg table has columns that recipients can't read. It can be shared without them.
     #[error("recipients can't read {columns}")]
     UnreadableColumns { columns: String },
@@ -90,15 +94,19 @@ pub enum Error {
     #[error(
         "the table's filter needs the recipient's {name}, which {problem}: ask the table's provider"
     )]
+    #[serde(skip)]
     Parameter {
         /// Such as `property 'tenant'`.
         name: String,
+        #[serde(skip)]
         problem: &'static str,
     },
     /// Its share publishes no version of it.
     #[error("the table is not published yet: {why}")]
+    #[serde(skip)]
     NotPublished {
         /// For recipients.
+        #[serde(skip)]
         why: &'static str,
     },
     /// Another Delta table is at the path of the shared one.
@@ -115,6 +123,14 @@ pub enum Error {
     /// The metadata of an Iceberg table, or what belongs to it, breaks the rules of its format.
     #[error("the table's metadata is invalid: {what}")]
     InvalidMetadata { what: String },
+    /// Decoding a file has ended a worker, now or earlier. The text is for the owner only.
+    #[error("the file '{path}' can't be decoded: {why}")]
+    Undecodable {
+        /// The object's key.
+        path: String,
+        /// The cause and the remedy.
+        why: String,
+    },
     /// A file that the log names lies outside of the table.
     #[error("the table references a file outside of its own folder: '{path}'")]
     OutsidePath {
@@ -170,6 +186,7 @@ impl HasClass for Error {
             | Self::Parameter { .. }
             | Self::InvalidLog { .. }
             | Self::InvalidMetadata { .. }
+            | Self::Undecodable { .. }
             | Self::OutsidePath { .. } => ErrorClass::InvalidInput,
             Self::Busy => ErrorClass::Throttled,
             Self::Store(error) => error.class(),

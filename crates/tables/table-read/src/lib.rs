@@ -21,6 +21,7 @@ mod calendar;
 mod changes;
 mod check;
 mod connectors;
+mod decode;
 pub mod delta_schema;
 mod dropped;
 mod error;
@@ -55,6 +56,7 @@ mod table_ref;
 mod timestamps;
 mod totals;
 pub mod variant;
+pub mod worker;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
 pub use check::{ClientFault, TableReport};
@@ -93,3 +95,13 @@ pub use store::{
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorLocation, needs_view, rewrites_files};
 pub use totals::Totals;
+
+/// The tasks that this crate runs in workers.
+pub const TASKS: &[worker::Handler] = &[
+    worker::Handler::of::<kernel::ReadSchema>(),
+    worker::Handler::of::<kernel::ReadActions>(),
+    worker::Handler::of::<iceberg::ReadPositions>(),
+    worker::Handler::of::<iceberg::ReadKeys>(),
+    worker::Handler::of::<check::FindShiftedColumn>(),
+    worker::Handler::of::<overwritten::CompareFooters>(),
+];

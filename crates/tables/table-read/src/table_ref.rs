@@ -25,7 +25,9 @@ pub fn rewrites_files(options: &TableOptions) -> bool {
     Restrictions::of(options).rewrites_files
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, Hash, derive_more::Display, serde::Serialize, serde::Deserialize,
+)]
 #[display("{bucket}/{prefix}")]
 pub struct TableRef {
     pub bucket: String,
@@ -36,8 +38,10 @@ pub struct TableRef {
     /// Folders of other buckets that hold files of a shallow clone.
     other_buckets: Vec<TableRef>,
     /// Which objects its Delta log consists of. Only promised versions are read with another view than the live one.
+    #[serde(skip)]
     pub log_view: ReadView,
-    /// The same for all its other files.
+    /// The same for all its other files. A worker gets neither view, because the node's store applies them.
+    #[serde(skip)]
     pub files_view: ReadView,
 }
 

@@ -1,8 +1,9 @@
-//! The child process of an import, with its limits.
+//! The worker process of an import.
 
 use super::arguments::ALIAS;
 use axum::body::Body;
 use futures::StreamExt;
+use lakeport_worker::{Death, Supervisor, Watch};
 use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_process};
 use serde_json::{Map, Value, json};
 use std::os::fd::AsRawFd;
@@ -17,9 +18,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// Its memory, the size of each temporary file, and no core dump with the file's rows.
-const LIMITS: [(Resource, u64); 3] =
-    [(Resource::Data, 2 << 30), (Resource::Fsize, 4 << 30), (Resource::Core, 0)];
+const TEMPORARY_FILE_BYTES_MAX: u64 = 4 << 30;
 const NICENESS: i32 = 10;
 const OUTPUT_BYTES_MAX: u64 = 32 << 20;
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -28,6 +27,8 @@ const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Process {
     child: Child,
     input: Option<ChildStdin>,
+    watch: Watch,
+    limit_bytes: u64,
     _folder: TempDir,
 }
 
@@ -54,13 +55,11 @@ impl Process {
         let aliases = json!({"version": 1, "aliases": {ALIAS: {"url": "http://localhost", "accessKey": "", "secretKey": ""}}});
         fs::create_dir(home.join("lakeport"))?;
         fs::write(home.join("lakeport/aliases.json"), aliases.to_string())?;
-        // This path is still the running binary after an upgrade has replaced the file.
-        let mut child = Command::new("/proc/self/exe")
-            .arg0("lakeport")
+        let supervisor = Supervisor::installed().ok_or(io::ErrorKind::Unsupported)?;
+        let limit_bytes = supervisor.limits.limit_bytes;
+        let mut child = Command::from(lakeport_worker::command(limit_bytes))
             .args(["--json", "--unix-socket=socket", "table"])
             .args(arguments)
-            .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
             .envs([("XDG_CONFIG_HOME", home), ("TMPDIR", home)])
             .current_dir(home)
             .stdin(Stdio::piped())
@@ -69,20 +68,16 @@ impl Process {
             .kill_on_drop(true)
             .spawn()?;
         // It gets no byte of a file before `run`.
-        let id = child
-            .id()
-            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
-            .ok_or(io::ErrorKind::NotFound)?;
-        for (resource, limit) in LIMITS {
-            let limit = Some(
-                rustix::process::getrlimit(resource).maximum.map_or(limit, |own| own.min(limit)),
-            );
-            prlimit(Some(id), resource, Rlimit { current: limit, maximum: limit })?;
-        }
-        // These only favour the node, and a container may forbid them.
-        let _ = setpriority_process(Some(id), NICENESS);
-        let _ = fs::write(format!("/proc/{}/oom_score_adj", id.as_raw_nonzero()), "1000");
-        Ok((Self { input: child.stdin.take(), child, _folder: folder }, socket))
+        let id = child.id().ok_or(io::ErrorKind::NotFound)?;
+        let watch = supervisor.watch(id)?;
+        let pid = id.try_into().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
+        let own = rustix::process::getrlimit(Resource::Fsize).maximum;
+        let limit = Some(own.unwrap_or(u64::MAX).min(TEMPORARY_FILE_BYTES_MAX));
+        prlimit(Some(pid), Resource::Fsize, Rlimit { current: limit, maximum: limit })?;
+        // This only favours the node, and a container may forbid it.
+        let _ = setpriority_process(Some(pid), NICENESS);
+        let input = child.stdin.take();
+        Ok((Self { child, input, watch, limit_bytes, _folder: folder }, socket))
     }
 
     /// Returns the command's result, with what it printed for people as `messages`.
@@ -104,9 +99,18 @@ impl Process {
             Err(error) => return failure(&error),
         };
         let Some(mut result) = result_in(&stdout) else {
-            return failure(&format!(
-                "the file may need more than 2 GiB of memory or 4 GiB of temporary space ({status})"
-            ));
+            let limit = self.limit_bytes >> 20;
+            return failure(&match Death::of(status, self.watch.has_exceeded_limit()) {
+                Death::Memory => {
+                    format!("the file needs more than the {limit} MiB of --worker-memory")
+                }
+                Death::Crash(_) => {
+                    format!("the file is damaged, or needs too much memory ({status})")
+                }
+                Death::Interrupted(_) => {
+                    format!("the file may need more than 4 GiB of temporary space ({status})")
+                }
+            });
         };
         result.insert("messages".to_owned(), String::from_utf8_lossy(&stderr).lines().collect());
         result.into()

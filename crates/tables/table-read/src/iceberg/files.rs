@@ -19,7 +19,7 @@ use std::{fmt, io};
 use tokio::runtime::Handle;
 
 /// Bytes read from the end of a Parquet file first: the whole footer of most files.
-const TAIL_BYTES: u64 = 16 * 1024;
+pub(crate) const TAIL_BYTES: u64 = 16 * 1024;
 
 /// Reads files of one table. Iceberg names them by URIs, which are not encoded.
 #[derive(Clone)]
@@ -285,6 +285,9 @@ impl Windowed {
         let end = start.saturating_add(len as u64);
         if end > self.size {
             return Err(StoreError::Range { size: self.size });
+        }
+        if let Some(node) = &self.files.store.node {
+            node.note_use(&self.key);
         }
         let found = {
             let mut windows = self.windows.lock();

@@ -4,13 +4,17 @@ mod content;
 mod local_file;
 mod memory;
 mod payload;
+mod reads;
+mod tails;
 
 pub use content::Content;
 pub use local_file::{LocalFile, LocalReader};
 pub use memory::MemoryTableStore;
 pub use payload::Payload;
+pub(crate) use reads::ObjectReads;
 
 use crate::table_ref::TableRef;
+use crate::worker::NodeLink;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -19,6 +23,7 @@ use lakeport_kms::{EncryptionConflict, EncryptionTarget, SourceEncryption};
 pub use lakeport_proto::index::Content as KeyContent;
 use lakeport_proto::index::LogRevision;
 use lakeport_types::{ErrorClass, HasClass, ReadView, TimestampMs};
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -31,7 +36,7 @@ const HEADS_AT_ONCE: usize = 16;
 /// Bytes of an object. An error ends them.
 pub type Body = BoxStream<'static, Result<Bytes, StoreError>>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectFacts {
     pub key: String,
     /// Bytes.
@@ -204,11 +209,13 @@ pub struct ReadOnlyStore {
     store: Arc<dyn TableStore>,
     /// Has the files that `store` lacks.
     later: Option<Arc<dyn TableStore>>,
+    /// In a worker, the node that serves its reads.
+    pub(crate) node: Option<Arc<NodeLink>>,
 }
 
 impl ReadOnlyStore {
     pub fn new(store: Arc<dyn TableStore>) -> Self {
-        Self { store, later: None }
+        Self { store, later: None, node: None }
     }
 
     #[must_use]
@@ -336,7 +343,7 @@ impl ReadOnlyStore {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum StoreError {
     #[error("there is no object '{key}'")]
     NotFound {

@@ -1,0 +1,214 @@
+//! Keeps a node's workers: the idle ones for the next tasks, and the busy ones within their memory.
+
+use crate::process::Worker;
+use crate::watch::{Watch, Watched};
+use lakeport_fair_queue::{FairQueue, Party};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+/// The time between two measurements of a busy worker. It can touch some tens of MiB meanwhile.
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// An idle worker ends after this time, unless it is the last one.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+static INSTALLED: OnceLock<Supervisor> = OnceLock::new();
+
+/// The resident memory of workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// What each worker may use without waiting.
+    pub allowance_bytes: u64,
+    /// What all workers without a slot may use beyond their allowances.
+    pub shared_bytes: u64,
+    /// The slots for workers that need more. A worker is stopped until it gets one, or the shared memory has room.
+    pub n_large: usize,
+    /// A worker that uses more is killed.
+    pub limit_bytes: u64,
+}
+
+/// There is one in a node's process, and none in the CLI or in Rust tests.
+pub struct Supervisor {
+    pub limits: Limits,
+    slots: FairQueue,
+    state: Mutex<State>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    watched: Vec<Weak<Mutex<Watched>>>,
+    /// The worker that has been idle longest comes first.
+    idle: VecDeque<(Instant, Worker)>,
+}
+
+impl Supervisor {
+    /// Starts the supervisor of this process. A further call changes nothing.
+    pub fn install(limits: Limits) -> io::Result<()> {
+        if INSTALLED.set(Self::new(limits)).is_ok() {
+            let thread = std::thread::Builder::new().name("workers".to_owned());
+            thread.spawn(|| INSTALLED.wait().run())?;
+        }
+        Ok(())
+    }
+
+    pub fn installed() -> Option<&'static Self> {
+        INSTALLED.get()
+    }
+
+    fn new(limits: Limits) -> Self {
+        let slots = FairQueue::with_reserve("large_workers", limits.n_large, 0);
+        Self { limits, slots, state: Mutex::default(), has_work: Condvar::new() }
+    }
+
+    /// Returns an idle worker or a new one, for a task of the current party. Their number is bounded by that of the
+    /// threads that call this.
+    pub fn take(&self) -> io::Result<Worker> {
+        let mut worker = loop {
+            let idle = self.state.lock().idle.pop_back();
+            let Some((_, mut worker)) = idle else {
+                break Worker::start(self.limits.limit_bytes)?;
+            };
+            if worker.child.try_wait()?.is_none() {
+                break worker;
+            }
+        };
+        worker.watch = Some(self.watch(worker.child.id())?);
+        Ok(worker)
+    }
+
+    /// Takes back a worker whose task has ended. One that has needed a slot ends, which returns its memory.
+    pub fn put_back(&self, mut worker: Worker) {
+        worker.watch = worker.watch.take().and_then(Watch::end_if_small);
+        if worker.watch.is_none() {
+            self.state.lock().idle.push_back((Instant::now(), worker));
+        }
+    }
+
+    /// Holds a child process to the limits, on behalf of the current party.
+    pub fn watch(&self, id: u32) -> io::Result<Watch> {
+        let watch = Watch::new(id, Party::current())?;
+        let mut state = self.state.lock();
+        if state.watched.is_empty() {
+            self.has_work.notify_one();
+        }
+        state.watched.push(watch.downgrade());
+        Ok(watch)
+    }
+
+    fn run(&self) {
+        let mut state = self.state.lock();
+        loop {
+            let is_expired = |(since, _): &mut (Instant, Worker)| since.elapsed() >= IDLE_MAX;
+            while state.idle.len() > 1
+                && let Some(expired) = state.idle.pop_front_if(is_expired)
+            {
+                MutexGuard::unlocked(&mut state, || drop(expired));
+            }
+            state.watched.retain(|watched| watched.strong_count() > 0);
+            metrics::gauge!("lakeport_workers_busy").set(state.watched.len() as f64);
+            if state.watched.is_empty() {
+                self.has_work.wait_for(&mut state, IDLE_MAX);
+                continue;
+            }
+            MutexGuard::unlocked(&mut state, || {
+                std::thread::sleep(INTERVAL);
+                self.check_all();
+            });
+        }
+    }
+
+    fn check_all(&self) {
+        let all: Vec<_> = self.state.lock().watched.iter().filter_map(Weak::upgrade).collect();
+        let mut all: Vec<_> =
+            all.iter().map(|watched| (watched, watched.lock().measure(&self.limits))).collect();
+        let mut shared: u64 = all.iter().map(|(_, excess)| excess).sum();
+        // A slot for the largest makes the most room for the others.
+        all.sort_by_key(|(_, excess)| Reverse(*excess));
+        for (watched, excess) in all {
+            if excess == 0 || shared <= self.limits.shared_bytes {
+                watched.lock().let_run();
+            } else if watched.lock().require_slot(&self.slots) {
+                shared -= excess;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Death;
+    use std::io::Write;
+    use std::process::{Child, Command, Stdio};
+
+    const MIB: usize = 1 << 20;
+
+    /// A process that keeps all of its input in memory.
+    struct Hoarder {
+        child: Child,
+        watch: Watch,
+    }
+
+    impl Hoarder {
+        fn start(supervisor: &Supervisor) -> Self {
+            let mut tail = Command::new("tail");
+            let tail = tail.args(["-c", "1G"]).stdin(Stdio::piped()).stdout(Stdio::null());
+            let child = tail.spawn().unwrap();
+            Self { watch: supervisor.watch(child.id()).unwrap(), child }
+        }
+
+        fn grow(&mut self, n_bytes: usize) {
+            self.child.stdin.as_mut().unwrap().write_all(&vec![1; n_bytes]).unwrap();
+        }
+
+        fn await_state(&self, is_stopped: bool) {
+            let path = format!("/proc/{}/stat", self.child.id());
+            let has_state =
+                || std::fs::read_to_string(&path).unwrap().contains(") T ") == is_stopped;
+            let began = Instant::now();
+            while !has_state() {
+                assert!(began.elapsed() < Duration::from_secs(60));
+                std::thread::sleep(INTERVAL);
+            }
+        }
+    }
+
+    #[test]
+    fn large_workers_take_turns_and_one_beyond_the_limit_is_killed() {
+        let limits = Limits {
+            allowance_bytes: 4 << 20,
+            shared_bytes: 8 << 20,
+            n_large: 1,
+            limit_bytes: 32 << 20,
+        };
+        let supervisor = Supervisor::new(limits);
+        let [mut first, mut second, mut small] = [(); 3].map(|()| Hoarder::start(&supervisor));
+        first.grow(16 * MIB);
+        second.grow(8 * MIB);
+        supervisor.check_all();
+        // The first has taken the slot, so the shared memory has room for the second.
+        second.grow(8 * MIB);
+        small.grow(MIB);
+        supervisor.check_all();
+        second.await_state(true);
+        small.grow(MIB);
+
+        first.grow(32 * MIB);
+        supervisor.check_all();
+        let status = first.child.wait().unwrap();
+        assert_eq!(Death::of(status, first.watch.has_exceeded_limit()), Death::Memory);
+        drop(first);
+        supervisor.check_all();
+        second.await_state(false);
+        assert!(second.child.wait().unwrap().success());
+
+        small.child.kill().unwrap();
+        let status = small.child.wait().unwrap();
+        assert_eq!(Death::of(status, small.watch.has_exceeded_limit()), Death::Interrupted(status));
+    }
+}
