@@ -153,6 +153,8 @@ fn adopt(head: &mut Plan, other: &Plan) -> Result<(), Error> {
             why: "its partition columns or its column mapping differ from those of the latest; request changes from a later version".to_owned(),
         });
     }
-    head.checks_layout |= other.checks_layout || other.fingerprint != head.fingerprint;
+    if other.checks_layout || other.fingerprint != head.fingerprint {
+        head.check_layout();
+    }
     Ok(())
 }

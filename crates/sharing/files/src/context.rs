@@ -1,6 +1,6 @@
 //! One shared table under one set of rules, and the lookup of its files.
 
-use crate::located::Located;
+use crate::located::CheckPlain;
 use crate::plan::Plan;
 use crate::resources::Resources;
 use crate::source_file::{SourceFile, Vector};
@@ -8,8 +8,8 @@ use futures::TryStreamExt;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_metadata::control::TableSource;
 use lakeport_object::ReadView;
-use lakeport_sharing_policy::{Rules, in_catalog, internal};
-use lakeport_table_read::low_level::{Cancel, Files};
+use lakeport_sharing_policy::{Rules, in_catalog};
+use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{
     At, Error, IcebergState, StoreError, TableReader, TableRef, TableSnapshot, VirtualVector,
     needs_view,
@@ -166,30 +166,9 @@ impl Context {
         if let Some(known) = self.resources.checks.plain_files.get(&name) {
             return Ok(known.then_some(found));
         }
-        let is_plain =
-            self.examine(plan, file, &found, FOOTER_DEADLINE, |source| source.is_plain()).await?;
+        let is_plain = self.examine(plan, file, &found, FOOTER_DEADLINE, CheckPlain).await?;
         self.resources.checks.plain_files.insert(name, is_plain);
         Ok(is_plain.then_some(found))
-    }
-
-    /// Reads little of a file, on a thread of the table reader.
-    pub(crate) async fn examine<T: Send + 'static>(
-        &self,
-        plan: &Arc<Plan>,
-        file: &SourceFile,
-        found: &Found,
-        deadline: Duration,
-        read: fn(&Located<'_>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let _permit = self.resources.workers.footers.acquire().await.map_err(internal)?;
-        let files = self.files_of(&found.bucket, found.identity);
-        let object = found.object.clone();
-        let plan = Arc::clone(plan);
-        let file = file.clone();
-        let work = move |cancel: &Cancel| {
-            read(&Located { plan: &plan, file: &file, files: files.until(cancel), object })
-        };
-        self.reader.run_blocking(deadline, work).await
     }
 
     async fn record(&self, location: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {

@@ -7,16 +7,19 @@
 use crate::columns::Columns;
 use crate::context::{Context, Found};
 use crate::located::Located;
+use crate::output::Selection;
 use crate::plan::Plan;
 use crate::source_file::{Decision, SourceFile};
+use crate::tasks::Operation;
 use arrow::array::RecordBatch;
 use lakeport_sharing_policy::filter::Condition;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
+use lakeport_table_read::worker::Host;
 use lakeport_table_read::{Error, FileRow};
 use lakeport_table_write::{DerivedValue, ParquetReader, RowFilter};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -107,15 +110,36 @@ impl RowFilter for Failing<'_> {
     }
 }
 
-impl Located<'_> {
-    /// Whether its rows have the derived partition values of the columns that the plan reads. Blocks.
-    fn is_in_partition(&self) -> Result<bool, Error> {
-        match self.plan.iceberg.as_ref().zip(self.file.origin.as_ref()) {
-            Some((reader, origin)) => reader.is_in_partition(&self.files, &self.object, origin),
+/// Finds out whether a file's rows have the derived partition values of the columns that the plan reads.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConfirmPartition;
+
+impl Operation for ConfirmPartition {
+    const NAME: &'static str = "partition check";
+    type Output = bool;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<bool, Error> {
+        match source.plan.iceberg.as_ref().zip(source.file.origin.as_ref()) {
+            Some((reader, origin)) => reader.is_in_partition(&source.files, &source.object, origin),
             None => Ok(false),
         }
     }
+}
 
+/// Finds out whether all rows of a file pass the plan's only condition.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConfirmCondition;
+
+impl Operation for ConfirmCondition {
+    const NAME: &'static str = "filter check";
+    type Output = bool;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<bool, Error> {
+        source.confirms()
+    }
+}
+
+impl Located<'_> {
     /// Whether it has rows, and all of them pass the plan's only condition. Blocks.
     fn confirms(&self) -> Result<bool, Error> {
         let plan = self.plan;
@@ -163,13 +187,9 @@ impl Context {
         let columns: Vec<_> = plan.read.iter().map(|at| plan.fields[*at].id).collect();
         let partition = serde_json::to_vec(&(columns, &file.origin)).map_err(internal)?;
         let name = self.hash(&[b"partition", found.name().as_bytes(), &partition]);
-        let confirm =
-            async {
-                Box::pin(self.examine(&plan, file, &found, REWRITE_DEADLINE, |source| {
-                    source.is_in_partition()
-                }))
-                .await
-            };
+        let confirm = async {
+            Box::pin(self.examine(&plan, file, &found, REWRITE_DEADLINE, ConfirmPartition)).await
+        };
         self.resources.checks.verdicts.get_or_insert_async(&name, confirm).await
     }
 
@@ -221,8 +241,7 @@ impl Context {
         let fingerprint = plan.fingerprint_with_conditions();
         let name = self.hash(&[fingerprint.as_bytes(), found.name().as_bytes(), &partition]);
         let confirm = async {
-            Box::pin(self.examine(&plan, file, found, REWRITE_DEADLINE, |source| source.confirms()))
-                .await
+            Box::pin(self.examine(&plan, file, found, REWRITE_DEADLINE, ConfirmCondition)).await
         };
         self.resources.checks.verdicts.get_or_insert_async(&name, confirm).await
     }

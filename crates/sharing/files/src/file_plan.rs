@@ -4,21 +4,32 @@
 
 use crate::context::{Context, FOOTER_DEADLINE, Found};
 use crate::located::Located;
+use crate::output::Selection;
 use crate::plan::Plan;
 use crate::source_file::SourceFile;
+use crate::tasks::Operation;
 use lakeport_table_read::Error;
+use lakeport_table_read::worker::Host;
+use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-impl Located<'_> {
-    /// The names of the written columns that it lacks. Reads its footer, and blocks.
-    fn absent_columns(&self) -> Result<Arc<[String]>, Error> {
-        let positions = self
+/// Finds in a footer the names of the written columns that the file lacks.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindAbsentColumns;
+
+impl Operation for FindAbsentColumns {
+    const NAME: &'static str = "column check";
+    type Output = Arc<[String]>;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<Arc<[String]>, Error> {
+        let plan = source.plan;
+        let positions = source
             .stored_columns(None)?
-            .and_then(|stored| self.positions(&stored))
+            .and_then(|stored| source.positions(&stored))
             .unwrap_or_default();
-        let absent = self.plan.written.iter().filter(|at| positions.get(**at) == Some(&None));
-        Ok(absent.map(|at| self.plan.fields[*at].name.clone()).collect())
+        let absent = plan.written.iter().filter(|at| positions.get(**at) == Some(&None));
+        Ok(absent.map(|at| plan.fields[*at].name.clone()).collect())
     }
 }
 
@@ -37,10 +48,8 @@ impl Context {
             let unfiltered = plan.for_file(&self.options, &[], written.clone())?;
             let name = self.hash(&[unfiltered.fingerprint.as_bytes(), found.name().as_bytes()]);
             let read = async {
-                Box::pin(self.examine(&unfiltered, file, found, FOOTER_DEADLINE, |source| {
-                    source.absent_columns()
-                }))
-                .await
+                Box::pin(self.examine(&unfiltered, file, found, FOOTER_DEADLINE, FindAbsentColumns))
+                    .await
             };
             let names =
                 self.resources.checks.absent_columns.get_or_insert_async(&name, read).await?;

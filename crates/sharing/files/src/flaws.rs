@@ -6,17 +6,18 @@ use crate::context::{Context, FOOTER_DEADLINE, Found};
 use crate::entry::{Entry, FORMAT, SourceObject};
 use crate::plan::{Plan, reads_dates};
 use crate::source_file::SourceFile;
-use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
+use lakeport_table_read::worker::{Host, Task};
 use lakeport_table_read::{Error, Needs};
-use lakeport_table_write::ParquetReader;
+use lakeport_table_write::{ParquetReader, StoredFile};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Decoding a smaller file costs less than storing the result.
 const STORED_BYTES_MIN: u64 = 1 << 20;
 
 /// The flaws that a check looks for.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Flaws {
     surplus: bool,
     /// Early dates in Spark's legacy calendar.
@@ -67,6 +68,34 @@ impl Flaws {
     }
 }
 
+/// Looks for flaws in a file. The result is `None` if that takes decoding the file, and the task does not allow it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindFlaws {
+    key: String,
+    size: u64,
+    flaws: Flaws,
+    decodes: bool,
+}
+
+impl Task for FindFlaws {
+    const NAME: &'static str = "value check";
+    type Output = Option<bool>;
+
+    fn variant(&self) -> String {
+        self.flaws.name()
+    }
+
+    fn run(self, host: &Host) -> Result<Option<bool>, Error> {
+        let object = StoredFile { key: self.key, size: self.size };
+        let file = ParquetReader::open(host.files(), &object)?;
+        if self.decodes {
+            self.flaws.in_full(&file).map(Some)
+        } else {
+            Ok(self.flaws.by_footer(&file))
+        }
+    }
+}
+
 impl Context {
     /// Whether the table's restrictions require a copy of a file although all of its rows are shared. Where copies are
     /// plain, the stored form of early dates counts as surplus.
@@ -100,13 +129,9 @@ impl Context {
         found: &Found,
         id: blake3::Hash,
     ) -> Result<bool, Error> {
-        let in_full = move |file: &ParquetReader<'_>| flaws.in_full(file);
-        let permit = self.resources.workers.footers.acquire().await.map_err(internal)?;
-        if found.object.size < STORED_BYTES_MIN {
-            return self.inspect(found, FOOTER_DEADLINE, in_full).await;
-        }
-        let by_footer = move |file: &ParquetReader<'_>| Ok(flaws.by_footer(file));
-        if let Some(known) = self.inspect(found, FOOTER_DEADLINE, by_footer).await? {
+        let permit = self.resources.permits.footer().await;
+        let is_small = found.object.size < STORED_BYTES_MIN;
+        if let Some(known) = self.find_flaws(flaws, found, FOOTER_DEADLINE, is_small).await? {
             return Ok(known);
         }
         drop(permit);
@@ -116,9 +141,9 @@ impl Context {
         if matches!(cache.entry(&name).await, Ok(Some(_))) {
             return Ok(false);
         }
-        let permit = self.resources.workers.rewrites.acquire().await.map_err(internal)?;
+        let permit = self.resources.permits.rewrite().await;
         metrics::counter!("lakeport_sharing_checked_bytes_total").increment(found.object.size);
-        if self.inspect(found, REWRITE_DEADLINE, in_full).await? {
+        if self.find_flaws(flaws, found, REWRITE_DEADLINE, true).await? != Some(false) {
             return Ok(true);
         }
         drop(permit);
@@ -141,17 +166,18 @@ impl Context {
         Ok(false)
     }
 
-    /// Opens a file's footer on a thread of the table reader, and calls `read` there.
-    pub(crate) async fn inspect<T: Send + 'static>(
+    async fn find_flaws(
         &self,
+        flaws: Flaws,
         found: &Found,
         deadline: Duration,
-        read: impl FnOnce(&ParquetReader<'_>) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
+        decodes: bool,
+    ) -> Result<Option<bool>, Error> {
         let files = self.files_of(&found.bucket, found.identity);
-        let object = found.object.clone();
-        let work =
-            move |cancel: &Cancel| read(&ParquetReader::open(&files.until(cancel), &object)?);
-        self.reader.run_blocking(deadline, work).await
+        let task =
+            FindFlaws { key: found.object.key.clone(), size: found.object.size, flaws, decodes };
+        self.reader
+            .run_blocking(deadline, move |cancel: &Cancel| files.until(cancel).run(&task))
+            .await
     }
 }

@@ -3,32 +3,30 @@
 use crate::cache::{ENTRIES, ENTRY_REFRESH, FILES, name_of, unavailable};
 use crate::context::{Context, Found};
 use crate::entry::{Entry, FORMAT, SourceObject, Written};
-use crate::located::Located;
-use crate::output;
 use crate::output::Selection;
 use crate::plan::Plan;
-use crate::rewrite;
+use crate::rewrite::Rewrite;
 use crate::source_file::SourceFile;
-use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use lakeport_fair_queue::Permit;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_object::{BodyError, EncryptionTarget, Precondition, Sse};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
+use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_table_write::StoredFile;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 /// An entry records at most so many write properties, because it may have to fit into a URL.
 const PROPERTIES_MAX: usize = 16;
 
-/// Pieces between the thread that writes a file and the store.
+/// Pieces between the worker that writes a file and the store.
 const PIECES_IN_FLIGHT: usize = 4;
 
 /// A rewrite, with all that determines its result.
@@ -41,7 +39,7 @@ pub struct Job {
     /// The object's commit order.
     pub identity: u64,
     pub(crate) modified_ms: u64,
-    pub selection: Selection,
+    pub selection: Arc<Selection>,
     /// The copy's name in URLs.
     pub id: String,
     /// The copy's name in the cache.
@@ -111,35 +109,8 @@ impl Job {
             name,
             file,
             bucket,
-            selection,
+            selection: Arc::new(selection),
         }))
-    }
-
-    /// Returns the source for a thread of the table reader. An object that has replaced it is not read.
-    pub(crate) fn located(&self, cancel: &Cancel) -> Located<'_> {
-        let files = self.context.files_of(&self.bucket, self.identity).until(cancel);
-        let object = self.object.clone();
-        Located { plan: &self.plan, file: &self.file, files, object }
-    }
-
-    /// Passes the rows of the copy to `add` for as long as that returns true. Nothing is written.
-    pub async fn fold<T: Send + 'static>(
-        self: Arc<Self>,
-        deadline: Duration,
-        mut state: T,
-        add: impl Fn(&mut T, &RecordBatch) -> Result<bool, Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        let reader = Arc::clone(&self.context.reader);
-        let read = move |cancel: &Cancel| {
-            let source = self.located(cancel);
-            let mut wants_more = true;
-            let read = output::read(&source, &self.selection, &mut |batch| {
-                wants_more = add(&mut state, &batch)?;
-                wants_more.then_some(()).ok_or(Error::Cancelled)
-            });
-            if wants_more { read.map(|()| state) } else { Ok(state) }
-        };
-        reader.run_blocking(deadline, read).await
     }
 
     pub(crate) async fn entry_of(&self, written: Written) -> Result<Entry, Error> {
@@ -149,7 +120,7 @@ impl Job {
     pub(crate) fn entry_with(
         &self,
         object: SourceObject,
-        Written { size, etag, stats, patched }: Written,
+        Written { size, etag, stats, patched, .. }: Written,
     ) -> Entry {
         let mut arguments = self.context.options.arguments.clone();
         let properties = self.plan.spec.properties();
@@ -221,8 +192,8 @@ impl Job {
         Ok(Some(entry))
     }
 
-    /// Writes it as an object of its own, with a permit for a rewrite.
-    pub async fn run(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> Result<Entry, Error> {
+    /// Writes the copy as an object of its own, with a permit for a rewrite.
+    pub async fn run(self: &Arc<Self>, permit: Permit) -> Result<Entry, Error> {
         let resources = &self.context.resources;
         let encryption = self.encryption().await?;
         let written = counted(Box::pin(self.write(encryption.clone()))).await?;
@@ -235,20 +206,12 @@ impl Job {
         Ok(entry)
     }
 
-    /// The rewrite on a thread of the table reader, which ends with the statistics, and the bytes that it produces.
+    /// Returns the rewrite in a worker, which ends with the statistics, and the bytes that it produces.
     pub fn start(
         self: &Arc<Self>,
     ) -> (BoxFuture<'_, Result<Option<Written>, Error>>, mpsc::Receiver<Bytes>) {
         let (sink, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
-        let rewrite = async move {
-            let reader = &self.context.reader;
-            let job = Arc::clone(self);
-            let rewrite = move |cancel: &Cancel| {
-                rewrite::rewrite(&job.located(cancel), &job.selection, &sink)
-            };
-            reader.run_blocking(REWRITE_DEADLINE, rewrite).await
-        };
-        (Box::pin(rewrite), pieces)
+        (Box::pin(self.on_file(Rewrite).stream(REWRITE_DEADLINE, sink)), pieces)
     }
 
     /// Streams the new file into the store.

@@ -9,6 +9,8 @@
 //! Files are *plain*, with the names and types of the shared columns, or keep the table's own schema. Then the table's metadata clears
 //! most of them (`screen`), and the others are *trimmed*: they lose deleted rows and dropped columns (`mapping/stored`).
 //!
+//! Only worker processes open source files (`tasks`).
+//!
 //! **Invariants:** the paths, sizes and statistics of a generated file are made only of what it shares. The same input gives the
 //! same bytes.
 
@@ -36,30 +38,35 @@ mod packs;
 mod parts;
 mod passes;
 mod patched;
+mod permits;
 mod placeholder;
 mod plan;
 mod progress;
 mod resources;
 mod rewrite;
+mod row_groups;
+mod sample;
 mod schema_changes;
 mod screen;
 mod source_file;
 mod splice;
 mod spliced;
 mod split;
-
+mod streamed;
+mod tasks;
 mod unchanged;
+mod unit;
 mod unstored;
 mod urls;
-mod workers;
 
 pub use cache::{Cache, ENTRIES, FILES, Usage, folder_of, gone, name_of, unavailable};
 pub use changes::ChangesView;
 pub use context::{Context, Found, state_for_plan};
 pub use copier::{Copier, REPORT};
-pub use delegate::{Cluster, CopyRequest, REWRITE, holders};
+pub use delegate::{Cluster, CopyReply, CopyRequest, REWRITE, holders};
 pub use entry::{Entry, FORMAT, Packed, Patched, SourceObject, Written};
 pub use erasure::Erased;
+pub use in_memory::{UnstoredFile, store_error};
 pub use job::Job;
 pub use layouts::Layouts;
 pub use mapping::{KnownPartitions, Mapped, Mapping, Partition};
@@ -68,13 +75,16 @@ pub use packs::read_packed;
 pub use parts::Opening;
 pub use passes::{COPIES_PER_PASS, POOL_BYTES_PER_REWRITE};
 pub use patched::parse_layout;
+pub use permits::Permits;
 pub use placeholder::{PLACEHOLDER_PREFIX, Placeholder};
 pub use plan::{Constants, Plan};
 pub use progress::{CopyProgress, Progress, Running};
 pub use resources::Resources;
+pub use row_groups::RowGroups;
+pub use sample::{Sample, TextRow};
 pub use screen::may_misread_times;
 pub use source_file::{Decision, SourceFile, Vector};
 pub use split::{Encoded, Memory, split};
+pub use tasks::TASKS;
 pub use unstored::Unstored;
 pub use urls::unseal_entry;
-pub use workers::Workers;

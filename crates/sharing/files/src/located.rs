@@ -1,15 +1,20 @@
-//! Reads the rows and the footer of one source file.
+//! Reads the rows and the footer of one source file, in a worker process.
 
+use crate::output::Selection;
 use crate::plan::Plan;
 use crate::source_file::{CHANGE_TYPE, SourceFile};
+use crate::tasks::Operation;
 use arrow::datatypes::Fields;
 use lakeport_sharing_policy::convert;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::Files;
+use lakeport_table_read::worker::Host;
 use lakeport_table_write::{EachBatch, ParquetReader, RowFilter, StoredFile};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::HashSet;
+use std::ops::Range;
 
 /// With this property, the bytes of a copy depend on the capacity of its arrays, which string views would change.
 const ROW_GROUP_SIZE: &str = "write.parquet.row-group-size-bytes";
@@ -21,6 +26,8 @@ pub(crate) struct Located<'a> {
     /// Confined to the object's bucket.
     pub(crate) files: Files,
     pub(crate) object: StoredFile,
+    /// If set, only the row groups that begin at these positions are read, each independently of the others.
+    pub(crate) rows: Option<Range<u64>>,
 }
 
 /// Whether pandas takes a column of a file for its index. The Python client then discards it, and fills in nulls.
@@ -30,6 +37,19 @@ fn has_pandas_index(file: &ParquetReader<'_>) -> bool {
     let frame: Value = serde_json::from_str(frame.unwrap_or_default()).unwrap_or_default();
     // A range index is an object here, and no column of the file.
     frame["index_columns"].as_array().is_some_and(|all| all.iter().any(Value::is_string))
+}
+
+/// Finds out whether recipients can read a file as it is.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckPlain;
+
+impl Operation for CheckPlain {
+    const NAME: &'static str = "layout check";
+    type Output = bool;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<bool, Error> {
+        source.is_plain()
+    }
 }
 
 impl Located<'_> {
@@ -55,7 +75,7 @@ impl Located<'_> {
     }
 
     /// Whether recipients can read the file as it is, and find no other column in it. Reads its footer, and blocks.
-    pub(crate) fn is_plain(&self) -> Result<bool, Error> {
+    fn is_plain(&self) -> Result<bool, Error> {
         let reader = ParquetReader::open(&self.files, &self.object)?;
         let stored = self.stored_columns(Some(&reader))?.filter(|_| !has_pandas_index(&reader));
         if !self.plan.checks_layout {
@@ -93,7 +113,14 @@ impl Located<'_> {
             for field in filtered {
                 field.walk(&mut |field| ids.extend(field.id));
             }
-            return reader.read(&self.files, &self.object, origin, Some(&ids).zip(filter), each);
+            return reader.read(
+                &self.files,
+                &self.object,
+                origin,
+                Some(&ids).zip(filter),
+                self.rows.clone(),
+                each,
+            );
         }
         let mut reader = ParquetReader::open(&self.files, &self.object)?;
         let roots = |fields: &[&Field]| {
@@ -113,6 +140,6 @@ impl Located<'_> {
         if filter.is_some() && !self.plan.spec.properties().contains_key(ROW_GROUP_SIZE) {
             reader.prefer_string_views(&strings);
         }
-        reader.read(&wanted, Some(&filtered[..]).zip(filter), each)
+        reader.read(&wanted, Some(&filtered[..]).zip(filter), self.rows.clone(), each)
     }
 }

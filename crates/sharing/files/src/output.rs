@@ -40,7 +40,7 @@ type EachRows<'a> = &'a mut dyn FnMut(RecordBatch) -> Result<(), Error>;
 /// Consecutive rows of a source file, before any filter.
 pub(crate) struct Decoded {
     /// The position of the first one in the file.
-    first: u64,
+    pub(crate) first: u64,
     n_rows: usize,
     /// The table's top-level columns, as far as they are read.
     pub(crate) columns: Vec<Option<ArrayRef>>,

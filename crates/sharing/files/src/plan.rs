@@ -1,6 +1,7 @@
 //! Plans how the files of one version are served: as they are or as plain Parquet, and with which columns and encoding.
 
 mod fingerprint;
+mod recipe;
 
 use crate::screen::Screen;
 use crate::source_file::SourceFile;
@@ -18,6 +19,8 @@ use lakeport_table_write::{CopyLayout, IcebergReader, WriteSpec, annotated_schem
 use lakeport_types::Secret;
 use parking_lot::Mutex;
 use parquet::schema::types::{SchemaDescriptor, Type};
+pub(crate) use recipe::PlanId;
+use recipe::{Recipe, Step};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::{Deref, DerefMut};
@@ -69,6 +72,8 @@ pub struct Plan {
     /// Set by a mapping, which lists the files.
     pub(crate) screen: Arc<Screen>,
     file_plans: FilePlans,
+    /// Every change of a plan that reaches a worker must be a step of this.
+    recipe: Recipe,
 }
 
 impl Deref for Plan {
@@ -172,6 +177,7 @@ impl Plan {
             is_filtered: !conditions.is_empty(),
             screen: Arc::default(),
             file_plans: FilePlans::default(),
+            recipe: Recipe::new(facts, options),
             policy,
         };
         plan.finish(facts, options)?;
@@ -239,8 +245,20 @@ impl Plan {
         Ok(())
     }
 
-    /// Adds the partition columns to the written ones.
-    pub fn for_preview(mut self) -> Self {
+    /// Makes the plan check the names and types of files, which may be those of another version.
+    pub(crate) fn check_layout(&mut self) {
+        if !self.checks_layout {
+            self.checks_layout = true;
+            self.recipe.steps.push(Step::CheckLayout);
+        }
+    }
+
+    /// Adds the partition columns to the written ones. With `keeps_local_times`, no `timestamp_ntz` becomes a `timestamp`.
+    pub fn for_preview(mut self, keeps_local_times: bool) -> Self {
+        self.recipe.steps.push(Step::ForPreview { keeps_local_times });
+        if keeps_local_times {
+            self.times = LocalTimes::Kept;
+        }
         self.written.clone_from(&self.policy.projection.shared);
         self.read = self.read_columns();
         self
@@ -422,6 +440,19 @@ impl Plan {
     }
 
     /// Returns a [`Self::narrowed`] plan with a fingerprint of its own.
+    fn derived(
+        &self,
+        rules: &Rules,
+        conditions: &[u64],
+        written: Vec<usize>,
+    ) -> Result<Self, Error> {
+        let mut plan = self.narrowed(conditions, written.clone())?;
+        plan.fingerprint = plan.hash_of_form(rules);
+        plan.recipe.steps.push(Step::ForFile { conditions: conditions.to_vec(), written });
+        Ok(plan)
+    }
+
+    /// Returns a [`Self::derived`] plan, and keeps it for other files.
     pub(crate) fn for_file(
         &self,
         rules: &Rules,
@@ -433,9 +464,7 @@ impl Plan {
         if let Some(plan) = known.get(&choice) {
             return Ok(Arc::clone(plan));
         }
-        let mut plan = self.narrowed(conditions, choice.1.clone())?;
-        plan.fingerprint = plan.hash_of_form(rules);
-        let plan = Arc::new(plan);
+        let plan = Arc::new(self.derived(rules, conditions, choice.1.clone())?);
         if known.len() < FILE_PLANS_MAX {
             known.insert(choice, Arc::clone(&plan));
         }

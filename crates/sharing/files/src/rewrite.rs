@@ -5,56 +5,39 @@ use crate::located::Located;
 use crate::output;
 use crate::output::{COPIED_BYTES_MIN, Selection, begin, encode, listed_stats, schema_of};
 use crate::plan::Plan;
-use bytes::Bytes;
+use crate::tasks::{Operation, pipe};
 use lakeport_sharing_policy::convert;
 use lakeport_table_read::Error;
+use lakeport_table_read::worker::Host;
 use lakeport_table_write::{FileStats, ParquetReader, Trim};
-use std::io;
-use std::io::{BufWriter, Write};
-use tokio::sync::mpsc;
+use serde::{Deserialize, Serialize};
 
-/// Bytes that are handed to the store at a time.
-const PIECE_BYTES: usize = 1 << 20;
+/// Sends the new file's bytes to the node, and describes the file apart from its size and ETag. If no row is left, nothing is sent
+/// and the result is `None`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rewrite;
 
-struct Pipe(mpsc::Sender<Bytes>);
+impl Operation for Rewrite {
+    const NAME: &'static str = "rewrite";
+    type Output = Option<Written>;
 
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = Bytes::copy_from_slice(&bytes[..bytes.len().min(PIECE_BYTES)]);
-        let len = piece.len();
-        let sent = self.0.blocking_send(piece);
-        sent.map(|()| len).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn pipe(sink: &mpsc::Sender<Bytes>) -> BufWriter<Pipe> {
-    BufWriter::with_capacity(PIECE_BYTES, Pipe(sink.clone()))
-}
-
-/// Sends the new file's bytes to `sink`, and describes it apart from their number and ETag. If no row is left, nothing is sent and the result is
-/// `None`. Blocks.
-pub(crate) fn rewrite(
-    source: &Located<'_>,
-    selection: &Selection,
-    sink: &mpsc::Sender<Bytes>,
-) -> Result<Option<Written>, Error> {
-    let write = || {
+    fn run(
+        self,
+        source: &Located<'_>,
+        selection: &Selection,
+        host: &Host,
+    ) -> Result<Option<Written>, Error> {
         let stats = if let Some(trim) = &source.file.trim {
-            trimmed(source, trim, selection, sink)?
-        } else if let Some(patch) = source.write_patch(pipe(sink))? {
+            trimmed(source, trim, selection, host)?
+        } else if let Some(patch) = source.write_patch(pipe(host))? {
             return Ok(Some(patch));
-        } else if let Some(stats) = copy_chunks(source, selection, sink)? {
+        } else if let Some(stats) = copy_chunks(source, selection, host)? {
             Some(listed_stats(source.plan, &stats))
         } else {
-            encode(source, &mut None, pipe(sink), |each| output::read(source, selection, each))?
+            encode(source, &mut None, pipe(host), |each| output::read(source, selection, each))?
         };
         Ok(stats.map(|stats| Written { stats, ..Written::default() }))
-    };
-    write().map_err(|error| if sink.is_closed() { Error::Cancelled } else { error })
+    }
 }
 
 /// Copies a file with its own Parquet schema, and returns the copy's statistics.
@@ -62,7 +45,7 @@ fn trimmed(
     source: &Located<'_>,
     trim: &Trim,
     selection: &Selection,
-    sink: &mpsc::Sender<Bytes>,
+    host: &Host,
 ) -> Result<Option<String>, Error> {
     let passing = source.file.is_split.then(|| output::passing_rows(source)).transpose()?;
     let passes = |row: u64| {
@@ -72,7 +55,7 @@ fn trimmed(
     let is_kept = |row: u64| selection.contains(row) && passes(row);
     let reader = ParquetReader::open(&source.files, &source.object)?;
     let stats =
-        reader.copy_trimmed(trim, &source.file.added_values(trim)?, &is_kept, pipe(sink))?;
+        reader.copy_trimmed(trim, &source.file.added_values(trim)?, &is_kept, pipe(host))?;
     Ok(stats.map(|stats| stats.to_json()))
 }
 
@@ -92,7 +75,7 @@ fn may_copy_chunks(plan: &Plan, selection: &Selection, size: u64) -> bool {
 fn copy_chunks(
     source: &Located<'_>,
     selection: &Selection,
-    sink: &mpsc::Sender<Bytes>,
+    host: &Host,
 ) -> Result<Option<FileStats>, Error> {
     let plan = source.plan;
     if !may_copy_chunks(plan, selection, source.object.size) || source.file.is_change_data {
@@ -113,7 +96,7 @@ fn copy_chunks(
     if plan.withholds_surplus && reader.has_surplus()? {
         return Ok(None);
     }
-    let mut writer = begin(source, &schema, pipe(sink))?;
+    let mut writer = begin(source, &schema, pipe(host))?;
     reader.calendar().marks_of_copy(false).into_iter().for_each(|mark| writer.add_metadata(mark));
     reader.copy(chunks, writer).map(Some)
 }

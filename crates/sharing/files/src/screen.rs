@@ -1,16 +1,21 @@
 //! Tells from a file's entry in the table's metadata whether a client can get the stored file.
 //!
-//! It reads no file, and takes a fraction of the time that listing the file takes.
+//! That reads no file, and takes a fraction of the time that listing the file takes. A worker reads the footers of the files in doubt.
 
+use crate::located::Located;
+use crate::output::Selection;
+use crate::tasks::Operation;
 use lakeport_sharing_policy::{Policy, Rules};
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::{IcebergFacts, NAME_MAPPING, NameMapping};
 use lakeport_table_read::matching::{field_id, position};
+use lakeport_table_read::worker::Host;
 use lakeport_table_read::{
     Dropped, DroppedColumns, DroppedFinder, Error, FileRow, LeafUse, Needs, TimeColumns,
 };
 use lakeport_table_write::{AddedColumn, ParquetReader, Trim};
 use parquet::basic::Type as Physical;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// What the files of one version are screened for.
@@ -66,11 +71,20 @@ pub(crate) fn has_only_local_times(column: &Field) -> bool {
     has_local && !has_instants
 }
 
-/// Returns the positions of a file's INT96 leaves that are in such columns.
-pub(crate) fn local_int96_leaves(
-    policy: &Policy,
-    reader: &ParquetReader<'_>,
-) -> Result<Vec<usize>, Error> {
+/// Finds the positions of a file's INT96 leaves that are in columns with only local times.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindLocalTimes;
+
+impl Operation for FindLocalTimes {
+    const NAME: &'static str = "timestamp check";
+    type Output = Vec<usize>;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<Vec<usize>, Error> {
+        local_int96_leaves(source.plan, &ParquetReader::open(&source.files, &source.object)?)
+    }
+}
+
+fn local_int96_leaves(policy: &Policy, reader: &ParquetReader<'_>) -> Result<Vec<usize>, Error> {
     let mapping = policy.iceberg_table.as_deref().map(NameMapping::of).transpose()?.flatten();
     let schema = reader.footer().file_metadata().schema_descr();
     let is_local = |leaf: &usize| {
@@ -130,12 +144,29 @@ impl Screen {
         hasher.update(row.path().as_bytes()).finalize()
     }
 
-    /// Finds in a file's footer the columns that it loses and gains.
-    pub(crate) fn trim(&self, reader: &ParquetReader<'_>) -> Result<Trim, Error> {
+    /// Returns the operation that finds a file's trim.
+    pub(crate) fn find_trim(&self) -> FindTrim {
+        FindTrim { withholds_dropped: self.dropped.is_some(), added: self.added.clone() }
+    }
+}
+
+/// Finds in a file's footer the columns that it loses and gains.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindTrim {
+    withholds_dropped: bool,
+    added: Vec<AddedColumn>,
+}
+
+impl Operation for FindTrim {
+    const NAME: &'static str = "dropped column check";
+    type Output = Trim;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<Trim, Error> {
+        let reader = ParquetReader::open(&source.files, &source.object)?;
         let stored = reader.columns();
         let mut trim = Trim::default();
-        if let Some(dropped) = &self.dropped {
-            let leaves = dropped.columns.leaves(stored)?;
+        if self.withholds_dropped {
+            let leaves = source.plan.current_columns()?.leaves(stored)?;
             if leaves.len() != reader.footer().file_metadata().schema_descr().num_columns() {
                 let what = "a data file has a schema whose columns can't be told apart".to_owned();
                 return Err(Error::Unsupported { what });

@@ -8,15 +8,17 @@ use crate::context::FOOTER_DEADLINE;
 use crate::entry::{Entry, Written};
 use crate::job::Job;
 use crate::located::Located;
-use crate::output::{COPIED_BYTES_MIN, listed_stats};
+use crate::output::{COPIED_BYTES_MIN, Selection, listed_stats};
 use crate::plan::reads_dates;
 use crate::splice::generated;
-use lakeport_object::ReadView;
-use lakeport_sharing_policy::internal;
-use lakeport_table_read::low_level::{Cancel, Files, REWRITE_DEADLINE};
+use crate::tasks::Operation;
+use lakeport_table_read::low_level::REWRITE_DEADLINE;
+use lakeport_table_read::worker::{Blob, Host};
 use lakeport_table_read::{Error, MODERN_YEARS, StoreError, rewrites_files};
 use lakeport_table_write::{ColumnSource, ParquetReader, Part, Splice, SpliceCheck};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Whether a file's statistics in the log put a column's values into [`MODERN_YEARS`].
@@ -26,6 +28,121 @@ fn is_modern(stats: &Value, path: &[String]) -> bool {
         let year = bound.and_then(|text| text.split_once('-')?.0.parse::<u16>().ok());
         year.is_some_and(|year| MODERN_YEARS.contains(&year))
     })
+}
+
+/// Returns the ETag of a splice. The source's time tells it from an earlier file with the same path and footer. It has the form of a
+/// multipart upload's, because some S3 clients take any other ETag for the MD5 of the bytes.
+fn etag_of(splice: &Splice, modified_ms: u64) -> String {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&modified_ms.to_le_bytes());
+    for bytes in generated(&splice.parts) {
+        hasher.update(bytes);
+    }
+    format!("{}-1", &hasher.finalize().to_hex()[..32])
+}
+
+/// Generates the footer of a splice. Returns `None` if the file does not fit.
+fn lay_out(source: &Located<'_>, reader: &ParquetReader<'_>) -> Result<Option<Splice>, Error> {
+    if let Some(trim) = &source.file.trim {
+        return reader.splice_trimmed(trim, &source.file.added_values(trim)?);
+    }
+    let columns = source
+        .column_sources(reader)?
+        .filter(|all| !all.iter().any(|one| matches!(one, ColumnSource::Patch)));
+    columns.map_or(Ok(None), |columns| source.splice(reader, &columns, None))
+}
+
+/// Finds out whether a file can be served as a splice.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckSplice {
+    /// Whether columns are decoded where the footer leaves a doubt.
+    decodes: bool,
+    allows_int96: bool,
+    /// The file's statistics in the log, or empty if they are of no use.
+    logged: String,
+    modified_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Checked {
+    Fits(Written),
+    NeedsCopy,
+    NeedsDecoding,
+}
+
+impl Operation for CheckSplice {
+    const NAME: &'static str = "splice check";
+    type Output = Checked;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<Checked, Error> {
+        let reader = ParquetReader::open(&source.files, &source.object)?;
+        let Some(splice) = lay_out(source, &reader)? else {
+            return Ok(Checked::NeedsCopy);
+        };
+        let stats = if source.file.trim.is_some() {
+            splice.stats.to_json()
+        } else if splice.has_int96 && !self.allows_int96 {
+            return Ok(Checked::NeedsCopy);
+        } else {
+            let logged: Value = serde_json::from_str(&self.logged).unwrap_or_default();
+            let check = SpliceCheck {
+                decodes: self.decodes,
+                is_filtered: source.plan.is_filtered,
+                is_modern: &|path| is_modern(&logged, path),
+            };
+            match reader.can_serve(&splice, &check)? {
+                Some(true) => listed_stats(source.plan, &splice.stats),
+                Some(false) => return Ok(Checked::NeedsCopy),
+                None => return Ok(Checked::NeedsDecoding),
+            }
+        };
+        let etag = etag_of(&splice, self.modified_ms);
+        Ok(Checked::Fits(Written { size: splice.size, etag, stats, ..Written::default() }))
+    }
+}
+
+/// Generates the parts of a splice that was listed. The result is `None` if they have another ETag.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LayOutSplice {
+    etag: String,
+    modified_ms: u64,
+}
+
+/// A [`Part`] on its way to the node.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum SentPart {
+    Generated(Blob),
+    Stored(Range<u64>),
+}
+
+impl From<Part> for SentPart {
+    fn from(part: Part) -> Self {
+        match part {
+            Part::Generated(bytes) => Self::Generated(Blob(bytes)),
+            Part::Stored(range) => Self::Stored(range),
+        }
+    }
+}
+
+impl From<SentPart> for Part {
+    fn from(part: SentPart) -> Self {
+        match part {
+            SentPart::Generated(blob) => Self::Generated(blob.0),
+            SentPart::Stored(range) => Self::Stored(range),
+        }
+    }
+}
+
+impl Operation for LayOutSplice {
+    const NAME: &'static str = "splice";
+    type Output = Option<Vec<SentPart>>;
+
+    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<Self::Output, Error> {
+        let reader = ParquetReader::open(&source.files, &source.object)?;
+        let splice = lay_out(source, &reader)?;
+        let splice = splice.filter(|splice| etag_of(splice, self.modified_ms) == self.etag);
+        Ok(splice.map(|splice| splice.parts.into_iter().map(SentPart::from).collect()))
+    }
 }
 
 impl Job {
@@ -54,102 +171,30 @@ impl Job {
             .any(|allows_int96| self.spliced_id(allows_int96).to_hex().as_str() == id)
     }
 
-    /// The time tells it from an earlier file with the same path and footer. It has the form of a multipart upload's, because
-    /// some S3 clients take any other ETag for the MD5 of the bytes.
-    fn spliced_etag(&self, splice: &Splice) -> String {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&self.modified_ms.to_le_bytes());
-        for bytes in generated(&splice.parts) {
-            hasher.update(bytes);
-        }
-        format!("{}-1", &hasher.finalize().to_hex()[..32])
-    }
-
-    /// Generates the footer on a thread of the table reader, and calls `then` there. `None` if the file does not fit.
-    async fn with_splice<T: Send + 'static>(
-        self: &Arc<Self>,
-        decodes: bool,
-        then: impl FnOnce(&ParquetReader<'_>, Splice) -> Result<T, Error> + Send + 'static,
-    ) -> Result<Option<T>, Error> {
-        let resources = &self.context.resources;
-        let job = Arc::clone(self);
-        let (permits, deadline) = if decodes {
-            (&*resources.workers.rewrites, REWRITE_DEADLINE)
-        } else {
-            (&resources.workers.footers, FOOTER_DEADLINE)
-        };
-        let _permit = permits.acquire().await.map_err(internal)?;
-        // The ranges in a footer hold for this version of the object alone.
-        let files = Files {
-            store: resources.reader.table_store().with_view(ReadView::CommitOrder(self.identity)),
-            ..resources.reader.files_in(self.context.table.whole_bucket(&self.bucket))
-        };
-        let work = move |cancel: &Cancel| {
-            let source = Located {
-                plan: &job.plan,
-                file: &job.file,
-                files: files.until(cancel),
-                object: job.object.clone(),
-            };
-            let reader = ParquetReader::open(&source.files, &source.object)?;
-            let splice = if let Some(trim) = &job.file.trim {
-                reader.splice_trimmed(trim, &job.file.added_values(trim)?)?
-            } else {
-                let columns = source
-                    .column_sources(&reader)?
-                    .filter(|all| !all.iter().any(|one| matches!(one, ColumnSource::Patch)));
-                columns.map_or(Ok(None), |columns| source.splice(&reader, &columns, None))?
-            };
-            splice.map(|splice| then(&reader, splice)).transpose()
-        };
-        resources.reader.run_blocking(deadline, work).await
-    }
-
-    /// Reads the footer, and the columns about which that leaves a doubt.
+    /// Has a worker read the footer, and the columns about which that leaves a doubt. Returns `None` if the file needs a copy.
     async fn checked_splice(
-        self: &Arc<Self>,
+        &self,
         allows_int96: bool,
         logged: &str,
-    ) -> Result<Option<Splice>, Error> {
-        if self.file.trim.is_some() {
-            return self.with_splice(false, |_, splice| Ok(splice)).await;
-        }
-        let is_filtered = self.plan.is_filtered;
+    ) -> Result<Option<Written>, Error> {
+        let permits = &self.context.resources.permits;
         let has_bounds = self.plan.iceberg.is_none() && reads_dates(&self.plan);
         for decodes in [false, true] {
-            let logged = if has_bounds { logged.to_owned() } else { String::new() };
-            let check = move |reader: &ParquetReader<'_>, splice: Splice| {
-                if splice.has_int96 && !allows_int96 {
-                    return Ok((Some(false), splice));
-                }
-                let stats: Value = serde_json::from_str(&logged).unwrap_or_default();
-                let check = SpliceCheck {
-                    decodes,
-                    is_filtered,
-                    is_modern: &|path| is_modern(&stats, path),
-                };
-                Ok((reader.can_serve(&splice, &check)?, splice))
+            let (_permit, deadline) = if decodes {
+                (permits.rewrite().await, REWRITE_DEADLINE)
+            } else {
+                (permits.footer().await, FOOTER_DEADLINE)
             };
-            match self.with_splice(decodes, check).await? {
-                Some((Some(true), splice)) => return Ok(Some(splice)),
-                Some((None, _)) => {}
-                _ => break,
+            let logged = if has_bounds { logged.to_owned() } else { String::new() };
+            let check =
+                CheckSplice { decodes, allows_int96, logged, modified_ms: self.modified_ms };
+            match self.on_file(check).run(deadline).await? {
+                Checked::Fits(written) => return Ok(Some(written)),
+                Checked::NeedsCopy => break,
+                Checked::NeedsDecoding => {}
             }
         }
         Ok(None)
-    }
-
-    fn written(&self, splice: &Splice) -> Written {
-        Written {
-            size: splice.size,
-            etag: self.spliced_etag(splice),
-            stats: if self.file.trim.is_some() {
-                splice.stats.to_json()
-            } else {
-                listed_stats(&self.plan, &splice.stats)
-            },
-            patched: None,
-        }
     }
 
     async fn store_spliced(&self, name: &str, entry: &Entry) -> Result<(), Error> {
@@ -181,13 +226,13 @@ impl Job {
             Ok(Some((entry, age))) if age <= ENTRY_REFRESH => return Ok(Some((id, entry, true))),
             Ok(Some((old, _))) => old.into(),
             _ => {
-                let Some(splice) = Box::pin(self.checked_splice(allows_int96, logged)).await?
+                let Some(written) = Box::pin(self.checked_splice(allows_int96, logged)).await?
                 else {
                     resources.checks.plain_files.insert(hash, false);
                     return Ok(None);
                 };
                 metrics::counter!("lakeport_sharing_spliced_files_total").increment(1);
-                self.written(&splice)
+                written
             }
         };
         let entry = Entry { is_spliced: true, ..self.entry_of(written).await? };
@@ -198,11 +243,13 @@ impl Job {
         Ok(Some((id, entry, is_stored)))
     }
 
-    /// The parts of its spliced form, if that has this ETag.
+    /// Returns the parts of the spliced file, if that has this ETag.
     pub async fn spliced_parts(self: &Arc<Self>, etag: &str) -> Result<Arc<[Part]>, Error> {
-        let splice = self.with_splice(false, |_, splice| Ok(splice)).await?;
-        let splice = splice.filter(|splice| self.spliced_etag(splice) == etag);
-        splice.map(|splice| splice.parts.into()).ok_or_else(|| gone(&self.id))
+        let _permit = self.context.resources.permits.footer().await;
+        let work =
+            self.on_file(LayOutSplice { etag: etag.to_owned(), modified_ms: self.modified_ms });
+        let parts = Box::pin(work.run(FOOTER_DEADLINE)).await?.ok_or_else(|| gone(&self.id))?;
+        Ok(parts.into_iter().map(Part::from).collect())
     }
 }
 

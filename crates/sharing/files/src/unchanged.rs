@@ -6,13 +6,18 @@
 use crate::checks::Digest;
 use crate::context::Context;
 use crate::job::Job;
+use crate::located::Located;
+use crate::output;
+use crate::output::Selection;
 use crate::plan::Plan;
 use crate::source_file::SourceFile;
-use arrow::array::RecordBatch;
+use crate::tasks::Operation;
 use arrow::row::{RowConverter, SortField};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
+use lakeport_table_read::worker::Host;
 use lakeport_table_read::{Changed, Commits, Error, FileAction, FileRow, StoreError};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -171,22 +176,41 @@ async fn digest(
         plan.listed_partitions().map(|field| file.partition_value(field)).collect();
     let key = context.hash(&[b"rows", &serde_json::to_vec(&partition).map_err(internal)?]);
     let name = format!("{}{}", job.id, &key.to_hex()[..32]);
-    let add = move |sum: &mut Digest, batch: &RecordBatch| {
-        let fields = batch.columns().iter().map(|c| SortField::new(c.data_type().clone()));
-        let rows = RowConverter::new(fields.collect())
-            .and_then(|all| all.convert_columns(batch.columns()));
-        for row in &rows.map_err(internal)? {
-            let hash = blake3::keyed_hash(key.as_bytes(), row.data());
-            *sum = sum
-                .wrapping_add(Digest::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])));
-        }
-        Ok(true)
-    };
     let read = async {
-        let _permit = resources.workers.rewrites.acquire().await.map_err(internal)?;
-        job.fold(REWRITE_DEADLINE, 0, add).await
+        let _permit = resources.permits.rewrite().await;
+        let work = job.on_file(DigestRows { key: key.into() });
+        Box::pin(work.run(REWRITE_DEADLINE)).await.map(Digest::from_le_bytes)
     };
     resources.checks.digests.get_or_insert_async(&name, read).await
+}
+
+/// Computes the [`Digest`] of the rows of a copy.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DigestRows {
+    /// Derived for one partition's rows. It names nothing and grants nothing.
+    key: [u8; 32],
+}
+
+impl Operation for DigestRows {
+    const NAME: &'static str = "row digest";
+    type Output = [u8; 16];
+
+    fn run(self, source: &Located<'_>, selection: &Selection, _: &Host) -> Result<[u8; 16], Error> {
+        let mut sum: Digest = 0;
+        output::read(source, selection, &mut |batch| {
+            let fields = batch.columns().iter().map(|c| SortField::new(c.data_type().clone()));
+            let rows = RowConverter::new(fields.collect())
+                .and_then(|all| all.convert_columns(batch.columns()));
+            for row in &rows.map_err(internal)? {
+                let hash = blake3::keyed_hash(&self.key, row.data());
+                sum = sum.wrapping_add(Digest::from_le_bytes(std::array::from_fn(|at| {
+                    hash.as_bytes()[at]
+                })));
+            }
+            Ok(())
+        })?;
+        Ok(sum.to_le_bytes())
+    }
 }
 
 #[cfg(test)]

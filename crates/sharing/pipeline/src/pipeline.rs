@@ -68,11 +68,7 @@ impl Pipeline {
             versions: Arc::clone(&history.versions),
             tables: Arc::clone(&tables),
         };
-        let previews = Previews {
-            resources: Arc::clone(&resources),
-            versions: Arc::clone(&history.versions),
-            tables: Arc::clone(&tables),
-        };
+        let previews = Previews::new(&resources, &history.versions, &tables);
         Arc::new(Self {
             reader,
             gateway,

@@ -5,17 +5,15 @@ mod notes;
 
 use crate::open::open_source;
 use crate::table::Tables;
-use arrow::array::{Array, RecordBatch};
-use arrow::util::display::{ArrayFormatter, FormatOptions};
 pub use export::{Export, ExportFormat};
 use futures::future::BoxFuture;
 use lakeport_diagnostics::Code;
+use lakeport_fair_queue::FairQueue;
 use lakeport_gateway::Attributes;
 use lakeport_metadata::control::{TableOptions, TableSource};
-use lakeport_sharing_files::{Context, Job, Plan, Resources, SourceFile};
+use lakeport_sharing_files::{Context, Job, Plan, Resources, Sample, SourceFile, TextRow};
 use lakeport_sharing_history::{ResolvedTable, Versions};
-use lakeport_sharing_policy::{Arguments, Rules, binding, internal, schema, today};
-use lakeport_table_read::delta_schema::LocalTimes;
+use lakeport_sharing_policy::{Arguments, Rules, binding, schema, today};
 use lakeport_table_read::{At, Error, TableSnapshot};
 pub use notes::{MaskedField, TableNotes};
 use std::sync::Arc;
@@ -27,9 +25,6 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Time limit for the first rows of one file.
 const FILE_DEADLINE: Duration = Duration::from_secs(60);
-
-/// Bytes after which a value is cut.
-const VALUE_BYTES_MAX: usize = 1_000;
 
 /// Text of all values. Rows of thousands of columns reach it early.
 const BYTES_MAX: usize = 4 << 20;
@@ -48,51 +43,34 @@ pub struct Preview {
 }
 
 /// Takes the rows of a table until it is full.
-trait Sink: Send + 'static {
+trait Sink: Sized + Send + 'static {
     fn is_full(&self) -> bool;
 
-    /// Returns whether there is room for more.
-    fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error>;
+    /// Adds the rows of one file.
+    fn add(self, job: Arc<Job>) -> BoxFuture<'static, Result<Self, Error>>;
 }
 
 struct Rows {
-    rows: Vec<Vec<Option<String>>>,
-    bytes: usize,
-    limit: usize,
+    rows: Vec<TextRow>,
+    /// What is left of the limits.
+    room: Sample,
     deadline: Instant,
 }
 
 impl Sink for Rows {
     fn is_full(&self) -> bool {
-        self.rows.len() >= self.limit || self.bytes >= BYTES_MAX || Instant::now() >= self.deadline
+        self.room.is_full() || Instant::now() >= self.deadline
     }
 
-    fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
-        let options = FormatOptions::new().with_null("null");
-        let formats =
-            batch.columns().iter().map(|column| ArrayFormatter::try_new(column, &options));
-        let formats: Vec<_> = formats.collect::<Result<_, _>>().map_err(internal)?;
-        for row in 0..batch.num_rows() {
-            if self.is_full() {
-                break;
+    fn add(mut self, job: Arc<Job>) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let time = self.deadline.saturating_duration_since(Instant::now());
+            for row in job.sample(FILE_DEADLINE, Sample { time, ..self.room }).await? {
+                self.room.count(&row);
+                self.rows.push(row);
             }
-            let values = batch.columns().iter().zip(&formats);
-            let values = values.map(|(column, format)| {
-                column.is_valid(row).then(|| cut(format.value(row).to_string()))
-            });
-            let values: Vec<_> = values.collect();
-            self.bytes += values.iter().flatten().map(String::len).sum::<usize>();
-            self.rows.push(values);
-        }
-        Ok(!self.is_full())
-    }
-}
-
-fn cut(text: String) -> String {
-    if text.len() > VALUE_BYTES_MAX {
-        format!("{}…", &text[..text.floor_char_boundary(VALUE_BYTES_MAX)])
-    } else {
-        text
+            Ok(self)
+        })
     }
 }
 
@@ -101,9 +79,24 @@ pub struct Previews {
     pub(crate) resources: Arc<Resources>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) tables: Arc<Tables>,
+    /// The bytes of all exports that are being written or sent.
+    export_memory: FairQueue,
 }
 
 impl Previews {
+    pub(crate) fn new(
+        resources: &Arc<Resources>,
+        versions: &Arc<Versions>,
+        tables: &Arc<Tables>,
+    ) -> Self {
+        Self {
+            resources: Arc::clone(resources),
+            versions: Arc::clone(versions),
+            tables: Arc::clone(tables),
+            export_memory: FairQueue::within("portal_export_bytes", export::MEMORY_BYTES),
+        }
+    }
+
     /// Returns up to `limit` rows of the latest version, with the column list and the filters of `options`.
     /// Fails with [`Error::InvalidView`] if the options don't fit the table, which may lack only the
     /// masked and excluded columns in `absent`.
@@ -124,15 +117,14 @@ impl Previews {
                 Arguments::new(&rules.options, recipient, today(&self.resources.cache.gateway))?;
             let (context, snapshot) =
                 open_source(&self.versions, &self.resources, source, &rules, At::Latest).await?;
-            let mut plan = Plan::unbound(&snapshot, &rules)?;
+            let plan = Plan::unbound(&snapshot, &rules)?;
             binding::refuse_absent(&plan, absent)?;
             if rules.arguments.lacks_recipient {
                 let advice = Code::RowsDependOnRecipient.advice();
                 let what = format!("its rows depend on the recipient: see them {advice}");
                 return Err(Error::InvalidView { what });
             }
-            plan.times = LocalTimes::Kept;
-            self.first_rows(&context, &snapshot, plan, limit).await
+            self.first_rows(&context, &snapshot, plan.for_preview(true), limit).await
         })
     }
 
@@ -143,14 +135,12 @@ impl Previews {
         limit: usize,
     ) -> BoxFuture<'a, Result<Preview, Error>> {
         Box::pin(async move {
-            // Recipients can ask for it, and it takes the memory of a rewrite.
-            let _permit = self.resources.workers.rewrites.acquire().await.map_err(internal)?;
             let (context, snapshot, plan) = self.plan_as(table).await?;
             self.first_rows(&context, &snapshot, plan, limit).await
         })
     }
 
-    /// The latest version that a recipient gets, with the plan for reading its rows.
+    /// Returns the latest version that a recipient gets, with the plan for reading its rows.
     async fn plan_as(
         &self,
         table: &ResolvedTable,
@@ -168,10 +158,7 @@ impl Previews {
             At::Version(version),
         )
         .await?;
-        let mut plan = context.plan(&snapshot).await?;
-        if !table.rules.asks_for_plain() {
-            plan.times = LocalTimes::Kept;
-        }
+        let plan = context.plan(&snapshot).await?.for_preview(!table.rules.asks_for_plain());
         Ok((context, snapshot, plan))
     }
 
@@ -193,10 +180,7 @@ impl Previews {
                 .collect();
             for file in batch {
                 if !rows.is_full() && plan.decide(&file)? != Some(false) {
-                    rows = Job::new(context, plan, file)
-                        .await?
-                        .fold(FILE_DEADLINE, rows, S::add)
-                        .await?;
+                    rows = rows.add(Job::new(context, plan, file).await?).await?;
                 }
             }
         }
@@ -210,8 +194,10 @@ impl Previews {
         plan: Plan,
         limit: usize,
     ) -> Result<Preview, Error> {
-        let plan = Arc::new(plan.for_preview());
-        let rows = Rows { rows: Vec::new(), bytes: 0, limit, deadline: Instant::now() + TIME_MAX };
+        let plan = Arc::new(plan);
+        let _permit = self.resources.permits.rewrite().await;
+        let room = Sample { n_rows: limit, n_bytes: BYTES_MAX, time: TIME_MAX };
+        let rows = Rows { rows: Vec::new(), room, deadline: Instant::now() + TIME_MAX };
         let rows = self.fill(context, snapshot, &plan, rows).await?;
         Ok(Preview {
             version: plan.version,

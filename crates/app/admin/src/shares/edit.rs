@@ -375,7 +375,7 @@ impl<'a> Edit<'a> {
         Ok(current(self.view, &table)?.unwrap_or(table))
     }
 
-    /// Warns of filters that no row passes, as far as that is seen quickly.
+    /// Warns of filters that no row passes, and of files that end a worker, as far as that is seen quickly.
     async fn sample(&mut self, table: &TableSource, terms: &Terms, check: &mut TableCheckView) {
         let options = &terms.options;
         let began = Instant::now();
@@ -384,16 +384,19 @@ impl<'a> Edit<'a> {
         }
         let absent = terms.view().absent_columns.unwrap_or_default();
         let first = self.admin.sharing.previews.preview(table, options.clone(), &absent, None, 1);
-        if let Ok(Ok(first)) = tokio::time::timeout(self.sampling_left, first).await
-            && first.is_complete
-        {
-            check.warnings.push(Warning::new(
+        match tokio::time::timeout(self.sampling_left, first).await {
+            Ok(Ok(first)) if first.is_complete => check.warnings.push(Warning::new(
                 Advice::NoRowsMatch,
                 format!(
                     "no row of version {} passes the filter, so recipients get an empty table",
                     first.version
                 ),
-            ));
+            )),
+            Ok(Err(error @ lakeport_table_read::Error::Undecodable { .. })) => {
+                let text = format!("recipients' queries will fail: {error}");
+                check.warnings.push(Warning::new(Advice::ClientCannotRead, text));
+            }
+            _ => {}
         }
         self.sampling_left = self.sampling_left.saturating_sub(began.elapsed());
     }

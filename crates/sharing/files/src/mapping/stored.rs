@@ -5,7 +5,7 @@ use crate::context::{FOOTER_DEADLINE, Found};
 use crate::flaws::Flaws;
 use crate::job::Job;
 use crate::plan::Plan;
-use crate::screen::{Findings, has_only_local_times, local_int96_leaves};
+use crate::screen::{FindLocalTimes, Findings, has_only_local_times};
 use crate::source_file::SourceFile;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::delta_schema::{Field, Kind};
@@ -14,7 +14,7 @@ use lakeport_table_read::matching::position;
 use lakeport_table_read::{
     DeletionVector, Dropped, Error, FileAction, FileBatch, FileRow, StoreError,
 };
-use lakeport_table_write::{FileStats, ParquetReader, Trim};
+use lakeport_table_write::{FileStats, Trim};
 use std::sync::Arc;
 
 /// Files that are read to choose a response format, which a client waits for before its query.
@@ -161,22 +161,19 @@ impl Mapping {
         let mut trim = Trim::default();
         if findings.dropped != Dropped::None || findings.may_lack_columns {
             let name = context.hash(&[&plan.screen.key, found.name().as_bytes()]);
-            let screen = Arc::clone(&plan.screen);
             let read = async {
-                let _permit =
-                    context.resources.workers.footers.acquire().await.map_err(internal)?;
-                let read = move |reader: &ParquetReader<'_>| screen.trim(reader).map(Arc::new);
-                context.inspect(found, FOOTER_DEADLINE, read).await
+                let find = plan.screen.find_trim();
+                Box::pin(context.examine(plan, file, found, FOOTER_DEADLINE, find))
+                    .await
+                    .map(Arc::new)
             };
             let known = context.resources.checks.trims.get_or_insert_async(&name, read).await?;
             trim = Trim::clone(&known);
         }
         trim.converts_times = findings.doubts_times && self.is_misread(plan, file, found).await?;
         if trim.converts_times && plan.fields.iter().any(has_only_local_times) {
-            let plan = Arc::clone(plan);
-            let _permit = context.resources.workers.footers.acquire().await.map_err(internal)?;
-            let read = move |reader: &ParquetReader<'_>| local_int96_leaves(&plan, reader);
-            trim.local_times = context.inspect(found, FOOTER_DEADLINE, read).await?;
+            let find = context.examine(plan, file, found, FOOTER_DEADLINE, FindLocalTimes);
+            trim.local_times = Box::pin(find).await?;
         }
         Ok(trim)
     }
@@ -216,10 +213,12 @@ impl Mapping {
             drop(files);
             for file in doubtful {
                 // A query reports what is wrong with a file.
-                if let Ok(found) = self.context.find(&file).await
-                    && self.is_misread(plan, &file, &found).await?
-                {
-                    return Ok(true);
+                let Ok(found) = self.context.find(&file).await else {
+                    continue;
+                };
+                match self.is_misread(plan, &file, &found).await {
+                    Ok(false) | Err(Error::Undecodable { .. }) => {}
+                    other => return other,
                 }
             }
             Ok(false)

@@ -2,13 +2,15 @@
 //!
 //! The file is completed in memory, so a table beyond the limits is refused before a byte is sent.
 
-use super::{Previews, Sink};
+use super::{FILE_DEADLINE, Previews, Sink};
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Fields, Schema};
 use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use lakeport_fair_queue::{Party, Permit};
+use lakeport_sharing_files::Job;
 use lakeport_sharing_history::ResolvedTable;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::{Error, TableMetadata};
@@ -16,8 +18,7 @@ use lakeport_table_write::{FileWriter, WriteSpec};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 /// A worksheet has room for little more.
 const ROWS_MAX: usize = 1_000_000;
@@ -35,8 +36,8 @@ const CELL_ENDS: [char; 5] = [';', '\t', '|', '\r', '\n'];
 
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
-/// The bytes of all files that this process is writing or sending.
-static MEMORY: Semaphore = Semaphore::const_new(4 * BYTES_MAX);
+/// Memory for all files that a node is writing or sending.
+pub(super) const MEMORY_BYTES: usize = 4 * BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportFormat {
@@ -56,10 +57,10 @@ pub enum Export {
     Busy,
 }
 
-/// A file that counts against [`MEMORY`] until it has been sent.
+/// A file that counts against [`MEMORY_BYTES`] until it has been sent.
 struct Reserved {
     content: Vec<u8>,
-    _memory: Option<SemaphorePermit<'static>>,
+    _memory: Permit,
 }
 
 impl AsRef<[u8]> for Reserved {
@@ -96,7 +97,19 @@ impl File {
         Ok(Self { encoder, n_rows: 0 })
     }
 
-    fn finish(self, version: u64, mut memory: SemaphorePermit<'static>) -> Result<Export, Error> {
+    /// Returns whether there is room for more.
+    fn write(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
+        self.n_rows += batch.num_rows();
+        match &mut self.encoder {
+            Encoder::Csv(text) => add_lines(text, batch).map_err(|error| Error::Unsupported {
+                what: format!("a value can't be written as CSV, so download Parquet: {error}"),
+            })?,
+            Encoder::Parquet(writer) => writer.write(batch).map_err(internal)?,
+        }
+        Ok(!self.is_full())
+    }
+
+    fn finish(self, version: u64, mut memory: Permit) -> Result<Export, Error> {
         if self.n_rows > ROWS_MAX {
             return Ok(Export::TooLarge(format!("{ROWS_MAX} rows")));
         }
@@ -111,7 +124,8 @@ impl File {
             return Ok(Export::TooLarge(format!("{} MiB", BYTES_MAX >> 20)));
         }
         content.shrink_to_fit();
-        let content = Bytes::from_owner(Reserved { _memory: memory.split(content.len()), content });
+        memory.shrink_to(content.len());
+        let content = Bytes::from_owner(Reserved { _memory: memory, content });
         Ok(Export::File { version, n_rows: self.n_rows, content })
     }
 }
@@ -125,15 +139,8 @@ impl Sink for File {
         self.n_rows > ROWS_MAX || bytes > BYTES_MAX
     }
 
-    fn add(&mut self, batch: &RecordBatch) -> Result<bool, Error> {
-        self.n_rows += batch.num_rows();
-        match &mut self.encoder {
-            Encoder::Csv(text) => add_lines(text, batch).map_err(|error| Error::Unsupported {
-                what: format!("a value can't be written as CSV, so download Parquet: {error}"),
-            })?,
-            Encoder::Parquet(writer) => writer.write(batch).map_err(internal)?,
-        }
-        Ok(!self.is_full())
+    fn add(self, job: Arc<Job>) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(job.fold(FILE_DEADLINE, self, Self::write))
     }
 }
 
@@ -215,23 +222,28 @@ fn json(array: &dyn Array, row: usize) -> Result<String, ArrowError> {
 }
 
 impl Previews {
-    /// The latest version that a recipient gets, whole or not at all.
+    /// Returns the latest version that a recipient gets, whole or not at all.
     pub fn export<'a>(
         &'a self,
         table: &'a ResolvedTable,
         format: ExportFormat,
     ) -> BoxFuture<'a, Result<Export, Error>> {
         Box::pin(async move {
-            let bytes = u32::try_from(BYTES_MAX).map_err(internal)?;
+            let began = Instant::now();
             let turn = async {
-                (MEMORY.acquire_many(bytes).await, self.resources.workers.rewrites.acquire().await)
+                let memory = self.export_memory.acquire(&Party::current(), BYTES_MAX).await;
+                (memory, self.resources.permits.rewrite().await)
             };
-            let Ok((Ok(memory), Ok(_rewrite))) = timeout(WAITING_MAX, turn).await else {
+            // Opening the table may take rewrites of its own, so it comes before the permit.
+            let planned = timeout_at(began + READING_MAX, self.plan_as(table)).await;
+            let (context, snapshot, plan) = planned.map_err(|_| Error::Deadline)??;
+            let Ok((memory, _rewrite)) = timeout_at(Instant::now() + WAITING_MAX, turn).await
+            else {
                 return Ok(Export::Busy);
             };
+            let deadline = (Instant::now() + READING_MAX).min(began + WAITING_MAX + READING_MAX);
             let read = async {
-                let (context, snapshot, plan) = self.plan_as(table).await?;
-                let plan = Arc::new(plan.for_preview());
+                let plan = Arc::new(plan);
                 let column = |at: &usize| plan.projection.fields[*at].to_arrow(plan.times);
                 let fields = plan.written.iter().map(column).collect::<Result<Fields, _>>()?;
                 let file =
@@ -242,7 +254,7 @@ impl Previews {
                     .run_blocking(READING_MAX, move |_| file.finish(version, memory))
                     .await
             };
-            timeout(READING_MAX, read).await.unwrap_or_else(|_| {
+            timeout_at(deadline, read).await.unwrap_or_else(|_| {
                 Ok(Export::TooLarge(format!("{} seconds of reading", READING_MAX.as_secs())))
             })
         })

@@ -7,6 +7,7 @@ use super::{Dice, Received, Restriction};
 use futures::TryStreamExt;
 use futures::future::join_all;
 use lakeport_checksum::s3::Md5;
+use lakeport_fair_queue::FairQueue;
 use lakeport_metadata::control::SharedTable;
 use lakeport_sharing_files::Context;
 use lakeport_sharing_files::Job;
@@ -18,7 +19,6 @@ use lakeport_table_read::At;
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
 use lakeport_types::ByteRange;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// A table with shares that have different row filters, and their jobs for one file.
 struct Tenants {
@@ -109,7 +109,7 @@ async fn a_pass_that_is_short_of_memory_completes_its_first_copies() {
         jobs.retain(|job| job.plan.read == read);
         for n_bytes in [0, 3_000, 10_000, 1 << 30] {
             let all = jobs.clone();
-            let mut memory = Memory::new(n_bytes, &Arc::new(Semaphore::new(0)));
+            let mut memory = Memory::new(n_bytes, &FairQueue::with_reserve("test", 0, 0));
             let work = move |cancel: &Cancel| split(&all, &mut memory, cancel);
             let files = world.pipeline.reader.run_blocking(REWRITE_DEADLINE, work).await.unwrap();
             n_partial += usize::from((1..jobs.len()).contains(&files.len()));

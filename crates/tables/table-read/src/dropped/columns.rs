@@ -62,7 +62,7 @@ fn outline(columns: &[Column<'_>], inside: &[Vec<usize>], parent: usize) -> Vec<
 }
 
 impl CurrentColumns {
-    pub(super) fn of_delta(metadata: &TableMetadata) -> Result<Self, Error> {
+    pub fn of_delta(metadata: &TableMetadata) -> Result<Self, Error> {
         let mapping = ColumnMapping::of(metadata);
         Ok(Self {
             fields: delta_schema::parse(&metadata.schema_string, mapping)?,
@@ -72,7 +72,7 @@ impl CurrentColumns {
         })
     }
 
-    pub(crate) fn of_iceberg(table: &IcebergMetadata, schema: &Schema) -> Result<Self, Error> {
+    pub fn of_iceberg(table: &IcebergMetadata, schema: &Schema) -> Result<Self, Error> {
         let columns = schema.columns();
         let mut inside = vec![Vec::new(); columns.len() + 1];
         for (at, column) in columns.iter().enumerate() {
