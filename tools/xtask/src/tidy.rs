@@ -11,6 +11,7 @@
 //! - Every format page names a golden file that exists.
 //! - Every metric is described where operators look for it.
 //! - No task is spawned outside the job runner, beyond those in [`SPAWNS`].
+//! - The code in [`FAIR`] limits work with the fair queue, and has no semaphore.
 
 use crate::proto::root;
 use crate::{cycles, style};
@@ -54,6 +55,14 @@ const SPAWNS: &[(&str, usize)] = &[
     ("table-read", 4),
     ("table-write", 1),
     ("uring", 2),
+];
+/// The code that serves recipients. A semaphore is first come, first served, so one recipient could block all others.
+const FAIR: [&str; 5] = [
+    "crates/sharing/",
+    "crates/access/gateway/src/limits/",
+    "crates/access/gateway/src/files/",
+    "crates/app/admin/src/recipients/",
+    "crates/tables/table-read/src/kernel/",
 ];
 /// The runner itself, and crates that are no part of a server.
 const MAY_SPAWN: [&str; 5] = ["jobs", "cli", "env", "sim", "xtask"];
@@ -200,11 +209,15 @@ fn check_source(root: &Path, krate: &str, path: &Path, faults: &mut Vec<String>)
     if krate == "xtask" {
         return Ok(());
     }
+    let must_be_fair = !is_test && FAIR.iter().any(|folder| name.starts_with(folder));
     for (number, line) in text.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
         let at = format!("{name}:{}", number + 1);
         if code.contains("unsafe ") && !UNSAFE_CRATES.contains(&krate) {
             faults.push(format!("{at}: unsafe lives in {UNSAFE_CRATES:?} only"));
+        }
+        if must_be_fair && code.contains("Semaphore") {
+            faults.push(format!("{at}: use lakeport_fair_queue::FairQueue instead of a semaphore"));
         }
         for word in ["todo!(", "unimplemented!(", "#[ignore", "FIXME", "XXX", "thread::sleep"] {
             if line.contains(word) {

@@ -37,8 +37,10 @@ pub struct GatewaySettings {
     pub sharing_endpoint: Option<String>,
     /// The public listener's URL, if this node has one. Its host may be the unspecified address.
     pub public_listener: Option<url::Url>,
-    /// Downloads that may be open on the public listener. A stalled one keeps its memory, which all reads share.
-    pub public_downloads_max: Option<usize>,
+    /// Downloads that recipients may have open. A stalled one keeps its memory, which all reads share.
+    pub recipient_downloads_max: Option<usize>,
+    /// Memory for the request bodies of recipients.
+    pub recipient_body_bytes: Option<usize>,
     /// Whether the root credentials are the well-known defaults because none were set.
     pub has_implicit_root: bool,
     /// Further certificate authorities that identity providers are trusted by, a PEM file.
@@ -115,7 +117,7 @@ impl Gateway {
             on_loopback: AtomicBool::new(false),
             issue_rate: IssueRate::new(Arc::clone(&deps.clock)),
             token_rate: IssueRate::new(Arc::clone(&deps.clock)),
-            limiter: Limiter::new(settings.public_downloads_max),
+            limiter: Limiter::new(&settings),
             openid: ProviderKeys::new(&settings, Arc::clone(&deps.clock)),
             ldap: LdapClient::new(),
             federations: Federations::new(),

@@ -224,7 +224,8 @@ impl S3Api {
                 Err(error) => return finish(answers::error_response(from_auth(error))),
             }
         }
-        ticket.respond(finish(self.run(Request::from_parts(parts, body)).await))
+        let party = signer.principal.party();
+        ticket.respond(finish(party.scope(self.run(Request::from_parts(parts, body))).await))
     }
 
     async fn run(&self, mut request: Request<s3s::Body>) -> Response<s3s::Body> {

@@ -1,6 +1,7 @@
 use crate::error::Error;
 use crate::error::forbidden;
 use lakeport_diagnostics::shell_word;
+use lakeport_fair_queue::FairQueue;
 use lakeport_gateway::{Principal, RecipientInfo};
 
 use lakeport_gateway::{Caller, Gateway, Resource};
@@ -16,7 +17,6 @@ use lakeport_types::NodeId;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 /// Asynchronous queries that are remembered by their idempotency keys. Each has at most a few kilobytes.
@@ -51,7 +51,7 @@ pub struct SharingApi {
     /// The ids of asynchronous queries, so that a repeated submission gets the same one, also after a commit.
     pub(crate) submitted: Cache<u128, String>,
     /// Bytes for the files of responses that wait for copies.
-    pub(crate) held_memory: Arc<Semaphore>,
+    pub(crate) held_memory: FairQueue,
 }
 
 /// A share that the caller may read, in the state of control in which that was found.
@@ -82,7 +82,7 @@ impl SharingApi {
             engine,
             settings,
             submitted: Cache::new(SUBMISSIONS_MAX),
-            held_memory: Arc::new(Semaphore::new(HELD_BYTES_MAX)),
+            held_memory: FairQueue::within("held_listing_bytes", HELD_BYTES_MAX),
         })
     }
 

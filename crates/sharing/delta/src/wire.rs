@@ -7,7 +7,6 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, header};
 use http_body_util::LengthLimitError;
-use lakeport_gateway::BODY_TIME_MAX;
 
 /// Exactly what clients compare with.
 const NDJSON: &str = "application/x-ndjson; charset=utf-8";
@@ -38,15 +37,13 @@ pub(crate) fn parameter(query: Option<&str>, name: &str) -> Option<String> {
         .map(|(_, value)| value.into_owned())
 }
 
+/// Returns the body, which the gateway has received within its limits of memory and time.
 pub(crate) async fn read_body(body: Body, max: usize) -> Result<Bytes, Error> {
-    tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, max))
-        .await
-        .map_err(|_| Error::malformed("timed out reading the request body"))?
-        .map_err(|error| {
-            if error.into_inner().is::<LengthLimitError>() {
-                Error::too_large(max)
-            } else {
-                Error::malformed("the request body is incomplete")
-            }
-        })
+    axum::body::to_bytes(body, max).await.map_err(|error| {
+        if error.into_inner().is::<LengthLimitError>() {
+            Error::too_large(max)
+        } else {
+            Error::malformed("the request body is incomplete, or took too long to arrive")
+        }
+    })
 }

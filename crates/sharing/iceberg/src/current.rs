@@ -20,6 +20,7 @@ use lakeport_catalog::extension::{
     Eraser, Error, Kind, Location, MANIFESTS_MAX, Site, Warehouse, on_own_thread,
 };
 use lakeport_catalog::protocol::{fingerprint, if_readable, key_in, name_of};
+use lakeport_fair_queue::Party;
 use lakeport_gateway::{GENERATED_FOLDER, SESSION_TTL};
 use lakeport_iceberg_format::{
     Entry, EntryStatus, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestList,
@@ -99,8 +100,7 @@ pub(crate) async fn served(
 ) -> Result<Arc<Served>, Error> {
     let key = folder_of(site.location, list)?.url();
     let read = async move {
-        let permit = api.conversions.acquire().await;
-        let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
+        let _permit = api.conversions.acquire(&Party::current(), 1).await;
         let retained = site.bucket.with_view(ReadView::WITH_RETAINED);
         let bucket = site.location.bucket();
         let site = Site { bucket: &retained, ..site };

@@ -8,6 +8,7 @@ use crate::endpoint::Endpoint;
 use crate::forms::{FileForms, SourceVersion};
 use crate::replacements::Replacements;
 use lakeport_catalog::extension::{Error, Kind, Location};
+use lakeport_fair_queue::Party;
 use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::{
@@ -191,7 +192,8 @@ impl DeltaVersion {
         }
         // The task outlives the request, so that a retry finds the conversion finished.
         let api = Arc::clone(api);
-        let work = tokio::spawn(async move { self.write_or_generate(&api, bucket).await });
+        let work = async move { self.write_or_generate(&api, bucket).await };
+        let work = tokio::spawn(Party::current().scope(work));
         match timeout(CONVERSION_TIMEOUT, work).await {
             Ok(Ok(written)) => written,
             Ok(Err(error)) => {
@@ -242,8 +244,7 @@ impl DeltaVersion {
             conversions.remove(&key);
         }
         let convert = async {
-            let permit = api.conversions.acquire().await;
-            let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
+            let _permit = api.conversions.acquire(&Party::current(), 1).await;
             let written = Arc::new(InMemory::default());
             let options = ConversionOptions {
                 location: self.location.url(),
@@ -280,8 +281,7 @@ impl DeltaVersion {
     }
 
     async fn write(&self, api: &Endpoint, bucket: BucketHandle) -> Result<Record, Error> {
-        let permit = api.conversions.acquire().await;
-        let _permit = permit.map_err(|_| Error::new(Kind::NotNow, NOT_NOW))?;
+        let _permit = api.conversions.acquire(&Party::current(), 1).await;
         // Another request may have converted this version while this one waited.
         if let Some(record) = Record::read(&api.catalog, &bucket, &self.file).await? {
             return Ok(record);

@@ -5,12 +5,12 @@ use crate::listings::Listings;
 use crate::served::{HistoryCache, ServedCache, new_cache, new_history_cache};
 use async_trait::async_trait;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, RetainedFiles};
+use lakeport_fair_queue::FairQueue;
 use lakeport_gateway::Gateway;
 use lakeport_object::{BucketHandle, Engine};
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::TableReader;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// How many Delta tables are converted to Iceberg concurrently. Each conversion occupies one of the
 /// threads that read tables for recipients, for up to a minute.
@@ -23,7 +23,7 @@ pub(crate) struct Endpoint {
     pub(crate) engine: Engine,
     pub(crate) reader: Arc<TableReader>,
     /// Limits concurrent conversions of shared tables.
-    pub(crate) conversions: Semaphore,
+    pub(crate) conversions: FairQueue,
     /// Caches the file lists of snapshots that are shared without history.
     pub(crate) served: ServedCache,
     /// Caches the file lists of tables that are shared with all their history.
@@ -40,7 +40,7 @@ impl Endpoint {
             gateway: Arc::clone(catalog.gateway()),
             engine: catalog.engine().clone(),
             reader: Arc::clone(catalog.reader()),
-            conversions: Semaphore::new(CONVERSIONS_AT_ONCE),
+            conversions: FairQueue::new("iceberg_conversions", CONVERSIONS_AT_ONCE),
             served: new_cache(),
             histories: new_history_cache(),
             generated: Generated::new(),

@@ -157,7 +157,7 @@ impl FileForms {
             let mut large = None;
             while let Some(SourceItem::Files(batch, _)) = files.next(&view).await? {
                 if collector.n_bytes() > SMALL_BYTES_MAX {
-                    self.listings.admit_large(&mut large).await?;
+                    self.listings.admit_large(&mut large).await;
                 }
                 collector.add(&view, &batch).await?;
             }

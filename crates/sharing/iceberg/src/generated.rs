@@ -6,10 +6,9 @@
 use crate::delta::{Conversions, new_conversions};
 use bytes::Bytes;
 use lakeport_catalog::extension::{Error, Kind, Location};
+use lakeport_fair_queue::{FairQueue, Party, Permit};
 use quick_cache::sync::Cache;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// How long nothing is written to a folder after a write failed. Each attempt reads all of a
@@ -23,12 +22,12 @@ const RESPONSE_BYTES: usize = 256 << 20;
 pub(crate) struct Generated {
     pub(crate) conversions: Conversions,
     write_failed: Cache<String, Instant>,
-    responses: Arc<Semaphore>,
+    responses: FairQueue,
 }
 
 struct Response {
     bytes: Bytes,
-    _memory: OwnedSemaphorePermit,
+    _memory: Permit,
 }
 
 impl AsRef<[u8]> for Response {
@@ -42,7 +41,7 @@ impl Generated {
         Self {
             conversions: new_conversions(),
             write_failed: Cache::new(FOLDERS_MAX),
-            responses: Arc::new(Semaphore::new(RESPONSE_BYTES)),
+            responses: FairQueue::within("iceberg_manifest_bytes", RESPONSE_BYTES),
         }
     }
 
@@ -58,10 +57,9 @@ impl Generated {
 
     /// Charges `bytes` to the memory budget until the response has been sent.
     pub(crate) fn response(&self, bytes: Bytes) -> Result<Bytes, Error> {
-        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let memory = Arc::clone(&self.responses).try_acquire_many_owned(size);
-        let busy = |_| Error::new(Kind::NotNow, "too many generated manifests are being read");
-        let _memory = memory.map_err(busy)?;
+        let memory = self.responses.try_acquire(&Party::current(), bytes.len());
+        let busy = || Error::new(Kind::NotNow, "too many generated manifests are being read");
+        let _memory = memory.ok_or_else(busy)?;
         Ok(Bytes::from_owner(Response { bytes, _memory }))
     }
 }

@@ -3,6 +3,7 @@
 use crate::replacements::Replacements;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use lakeport_fair_queue::{FairQueue, Party, Permit};
 use lakeport_iceberg_format::ListedManifest;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_sharing_policy::internal;
@@ -13,7 +14,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 /// The size limit for the names and metrics of one recipient's files: about 50,000 of 15 columns.
@@ -110,12 +110,12 @@ pub(crate) struct Listings {
     /// The number of erasures of copies when the cache was last cleared.
     n_erasures: AtomicU64,
     cache: Cache<ListingId, Arc<Listing>, ByBytes>,
-    pub(crate) running: Semaphore,
-    copying: Semaphore,
-    large: Semaphore,
+    pub(crate) running: FairQueue,
+    copying: FairQueue,
+    large: FairQueue,
     /// The listings that have failed. Their next load tries again, because only it can report the cause.
     pub(crate) failed: Cache<ListingId, ()>,
-    waiting: Arc<Semaphore>,
+    waiting: FairQueue,
 }
 
 impl Listings {
@@ -125,28 +125,24 @@ impl Listings {
             n_erasures: AtomicU64::new(0),
             // Few expected items give a single shard, which has room for the largest.
             cache: Cache::with_weighter(32, CACHE_BYTES, ByBytes),
-            running: Semaphore::new(LISTINGS_AT_ONCE),
-            copying: Semaphore::new(COPYING_AT_ONCE),
-            large: Semaphore::new(LISTINGS_AT_ONCE),
+            running: FairQueue::new("iceberg_listings", LISTINGS_AT_ONCE),
+            copying: FairQueue::new("iceberg_copy_listings", COPYING_AT_ONCE),
+            large: FairQueue::new("iceberg_large_listings", LISTINGS_AT_ONCE),
             failed: Cache::new(WAITING_MAX),
-            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            waiting: FairQueue::new("iceberg_listing_requests", WAITING_MAX),
         }
     }
 
     /// Waits until a listing of copies may become large, unless it has that permit.
-    pub(crate) async fn admit_large<'a>(
-        &'a self,
-        permit: &mut Option<SemaphorePermit<'a>>,
-    ) -> Result<(), Error> {
+    pub(crate) async fn admit_large(&self, permit: &mut Option<Permit>) {
         if permit.is_none() {
-            *permit = Some(self.large.acquire().await.map_err(internal)?);
+            *permit = Some(self.large.acquire(&Party::current(), 1).await);
         }
-        Ok(())
     }
 
     /// Whether this node is making a listing of copies.
     pub(crate) fn is_copying(&self) -> bool {
-        self.copying.available_permits() < COPYING_AT_ONCE
+        self.copying.in_use() > 0
     }
 
     /// Returns a listing that is younger than `age_max`, or else makes it with `list`.
@@ -166,17 +162,17 @@ impl Listings {
             Some(_) => drop(self.cache.remove(&id)),
             None => {}
         }
-        let waiting = Arc::clone(&self.waiting).try_acquire_owned();
+        let party = Party::current();
+        let waiting = self.waiting.try_acquire(&party, 1).ok_or(Error::Busy)?;
         let this = Arc::clone(self);
-        let waiting = waiting.map_err(|_| Error::Busy)?;
         let list = list();
         let task = tokio::spawn(async move {
             let _waiting = waiting;
             let listings = &*this;
             let list = async {
                 let permits = if is_of_copies { &listings.copying } else { &listings.running };
-                let _permit = permits.acquire().await.map_err(internal)?;
-                let listing = list.await?;
+                let _permit = permits.acquire(&party, 1).await;
+                let listing = party.clone().scope(list).await?;
                 Ok(Arc::new(Listing { made: Instant::now(), ..listing }))
             };
             listings.cache.get_or_insert_async(&id, list).await

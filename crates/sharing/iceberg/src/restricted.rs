@@ -254,7 +254,7 @@ impl IcebergCopies {
         let mut large = None;
         while let Some(copies) = next_copies(&view, &mut sources).await? {
             if bytes + listing.path_bytes > SMALL_BYTES_MAX {
-                self.listings.admit_large(&mut large).await?;
+                self.listings.admit_large(&mut large).await;
             }
             for row in copies.iter().flat_map(|listed| listed.batch.rows()) {
                 let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;

@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_catalog::extension::{Error, Kind, Loaded, Location, Warehouse};
 use lakeport_catalog::protocol::{if_readable, name_of};
+use lakeport_fair_queue::Party;
 use lakeport_gateway::{
     CurrentFiles, GeneratedFile, Grant, is_generated_metadata, is_served_from_copies,
     split_generated,
@@ -289,8 +290,7 @@ impl<'a> Session<'a> {
         let (snapshot, list) = source.ok_or_else(no_such_file)?;
         let served = &self.served(&found, snapshot).await?.ok_or_else(no_such_file)?;
         let site = site(api, &found.bucket, &found.location);
-        let permit = api.conversions.acquire().await;
-        let _permit = permit.map_err(|_| Error::new(Kind::NotNow, "the node is stopping"))?;
+        let _permit = api.conversions.acquire(&Party::current(), 1).await;
         Ok(ManifestCopies { site, table, snapshot, list, served }.generate(key).await?.into())
     }
 }

@@ -10,13 +10,14 @@ use crate::kernel::{Cancel, CancelOnDrop, FileBatch, guarded};
 use crate::limits::{BATCHES_IN_FLIGHT, SCAN_DEADLINE};
 use crate::reader::TableReader;
 use crate::scan_limits::{Slot, Slots};
+use lakeport_fair_queue::{Party, Permit};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -85,7 +86,7 @@ enum State<T> {
     Suspended {
         /// Results that were ready, if there is memory to keep them.
         ready: VecDeque<T>,
-        _memory: Option<OwnedSemaphorePermit>,
+        _memory: Option<Permit>,
     },
     Over,
 }
@@ -129,13 +130,13 @@ impl<T: Item> Scan<T> {
         let waiting = async {
             let mut slots = Vec::new();
             if let Some(client) = self.client {
-                slots.push(reader.scan_limits.of(client).take().await?);
+                slots.push(reader.scan_limits.of(client).take().await);
             }
-            slots.push(reader.resumed.take().await?);
-            Ok::<_, Error>((slots, reader.pool.permit_to_resume().await?))
+            slots.push(reader.resumed.take().await);
+            (slots, reader.pool.permit_to_resume().await)
         };
         let admitted = timeout(SCAN_DEADLINE, waiting).await;
-        let (slots, thread) = admitted.map_err(|_| Error::Deadline)??;
+        let (slots, thread) = admitted.map_err(|_| Error::Deadline)?;
         self.start(slots, thread, from.clone())
     }
 
@@ -180,13 +181,12 @@ fn suspended<T: Item>(reader: &TableReader, queue: &Weak<Mutex<mpsc::Receiver<T>
         let mut queue = queue.lock();
         ready.extend(std::iter::from_fn(|| queue.try_recv().ok()));
     }
-    let kib = ready.iter().map(Item::bytes).sum::<usize>().div_ceil(1024);
-    let kib = u32::try_from(kib).unwrap_or(u32::MAX);
-    let memory = Arc::clone(&reader.suspended_kib).try_acquire_many_owned(kib);
-    if memory.is_err() {
+    let bytes = ready.iter().map(Item::bytes).sum();
+    let memory = reader.suspended_memory.try_acquire(&Party::current(), bytes);
+    if memory.is_none() {
         ready.clear();
     }
-    State::Suspended { ready, _memory: memory.ok() }
+    State::Suspended { ready, _memory: memory }
 }
 
 /// The thread's side of one run of a scan.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Threads that run the kernel. They mostly wait for reads, so there are more than cores.
 pub(crate) const KERNEL_THREADS: usize = 16;
-/// Queries that may wait for a thread. More are refused at once: they would only time out.
+/// Queries of one party that may wait for a thread. More are refused at once: they would only time out.
 pub(crate) const KERNEL_WAITERS_MAX: usize = 512;
 /// Longest wait for a thread. Clients retry a refusal; they don't retry silence.
 pub(crate) const KERNEL_WAIT: Duration = Duration::from_secs(20);
@@ -46,6 +46,9 @@ pub(crate) const HINT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub(crate) const COMMIT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Bytes of one read out of a checkpoint: a column of a row group, or its footer.
 pub(crate) const READ_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Bytes that the node keeps of what a worker decodes from one file: a checkpoint's schema, one of its actions, all
+/// those that are not about files, the positions of a delete file, or one key of an equality delete.
+pub(crate) const RESULT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Default size of all caches of tables.
 pub(crate) const CACHE_BYTES: u64 = 512 * 1024 * 1024;
 /// Tables remembered, for sizing the cache's index.

@@ -17,13 +17,13 @@ use crate::store::{ReadOnlyStore, StoreError, TableStore};
 use crate::table_ref::TableRef;
 use futures::future::BoxFuture;
 use lakeport_env::Mutant;
+use lakeport_fair_queue::FairQueue;
 use lakeport_proto::index::LogRevision;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 /// Iceberg snapshots whose manifests are remembered, at 16 bytes each.
@@ -40,7 +40,7 @@ pub enum At {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Queries that read logs at once.
+    /// Queries of one party that read logs at once. A quarter more is reserved for other parties.
     pub threads: usize,
     /// Bytes of all caches: a quarter for file indexes, an eighth each for their column bounds, for snapshots and for
     /// the results of suspended scans, and the rest for the manifests and deletes of Iceberg tables. The listings of
@@ -63,8 +63,8 @@ pub struct TableReader {
     pub(crate) scan_limits: ScanLimits,
     /// Scans that run again after a suspension.
     pub(crate) resumed: Arc<Slots>,
-    /// Memory for the results that suspended scans keep, in KiB.
-    pub(crate) suspended_kib: Arc<Semaphore>,
+    /// Memory for the results that suspended scans keep.
+    pub(crate) suspended_memory: FairQueue,
     pub(crate) stall: Duration,
     executor: Arc<Executor>,
     pub(crate) handle: Handle,
@@ -95,12 +95,12 @@ impl TableReader {
     ) -> std::io::Result<Arc<Self>> {
         let threads = settings.threads.max(1);
         let eighth = settings.cache_bytes / 8;
-        let suspended_kib = u32::try_from(eighth / 1024).unwrap_or(u32::MAX);
+        let suspended_bytes = usize::try_from(eighth).unwrap_or(usize::MAX);
         Ok(Arc::new(Self {
             pool: KernelPool::start(threads)?,
             scan_limits: ScanLimits::new(threads.div_ceil(SCANNING_CLIENTS)),
-            resumed: Slots::new(threads.div_ceil(2)),
-            suspended_kib: Arc::new(Semaphore::new(suspended_kib as usize)),
+            resumed: Slots::new(FairQueue::new("resumed_scans", threads.div_ceil(2))),
+            suspended_memory: FairQueue::within("suspended_scan_bytes", suspended_bytes),
             stall: settings.stall,
             executor: Arc::new(Executor::new(handle.clone())),
             cache: index::cache(CACHED_TABLES, eighth),
@@ -312,7 +312,8 @@ impl TableReader {
         let Some(revision) = self.log_of(table).revision().await? else {
             return Err(Error::NotATable { table: table.to_string() });
         };
-        let engine = build_engine(&self.store.with_view(table.log_view), table, &self.executor);
+        let store = self.store.with_view(table.log_view);
+        let engine = build_engine(&store, self.files_in(table.clone()), &self.executor);
         let for_load = Arc::clone(&engine);
         let load = move |cancel: &_| load(&*for_load, None, cancel);
         let loaded = self.pool.run(SNAPSHOT_DEADLINE, load).await?;
@@ -347,6 +348,10 @@ impl TableReader {
 
     pub(crate) fn keep(&self, snapshot: &Arc<TableSnapshot>) {
         self.cache.insert(snapshot.name(), Arc::clone(snapshot));
+        self.measure_cache();
+    }
+
+    pub(crate) fn measure_cache(&self) {
         metrics::gauge!("lakeport_sharing_snapshot_cache_bytes", "kind" => "all")
             .set(self.cache.weight() as f64);
     }

@@ -2,24 +2,24 @@
 
 use crate::error::Error;
 use crate::limits::KERNEL_WAIT;
+use lakeport_fair_queue::{FairQueue, Party, Permit};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// A fair semaphore that counts its waiters.
+/// A fair queue of single slots that counts its waiters. It serves them as the current [`Party`].
 pub(crate) struct Slots {
-    permits: Arc<Semaphore>,
+    queue: FairQueue,
     waiters: AtomicUsize,
 }
 
 /// One of the [`Slots`], until it is dropped.
 pub(crate) struct Slot {
     slots: Arc<Slots>,
-    _permit: OwnedSemaphorePermit,
+    permit: Permit,
 }
 
 struct Waiting<'a>(&'a AtomicUsize);
@@ -31,26 +31,30 @@ impl Drop for Waiting<'_> {
 }
 
 impl Slots {
-    pub(crate) fn new(n: usize) -> Arc<Self> {
-        Arc::new(Self { permits: Arc::new(Semaphore::new(n)), waiters: AtomicUsize::new(0) })
+    pub(crate) fn new(queue: FairQueue) -> Arc<Self> {
+        Arc::new(Self { queue, waiters: AtomicUsize::new(0) })
     }
 
     pub(crate) fn waiters(&self) -> usize {
         self.waiters.load(Ordering::Relaxed)
     }
 
+    /// Counts the waiters of the current party.
+    pub(crate) fn own_waiters(&self) -> usize {
+        self.queue.n_waiting(&Party::current())
+    }
+
     /// Waits for a slot, without a time limit. Cancel safe.
-    pub(crate) async fn take(self: &Arc<Self>) -> Result<Slot, Error> {
+    pub(crate) async fn take(self: &Arc<Self>) -> Slot {
         self.waiters.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&self.waiters);
-        let permit = Arc::clone(&self.permits).acquire_owned().await;
-        Ok(Slot { slots: Arc::clone(self), _permit: permit.map_err(|_| Error::Busy)? })
+        let permit = self.queue.acquire(&Party::current(), 1).await;
+        Slot { slots: Arc::clone(self), permit }
     }
 
     /// Waits for a slot for as long as a new query may. Cancel safe.
     pub(crate) async fn take_soon(self: &Arc<Self>) -> Result<Slot, Error> {
-        let slot = timeout(KERNEL_WAIT, self.take()).await;
-        slot.map_err(|_| Error::Busy)?
+        timeout(KERNEL_WAIT, self.take()).await.map_err(|_| Error::Busy)
     }
 }
 
@@ -58,12 +62,16 @@ impl Slot {
     pub(crate) fn slots(&self) -> Arc<Slots> {
         Arc::clone(&self.slots)
     }
+
+    pub(crate) fn party(&self) -> &Party {
+        self.permit.party()
+    }
 }
 
 /// Gives each client so many scans at once, so that the queries of one token can't take all threads.
 pub(crate) struct ScanLimits {
     for_each: usize,
-    /// Those who scan or wait.
+    /// The clients that scan or wait.
     clients: Mutex<HashMap<Uuid, Arc<Slots>>>,
 }
 
@@ -76,8 +84,8 @@ impl ScanLimits {
         let mut clients = self.clients.lock();
         // Holders and waiters have a reference too.
         clients.retain(|_, slots| Arc::strong_count(slots) > 1);
-        let slots = clients.entry(client);
-        Arc::clone(slots.or_insert_with(|| Slots::new(self.for_each)))
+        let new = || Slots::new(FairQueue::with_reserve("token_scans", self.for_each, 0));
+        Arc::clone(clients.entry(client).or_insert_with(new))
     }
 
     /// Waits until a scan of this client may begin; it is over when the slot is dropped. Cancel safe.

@@ -134,7 +134,7 @@ def test_stalled_downloads_leave_memory_for_staff(own_store):
         for _ in range(216):
             client = crowd.enter_context(socket.create_connection(host.split(":")))
             client.sendall(f"GET {url.partition(host)[2]} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
-        wait_for(lambda: 'limit="public_downloads"} 200\n' in store.get("/_lakeport/metrics")[1], "all but 16 downloads wait")
+        wait_for(lambda: 'limit="public_downloads"} 204\n' in store.get("/_lakeport/metrics")[1], "all but 12 downloads wait")
         assert store.s3().get_object(Bucket="data", Key="own")["Body"].read() == value
     assert requests.get(url).content.endswith(b"PAR1")
 

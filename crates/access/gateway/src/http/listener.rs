@@ -4,6 +4,7 @@
 //! says, if it is trusted. Every limit is below. A stop is graceful:
 //! no new connection, open requests finish within a drain time, then the rest is cut.
 
+use crate::http::channel::Channel;
 use crate::http::drain::Traffic;
 use crate::http::header_timer::{HeaderTimer, within};
 use crate::http::lingering::Lingering;
@@ -27,6 +28,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use lakeport_env::Randomness;
+use lakeport_fair_queue::FairQueue;
 use lakeport_types::RequestId;
 use std::io;
 use std::net::SocketAddr;
@@ -180,6 +182,7 @@ impl Listener {
             let ListenerSettings { kind, connections_max: limit, .. } = self.settings;
             let (open, limit_gauge) = kind.gauges();
             limit_gauge.set(limit as f64);
+            let of_recipients = FairQueue::within("recipient_connections", limit);
             let flag = if kind == ListenerKind::Public {
                 "--public-max-connections"
             } else {
@@ -204,6 +207,7 @@ impl Listener {
                     dispatch: Arc::clone(&dispatch),
                     traffic: traffic.clone(),
                     shutdown: stop.clone(),
+                    channel: Channel::new(of_recipients.clone()),
                 };
                 let open = open.clone();
                 tokio::spawn(async move {
@@ -283,6 +287,7 @@ struct Connection {
     dispatch: Dispatch,
     traffic: Traffic,
     shutdown: Shutdown,
+    channel: Channel,
 }
 
 impl Connection {
@@ -374,8 +379,9 @@ impl Connection {
     {
         /// Streams of one HTTP/2 connection at once.
         const STREAMS_MAX: u32 = 256;
+        let timeout = self.settings.timeouts.response;
         let mut builder =
-            auto::Builder::new(StreamExecutor { timeout: self.settings.timeouts.response });
+            auto::Builder::new(StreamExecutor { timeout, connection: self.channel.clone() });
         builder
             .http1()
             .timer(HeaderTimer)
@@ -436,17 +442,20 @@ impl Connection {
         });
         let mut serving = pin!(builder.serve_connection(TokioIo::new(io), service));
         let connection = async {
-            tokio::select! {
-                ended = serving.as_mut() => return ended,
-                () = self.stop(requested.wait()) => serving.as_mut().graceful_shutdown(),
+            let ended = tokio::select! {
+                ended = serving.as_mut() => ended,
+                () = self.stop(requested.wait()) => {
+                    serving.as_mut().graceful_shutdown();
+                    serving.as_mut().await
+                }
+            };
+            if let Err(error) = ended {
+                tracing::debug!(%error, remote = %self.remote, "connection ended");
             }
-            serving.await
         };
         tokio::select! {
             biased;
-            ended = connection => if let Err(error) = ended {
-                tracing::debug!(%error, remote = %self.remote, "connection ended");
-            },
+            () = self.channel.clone().serve(connection) => {}
             () = silence(&requested, self.settings.timeouts.header) => {
                 tracing::debug!(remote = %self.remote, "connection closed: timed out waiting for a request");
             }
@@ -519,6 +528,10 @@ mod tests {
                         let parts = std::iter::repeat_with(part).take(512);
                         *answer.body_mut() = Body::from_stream(futures::stream::iter(parts));
                     }
+                    if request.uri().path() == "/aborted" {
+                        Channel::current().unwrap().abort();
+                        std::future::pending::<()>().await;
+                    }
                     if request.uri().path() == "/refused" {
                         *answer.status_mut() = StatusCode::FORBIDDEN;
                     }
@@ -527,6 +540,7 @@ mod tests {
             }),
             traffic: Traffic::default(),
             shutdown,
+            channel: Channel::new(FairQueue::new("test", 1)),
         };
         tokio::spawn(async move {
             let io = Lingering::new(server, Traffic::default(), Timeouts::default().response);
@@ -630,6 +644,22 @@ mod tests {
         assert!(body.collect().await.is_err());
         let request = Request::get("http://x/").body(Body::empty()).unwrap();
         assert!(client.send_request(request).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abort_ends_an_http1_connection_but_only_one_http2_stream() {
+        let mut client = serve(Duration::ZERO);
+        client.write_all(b"GET /aborted HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+        assert_eq!(client.read(&mut [0; 8]).await.unwrap(), 0);
+        let io = TokioIo::new(serve(Duration::ZERO));
+        let executor = hyper_util::rt::TokioExecutor::new();
+        let handshake = hyper::client::conn::http2::handshake(executor, io);
+        let (mut client, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        for (url, is_served) in [("http://x/aborted", false), ("http://x/", true)] {
+            let request = Request::get(url).body(Body::empty()).unwrap();
+            assert_eq!(client.send_request(request).await.is_ok(), is_served);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! The HTTP server: listener, TLS, proxies, dispatch to the APIs, health and metrics.
 
 pub(crate) mod bucket_hosts;
+pub(crate) mod channel;
 pub(crate) mod compression;
 pub(crate) mod cors;
 pub(crate) mod dispatch;

@@ -15,7 +15,7 @@ use crate::gateway::Gateway;
 use crate::http::panics::ErrorFormat;
 use crate::http::request::{RequestInfo, address};
 use crate::http::timeouts::Timeouts;
-use crate::limits::{Refusal, RequestBody, RequestClass};
+use crate::limits::{Received, Refusal, RequestBody, RequestClass, overloaded, respond_for};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, State};
@@ -32,6 +32,7 @@ use lakeport_iam::Action;
 use lakeport_metadata::control::ControlView;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Largest body of a signed administrative request, in bytes: share definitions and policies.
 pub const SIGNED_BODY_MAX: usize = 4 * 1024 * 1024;
@@ -39,6 +40,9 @@ pub const SIGNED_BODY_MAX: usize = 4 * 1024 * 1024;
 /// How long a client may take to send a body that is read whole: a few megabytes over a slow line.
 /// Longer ones hold a connection and what they have sent for nothing.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// A token is checked again if the body of its request took longer than this to arrive.
+const RECHECK_AFTER: Duration = Duration::from_millis(200);
 
 /// Services that clients of a catalog sign for: AWS's own is the first.
 const CATALOG_SERVICES: [&str; 2] = ["s3tables", "s3"];
@@ -192,7 +196,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         Self { router: Router::new(), gateway, proof, body_max: SIGNED_BODY_MAX, on_error }
     }
 
-    /// Sets the largest signed body in bytes for the routes that are added from here on; else it is
+    /// Sets the largest body in bytes for the routes that are added from here on; else it is
     /// [`SIGNED_BODY_MAX`]. Such bodies are held in memory.
     #[must_use]
     pub fn with_body_max(mut self, bytes: usize) -> Self {
@@ -247,8 +251,8 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                         };
                         let caller =
                             Caller { principal, info, host, action, gateway: Arc::clone(&gateway) };
-                        let handler =
-                            Box::pin(admit_and_run(caller, proof, on_error, request, next));
+                        let route = Route { proof, body_max, on_error };
+                        let handler = Box::pin(run_for_party(caller, route, request, next));
                         match token {
                             Some(token) => gateway.limit_request(token, format, handler).await,
                             None => handler.await,
@@ -276,14 +280,49 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Route {
+    proof: Proof,
+    body_max: usize,
+    on_error: fn(&AuthError, &RequestInfo) -> Response,
+}
+
+/// Runs an authenticated request for its party. A recipient's body is received first, so that a slow one holds nothing but
+/// its own memory.
+async fn run_for_party(
+    caller: Caller,
+    route: Route,
+    request: Request<Body>,
+    next: Next,
+) -> Response {
+    let party = caller.principal.party();
+    let (parts, body) = request.into_parts();
+    let arrived = Instant::now();
+    let received = if route.proof == Proof::Bearer {
+        let memory = &caller.gateway.limiter.request_memory;
+        memory.receive(&party, body, route.body_max, BODY_TIME_MAX).await
+    } else {
+        Some(Received { body, memory: None })
+    };
+    let Some(Received { body, memory }) = received else {
+        return overloaded(ErrorFormat::of(&parts.method, Some(parts.uri.path())));
+    };
+    let has_waited = arrived.elapsed() > RECHECK_AFTER;
+    let request = Request::from_parts(parts, body);
+    let handler = Box::pin(admit_and_run(caller, route, has_waited, request, next));
+    let response = party.clone().scope(handler).await;
+    respond_for(party, memory, response)
+}
+
 /// Runs the handler once admission control allows it.
 async fn admit_and_run(
     mut caller: Caller,
-    proof: Proof,
-    on_error: fn(&AuthError, &RequestInfo) -> Response,
+    route: Route,
+    has_waited: bool,
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
+    let Route { proof, on_error, .. } = route;
     // The admin API is never refused. Nor are the server's own requests, which come through no listener.
     if proof == Proof::Signed || request.extensions().get::<Timeouts>().is_none() {
         request.extensions_mut().insert(caller);
@@ -298,7 +337,7 @@ async fn admit_and_run(
             Ok(ticket) => ticket,
             Err(refusal) => return refusal,
         };
-    if ticket.has_waited() {
+    if has_waited || ticket.has_waited() {
         let current = match proof {
             Proof::Bearer => gateway.bearer(&parts.headers, caller.info.remote).await,
             Proof::Signed | Proof::Tables => gateway.reauthenticate(&caller.principal).await,

@@ -3,9 +3,9 @@
 //! Such a client withholds flow-control credit while its connection stays healthy, so no write blocks. hyper runs each
 //! stream as a task and stops polling its body; dropping the task resets the stream.
 
+use crate::http::channel::Channel;
 use crate::http::timeouts;
 use std::cell::Cell;
-use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,16 +20,18 @@ pub(crate) fn note_poll(has_data: bool) {
 }
 
 /// Runs the streams of a connection.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct StreamExecutor {
     pub(crate) timeout: Duration,
+    pub(crate) connection: Channel,
 }
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         let limit = self.timeout;
+        // Boxed, because each `async` wrapper would reserve room for another copy of it.
+        let mut stream = Box::pin(stream);
         let watched = async move {
-            let mut stream = pin!(stream);
             loop {
                 let since = UNSENT_SINCE.with(Cell::get);
                 let deadline = since.unwrap_or_else(Instant::now) + limit;
@@ -42,6 +44,6 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
                 }
             }
         };
-        tokio::spawn(UNSENT_SINCE.scope(Cell::new(None), watched));
+        tokio::spawn(self.connection.stream().serve(UNSENT_SINCE.scope(Cell::new(None), watched)));
     }
 }

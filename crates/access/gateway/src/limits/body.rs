@@ -27,7 +27,9 @@ pub(super) fn limited(inner: Body, admitted: Admitted, grant: Option<Grant>) -> 
         grant,
     };
     let pieces = stream::try_unfold(sender, |mut sender| async move {
+        sender.admitted.waits_for_client(false);
         let piece = sender.next().await?;
+        sender.admitted.waits_for_client(true);
         Ok::<_, axum::Error>(piece.map(|piece| (piece, sender)))
     });
     let pieces = Some(pieces.boxed());
@@ -36,7 +38,7 @@ pub(super) fn limited(inner: Body, admitted: Admitted, grant: Option<Grant>) -> 
 
 struct Sender {
     inner: BodyDataStream,
-    /// Of the last frame.
+    /// The unsent part of the last frame.
     rest: Bytes,
     refresh_at: Instant,
     admitted: Admitted,
@@ -47,7 +49,7 @@ impl Sender {
     async fn next(&mut self) -> Result<Option<Bytes>, axum::Error> {
         while self.rest.is_empty() {
             let admission = &self.admitted.gateway.limiter.admission;
-            admission.give_way(self.admitted.policy.recipient_id).await;
+            admission.give_way(&self.admitted.policy.party()).await;
             let Some(frame) = self.inner.next().await.transpose()? else {
                 return Ok(None);
             };

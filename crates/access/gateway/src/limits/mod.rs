@@ -4,7 +4,8 @@
 //! An API request over a limit gets 429 at once, which clients retry. A file read waits for its permit instead, and bytes are
 //! paced, because the Python client fails the whole read on a 429 for a file.
 //!
-//! Requests within these limits, and those of users, then pass [`admission`], which protects the node itself.
+//! Whatever these limits are, recipients share the node's connections, [`downloads`] and [`request_memory`] fairly. Their
+//! requests, and those of users, then pass [`admission`], which protects the node itself.
 //!
 //! **Invariant:** only authenticated requests are counted against a recipient, and failed attempts never affect a request
 //! with valid credentials.
@@ -12,20 +13,27 @@
 mod admission;
 mod body;
 mod bucket;
+mod downloads;
 mod guesses;
 mod ledger;
+mod party;
 mod policy;
 mod refusal;
+mod request_memory;
 
 pub use admission::{Arrival, RequestBody, RequestClass, Ticket};
-pub(crate) use refusal::Refusal;
+pub(crate) use party::respond_for;
+pub(crate) use refusal::{Refusal, overloaded};
+pub(crate) use request_memory::Received;
 
 use crate::files::grant::Grant;
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, GatewaySettings};
+use crate::http::channel::Channel;
 use crate::http::panics::ErrorFormat;
 use crate::http::request::Ingress;
 use admission::Admission;
 use axum::body::Body;
+use downloads::{DownloadSlot, Downloads};
 use futures::future::BoxFuture;
 use guesses::Guesses;
 use http::Response;
@@ -33,10 +41,10 @@ use http_body::Body as _;
 use ledger::Ledger;
 use parking_lot::Mutex;
 use policy::{Policies, Policy};
+use request_memory::RequestMemory;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -52,19 +60,19 @@ pub(crate) struct Limiter {
     policies: Policies,
     guesses: Guesses,
     admission: Admission,
-    public_downloads: Arc<Semaphore>,
+    downloads: Downloads,
+    pub(crate) request_memory: RequestMemory,
 }
 
 impl Limiter {
-    pub(crate) fn new(public_downloads_max: Option<usize>) -> Self {
+    pub(crate) fn new(settings: &GatewaySettings) -> Self {
         Self {
             ledger: Mutex::new(Ledger::new(Instant::now())),
             policies: Policies::default(),
             guesses: Guesses::default(),
             admission: Admission::default(),
-            public_downloads: Arc::new(Semaphore::new(
-                public_downloads_max.unwrap_or(Semaphore::MAX_PERMITS),
-            )),
+            downloads: Downloads::new(settings.recipient_downloads_max.unwrap_or(usize::MAX)),
+            request_memory: RequestMemory::new(settings.recipient_body_bytes.unwrap_or(usize::MAX)),
         }
     }
 }
@@ -73,8 +81,15 @@ impl Limiter {
 struct Admitted {
     gateway: Arc<Gateway>,
     policy: Policy,
-    /// One of the downloads that the public listener may have open.
-    public_slot: Option<OwnedSemaphorePermit>,
+    download: Option<DownloadSlot>,
+}
+
+impl Admitted {
+    fn waits_for_client(&self, waits: bool) {
+        if let Some(download) = &self.download {
+            download.waits_for_client(waits);
+        }
+    }
 }
 
 impl Drop for Admitted {
@@ -92,7 +107,7 @@ impl Gateway {
         handler: BoxFuture<'_, Response<Body>>,
     ) -> Response<Body> {
         let policy = self.limit_policy(token).await;
-        let admitted = match self.try_admit(policy) {
+        let admitted = match count_connection(&policy).and_then(|()| self.try_admit(policy)) {
             Ok(admitted) => admitted,
             Err(refusal) => return refusal.response(format),
         };
@@ -121,21 +136,22 @@ impl Gateway {
                 Ok(admitted) => admitted,
                 Err(refusal) => return refusal.response(format),
             };
-            if is_get && ingress == Ingress::Public {
-                let slots = &self.limiter.public_downloads;
-                admitted.public_slot = Arc::clone(slots).try_acquire_owned().ok();
-                if admitted.public_slot.is_none() {
-                    count_delay("public_downloads");
-                    let Ok(slot) =
-                        timeout(arrival.wait_max(), Arc::clone(slots).acquire_owned()).await
-                    else {
-                        return refusal::overloaded(format);
-                    };
-                    (admitted.public_slot, has_waited) = (slot.ok(), true);
+            let party = admitted.policy.party();
+            if is_get {
+                let downloads = &self.limiter.downloads;
+                admitted.download = downloads.try_take(&party);
+                if admitted.download.is_none() {
+                    let is_public = ingress == Ingress::Public;
+                    count_delay(if is_public { "public_downloads" } else { "downloads" });
+                    admitted.download = downloads.take(&party, arrival.wait_max()).await;
+                    has_waited = true;
+                }
+                if admitted.download.is_none() {
+                    return refusal::overloaded(format);
                 }
             }
             let admission = &self.limiter.admission;
-            let tenant = admission.tenant(admitted.policy.recipient_id);
+            let tenant = admission.tenant(&party);
             let Some(ticket) = admission.enter(class, tenant, arrival).await else {
                 return refusal::overloaded(format);
             };
@@ -145,11 +161,13 @@ impl Gateway {
             {
                 return refusal::revoked(&error, format);
             }
-            let response = ticket.respond(handler.await);
+            let response = ticket.respond(party.clone().scope(handler).await);
             if response.body().is_end_stream() {
                 return response;
             }
-            response.map(|inner| body::limited(inner, admitted, Some(grant)))
+            admitted.waits_for_client(true);
+            let response = response.map(|inner| body::limited(inner, admitted, Some(grant)));
+            respond_for(party, None, response)
         })
     }
 
@@ -163,12 +181,13 @@ impl Gateway {
 
     fn try_admit(self: &Arc<Self>, policy: Policy) -> Result<Admitted, Refusal> {
         self.limiter.ledger.lock().admit(&policy, Instant::now())?;
-        Ok(Admitted { gateway: Arc::clone(self), policy, public_slot: None })
+        Ok(Admitted { gateway: Arc::clone(self), policy, download: None })
     }
 
     /// Admits a file read as soon as the limits allow, in the order of arrival. Also returns whether it had to wait.
     async fn admit_soon(self: &Arc<Self>, token: Uuid) -> Result<(Admitted, bool), Refusal> {
         let policy = self.limit_policy(token).await;
+        count_connection(&policy)?;
         let queue = self.limiter.ledger.lock().queue(token, Instant::now());
         let mut refusal = Refusal::Busy;
         if let Ok(_first) = queue.try_lock() {
@@ -197,6 +216,12 @@ impl Gateway {
         let admitted = timeout(WAIT_MAX, wait).await;
         admitted.map(|admitted| (admitted, true)).map_err(|_| refusal)
     }
+}
+
+/// Counts the connection of the current request for its recipient.
+fn count_connection(policy: &Policy) -> Result<(), Refusal> {
+    let is_counted = Channel::current().is_none_or(|channel| channel.count_for(&policy.party()));
+    is_counted.then_some(()).ok_or(Refusal::Connections)
 }
 
 fn count_delay(limit: &'static str) {

@@ -1,6 +1,7 @@
 //! Which limits apply to a token: its own, its recipient's, and the defaults and global limits of the settings.
 
 use crate::gateway::Gateway;
+use lakeport_fair_queue::Party;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, RateLimits, ReadError};
 use lakeport_settings as settings;
@@ -75,6 +76,10 @@ impl Policy {
                 bytes: settings::GLOBAL_BYTES.get(view),
             },
         })
+    }
+
+    pub(super) fn party(&self) -> Party {
+        Party::recipient(self.recipient_id)
     }
 
     /// The most bytes to send at once; `None` if bytes are not limited.

@@ -4,7 +4,7 @@ use crate::authn::error::AuthError;
 use crate::http::panics::ErrorFormat;
 use axum::body::Body;
 use axum::response::IntoResponse;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_types::{ErrorClass, HasClass};
@@ -26,6 +26,8 @@ pub(crate) enum Refusal {
     Concurrency(Scope, u64),
     /// Too many of the recipient's requests are waiting.
     Busy,
+    /// The recipient has its share of the listener's connections.
+    Connections,
     /// Too many wrong secrets came from the address.
     Guessing(Duration),
 }
@@ -47,6 +49,7 @@ impl Refusal {
             Self::Requests(scope, ..) => (scope.label(), "requests"),
             Self::Concurrency(scope, _) => (scope.label(), "concurrency"),
             Self::Busy => ("recipient", "queue"),
+            Self::Connections => ("recipient", "connections"),
             Self::Guessing(_) => ("address", "guesses"),
         }
     }
@@ -68,6 +71,7 @@ impl Refusal {
                 format!("the {scope} limit of {limit} concurrent requests is exceeded: {REMEDY}")
             }
             Self::Busy => "too many requests of this recipient are waiting: retry later, with fewer at once".to_owned(),
+            Self::Connections => "this recipient has too many connections open: retry later, with fewer at once".to_owned(),
             Self::Guessing(_) => {
                 "too many invalid tokens came from this address, and this one is not valid either: check the profile".to_owned()
             }
@@ -82,7 +86,7 @@ impl Refusal {
                 self.count();
                 wait
             }
-            Self::Concurrency(..) | Self::Busy => {
+            Self::Concurrency(..) | Self::Busy | Self::Connections => {
                 self.count();
                 Duration::ZERO
             }
@@ -90,6 +94,9 @@ impl Refusal {
         let mut response =
             retry_later(format, StatusCode::TOO_MANY_REQUESTS, &self.message(), wait);
         let headers = response.headers_mut();
+        if self == Self::Connections {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         let guessing =
             matches!(self, Self::Guessing(_)).then(|| Diagnostic::from(Code::TooManyInvalidTokens));
         lakeport_diagnostics::header::insert(headers, guessing.as_slice());
@@ -97,8 +104,8 @@ impl Refusal {
     }
 }
 
-/// The response to a request that admission control refuses.
-pub(super) fn overloaded(format: ErrorFormat) -> Response<Body> {
+/// The response to a request that admission control refuses, or that has waited too long in a fair queue.
+pub(crate) fn overloaded(format: ErrorFormat) -> Response<Body> {
     let status = match format {
         // Iceberg clients take a 503 for a commit whose outcome is unknown.
         ErrorFormat::Iceberg { is_change: true }

@@ -8,6 +8,7 @@ use axum::routing::MethodFilter;
 use axum::{Json, Router};
 use lakeport_admin_api::{AuditEvent, AuditQuery, Profile};
 use lakeport_audit::Filter;
+use lakeport_fair_queue::{FairQueue, Party};
 use lakeport_gateway::{
     AuthError, Caller, PORTAL, Principal, Proof, RecipientInfo, Resource, Routes,
 };
@@ -17,12 +18,11 @@ use lakeport_settings::{AUDIT_ENABLED, SHARING_PROVIDER_NAME};
 use lakeport_types::ErrorClass;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// Each reads the audit log of every node, so recipients take turns.
-static SEARCHES: Semaphore = Semaphore::const_new(1);
+static SEARCHES: LazyLock<FairQueue> = LazyLock::new(|| FairQueue::new("portal_usage_searches", 1));
 const SEARCH_WAIT: Duration = Duration::from_secs(20);
 
 pub(crate) fn routes(admin: Admin) -> Router {
@@ -81,7 +81,7 @@ async fn usage(State(admin): State<Admin>, caller: Caller) -> Result<Json<Value>
         ),
         ..AuditQuery::default()
     };
-    let _turn = tokio::time::timeout(SEARCH_WAIT, SEARCHES.acquire())
+    let _turn = tokio::time::timeout(SEARCH_WAIT, SEARCHES.acquire(&Party::current(), 1))
         .await
         .map_err(|_| AdminError::unavailable("the server is busy"))?;
     let filter =

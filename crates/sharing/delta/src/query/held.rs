@@ -2,22 +2,21 @@
 
 use super::selection::{SILENCE_MAX, Selected, Selection};
 use crate::error::Error;
+use lakeport_fair_queue::{FairQueue, Party, Permit};
 use std::collections::VecDeque;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 pub(super) struct Held {
-    memory: Arc<Semaphore>,
-    parts: VecDeque<(Selected, Option<OwnedSemaphorePermit>)>,
+    memory: FairQueue,
+    parts: VecDeque<(Selected, Option<Permit>)>,
     is_sending: bool,
     silent_since: Instant,
 }
 
 impl Held {
-    pub(super) fn new(memory: &Arc<Semaphore>) -> Self {
+    pub(super) fn new(memory: &FairQueue) -> Self {
         Self {
-            memory: Arc::clone(memory),
+            memory: memory.clone(),
             parts: VecDeque::new(),
             is_sending: false,
             silent_since: Instant::now(),
@@ -37,9 +36,7 @@ impl Held {
         if !was_sending {
             // The view knows how many files keep all nodes busy.
             let part = selection.next(usize::MAX).await?;
-            let memory = Arc::clone(&self.memory)
-                .try_acquire_many_owned(part.bytes().try_into().unwrap_or(u32::MAX))
-                .ok();
+            let memory = self.memory.try_acquire(&Party::current(), part.bytes());
             self.is_sending = memory.is_none() || selection.is_over();
             self.parts.extend((!matches!(part, Selected::Waiting)).then_some((part, memory)));
         }

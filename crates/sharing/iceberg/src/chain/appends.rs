@@ -10,6 +10,7 @@ use crate::listings::{KEPT, Listing, check_size};
 use crate::replacements::{Collector, Replacements};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use lakeport_fair_queue::Party;
 use lakeport_gateway::CONVERTED_FOLDER;
 use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestCopier, ManifestList, ManifestReader, Snapshot,
@@ -252,14 +253,14 @@ impl SnapshotChain {
 
     async fn of_copies(&self, append: Append, listing: &mut Listing) -> Result<Manifests, Error> {
         let listings = &self.listings;
-        let reading = listings.running.acquire().await.map_err(internal)?;
+        let reading = listings.running.acquire(&Party::current(), 1).await;
         let (view, mut slots) = self.slots(append).await?;
         drop(reading);
         let mut large = None;
         if slots.len() > SMALL_FILES_MAX {
             // It must not hold their memory while it waits.
             slots.clear();
-            listings.admit_large(&mut large).await?;
+            listings.admit_large(&mut large).await;
             slots = self.slots(append).await?.1;
         }
         let rules = &self.table.rules;
@@ -273,7 +274,7 @@ impl SnapshotChain {
         let copy = |at: usize| view.list(SourceBatch::clone(&slots[at].0), vec![slots[at].1]);
         let mut copies = stream::iter(0..slots.len())
             .map(copy)
-            .buffered(self.pipeline.resources.workers.files_at_once());
+            .buffered(self.pipeline.resources.files_at_once());
         while let Some(copy) = copies.try_next().await? {
             let file = match (copy.batch.rows().next(), &empty) {
                 (Some(row), _) => listing.add_copy(&row, |name| self.uri(append, name))?,

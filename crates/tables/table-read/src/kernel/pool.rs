@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::limits::KERNEL_WAITERS_MAX;
 use crate::scan_limits::{Slot, Slots};
 use crate::store::StoreError;
+use lakeport_fair_queue::FairQueue;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,14 +12,17 @@ use std::sync::mpsc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// The threads for parties that have few or none are this part of the others, and come on top of them.
+const RESERVE_PART: usize = 4;
+
 /// A query, with the permit that promises it a thread.
 struct Job {
     work: Box<dyn FnOnce() + Send>,
     permit: Slot,
 }
 
-/// Plain threads for the kernel, which blocks its caller. One permit for each query; who waits too
-/// long for one is refused. The threads end when the pool is dropped.
+/// Plain threads for the kernel, which blocks its caller. Each query needs a permit, and is refused if it waits too
+/// long for one. Its thread works for the party that asked. The threads end when the pool is dropped.
 ///
 /// The thread that became idle last is taken first: each thread's part of the allocator keeps the
 /// memory of its largest scan, so the fewer threads ever scan, the less is kept.
@@ -29,8 +33,11 @@ pub(crate) struct KernelPool {
 }
 
 impl KernelPool {
-    pub(crate) fn start(threads: usize) -> std::io::Result<Self> {
-        let idle = Arc::new(Mutex::new((0..threads).collect::<Vec<_>>()));
+    /// Starts a pool of which one party may use `capacity` threads.
+    pub(crate) fn start(capacity: usize) -> std::io::Result<Self> {
+        let reserve = capacity.div_ceil(RESERVE_PART);
+        let threads = capacity + reserve;
+        let idle = Arc::new(Mutex::new((0..threads).rev().collect::<Vec<_>>()));
         let mut senders = Vec::with_capacity(threads);
         for n in 0..threads {
             let (sender, jobs) = mpsc::channel::<Job>();
@@ -38,7 +45,7 @@ impl KernelPool {
             let name = format!("tables-{n}");
             std::thread::Builder::new().name(name).spawn(move || {
                 while let Ok(Job { work, permit }) = jobs.recv() {
-                    work();
+                    permit.party().clone().enter(work);
                     // In this order: who gets the permit finds an idle thread.
                     idle.lock().push(n);
                     drop(permit);
@@ -46,19 +53,20 @@ impl KernelPool {
             })?;
             senders.push(sender);
         }
-        Ok(Self { permits: Slots::new(threads), threads: senders, idle })
+        let permits = Slots::new(FairQueue::with_reserve("query_threads", capacity, reserve));
+        Ok(Self { permits, threads: senders, idle })
     }
 
     /// The permit for a new query.
     pub(crate) async fn permit(&self) -> Result<Slot, Error> {
-        if self.permits.waiters() >= KERNEL_WAITERS_MAX {
+        if self.permits.own_waiters() >= KERNEL_WAITERS_MAX {
             return Err(Error::Busy);
         }
         self.permits.take_soon().await
     }
 
     /// The permit for a query whose response has begun, and that can't be refused any more.
-    pub(crate) async fn permit_to_resume(&self) -> Result<Slot, Error> {
+    pub(crate) async fn permit_to_resume(&self) -> Slot {
         self.permits.take().await
     }
 
@@ -127,6 +135,8 @@ mod tests {
     use super::*;
     use crate::kernel::Executor;
     use delta_kernel_default_engine::executor::TaskExecutor;
+    use futures::FutureExt;
+    use lakeport_fair_queue::Party;
     use std::sync::Barrier;
 
     const SOON: Duration = Duration::from_secs(20);
@@ -185,6 +195,18 @@ mod tests {
             names.sort();
             assert_eq!(names, ["tables-0", "tables-1", "tables-2"]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_party_that_fills_the_pool_and_its_queue_does_not_keep_another_out() {
+        let pool = KernelPool::start(1).unwrap();
+        let _held = pool.permit().await.unwrap();
+        let mut waiting: Vec<_> = (0..KERNEL_WAITERS_MAX).map(|_| pool.permit().boxed()).collect();
+        assert!(waiting.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        assert!(matches!(pool.permit().await, Err(Error::Busy)));
+        let other = Party::user("other");
+        let served = other.clone().scope(pool.run(SOON, |_: &_| Ok(Party::current())));
+        assert_eq!(served.await, Ok(other));
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -148,8 +148,9 @@ impl TableReader {
         let lost =
             || Error::Internal { what: "listing the table's files ended unexpectedly".to_owned() };
         let reader = Arc::clone(self);
+        let party = lakeport_fair_queue::Party::current();
         let task = self.handle.spawn(async move {
-            let build = AssertUnwindSafe(reader.build(id, subject, wanted, client));
+            let build = AssertUnwindSafe(party.scope(reader.build(id, subject, wanted, client)));
             let built = build.catch_unwind().await.unwrap_or_else(|_| Err(lost()));
             let built = built.map(Arc::new);
             reader.listings.finish(id, built.as_ref().ok());

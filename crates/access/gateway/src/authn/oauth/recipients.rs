@@ -14,6 +14,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::{Request, StatusCode};
+use lakeport_fair_queue::Party;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, TokenKind};
 use lakeport_settings::SHARING_OAUTH_TOKEN_EXPIRY;
@@ -40,8 +41,11 @@ impl Gateway {
         let (parts, body) = request.into_parts();
         let info = parts.extensions.get::<RequestInfo>();
         let address = info.ok_or(Problem::Internal)?.remote;
-        let form = tokio::time::timeout(FORM_TIME_MAX, axum::body::to_bytes(body, FORM_BYTES_MAX));
-        let Ok(Ok(form)) = form.await else {
+        let party = Party::address(address);
+        let memory = &self.limiter.request_memory;
+        let received = memory.receive(&party, body, FORM_BYTES_MAX, FORM_TIME_MAX).await;
+        let body = received.ok_or(Problem::Internal)?.body;
+        let Ok(form) = axum::body::to_bytes(body, FORM_BYTES_MAX).await else {
             return Err(Problem::Request("the request body is incomplete or too large").into());
         };
         let requested = TokenRequest::read(&parts.headers, &form).map_err(explained)?;

@@ -80,7 +80,7 @@ impl Overload {
     }
 }
 
-/// A hash of the user or recipient whose requests share one queue.
+/// A hash of the party whose requests share one queue.
 pub(super) type TenantId = u64;
 pub(super) type TicketId = u64;
 

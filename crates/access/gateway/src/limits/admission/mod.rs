@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use gate::{Config, Gate, Overload, TURN, TenantId, TicketId};
 use http::{Method, Response};
 use http_body::Body as _;
+use lakeport_fair_queue::Party;
 use lakeport_jobs::JobSet;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
@@ -28,7 +29,7 @@ use lakeport_object::Engine;
 use lakeport_settings::{ADMISSION_CONCURRENCY, ADMISSION_MAX_DELAY, SHARING_FAIR_SCHEDULING};
 use parking_lot::Mutex;
 use precedence::{Precedence, Preceding};
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -126,12 +127,12 @@ impl Admission {
         &self.gates[class as usize]
     }
 
-    pub(super) fn tenant(&self, name: impl Hash) -> TenantId {
-        self.hasher.hash_one(name)
+    pub(super) fn tenant(&self, party: &Party) -> TenantId {
+        self.hasher.hash_one(party)
     }
 
     /// Called before each piece of a response to a recipient.
-    pub(super) async fn give_way(&self, recipient: uuid::Uuid) {
+    pub(super) async fn give_way(&self, recipient: &Party) {
         self.precedence.give_way(self.tenant(recipient)).await;
     }
 
@@ -301,11 +302,7 @@ impl Gateway {
         body: &'a RequestBody,
     ) -> BoxFuture<'a, Result<Ticket, Response<Body>>> {
         let admission = &self.limiter.admission;
-        // More keys, sessions or tokens don't buy a larger share.
-        let tenant = match principal {
-            Principal::Recipient(recipient) => admission.tenant(recipient.recipient_id),
-            other => admission.tenant(other.name()),
-        };
+        let tenant = admission.tenant(&principal.party());
         let is_query = class == RequestClass::Table && matches!(principal, Principal::Recipient(_));
         Box::pin(async move {
             let Some(ticket) =
