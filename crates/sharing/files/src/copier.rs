@@ -1,15 +1,17 @@
 //! Finds the copy of a source file in the cache, or has it written by this node or by the owner of the file.
 
-use crate::delegate::{CopyRequest, DELEGATED_BYTES_MIN, holders};
+use crate::delegate::{CopyReply, CopyRequest, DELEGATED_BYTES_MIN, holders};
 use crate::entry::{Entry, Written};
 use crate::job::Job;
 use crate::passes::Passes;
 use crate::progress::{CopyProgress, Running};
 use crate::resources::Resources;
 use futures::future::join_all;
+use lakeport_fair_queue::Party;
 use lakeport_metadata::control::ControlView;
 use lakeport_rpc::Method;
 use lakeport_table_read::{Error, StoreError};
+use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,38 +37,54 @@ impl Copier {
 
     /// Returns the entry of a copy, and whether the cache has that for the life of a URL.
     pub async fn entry(&self, job: &Arc<Job>) -> Result<(Entry, bool), Error> {
-        match Box::pin(self.entry_from_owner(job)).await {
-            Ok(Some(entry)) => return Ok((entry, true)),
-            Ok(None) => {}
-            Err(error) => tracing::debug!(%error, "another node failed to rewrite a file"),
-        }
-        match self.ensure(job, false).await {
-            Err(Error::Store(StoreError::Unavailable { what })) => {
-                tracing::debug!(what, "listing a rewritten file without the cache");
+        let reply = match Box::pin(self.ask_owner(job)).await {
+            Ok(reply) => reply,
+            Err(error) => {
+                tracing::debug!(%error, "another node failed to rewrite a file");
+                None
             }
-            stored => return stored.map(|entry| (entry, true)),
-        }
-        // An old entry that could not be refreshed saves the rewrite.
-        let written = match Box::pin(self.resources.cache.entry(&job.name)).await {
-            Ok(Some((old, _))) => old.into(),
-            _ => job.measure().await?,
         };
-        Ok((job.entry_of(written).await?, false))
+        let reply = match reply {
+            Some(reply) => reply,
+            None => self.write_here(job).await?,
+        };
+        match reply {
+            CopyReply::Stored(entry) => Ok((*entry, true)),
+            CopyReply::Unstored(written) => Ok((job.entry_of(written).await?, false)),
+            CopyReply::Faulty(error) => Err(error),
+        }
     }
 
-    /// Returns, in a cluster, the entry of a large file from the cache or from the file's owner.
-    async fn entry_from_owner(&self, job: &Job) -> Result<Option<Entry>, Error> {
+    /// Finds or writes a copy on this node, for its own query or another node's. After an error, another node may succeed.
+    pub async fn write_here(&self, job: &Arc<Job>) -> Result<CopyReply, Error> {
+        let reply = match self.ensure(job, false).await {
+            Err(Error::Store(StoreError::Unavailable { what })) => {
+                tracing::debug!(what, "listing a rewritten file without the cache");
+                // An old entry that could not be refreshed saves the rewrite.
+                match Box::pin(self.resources.cache.entry(&job.name)).await {
+                    Ok(Some((old, _))) => Ok(CopyReply::Unstored(old.into())),
+                    _ => job.measure().await.map(CopyReply::Unstored),
+                }
+            }
+            stored => stored.map(|entry| CopyReply::Stored(Box::new(entry))),
+        };
+        match reply {
+            Err(error) if error.class() == ErrorClass::InvalidInput => Ok(CopyReply::Faulty(error)),
+            reply => reply,
+        }
+    }
+
+    /// Gets, in a cluster, the entry of a large file from the cache or from the file's owner.
+    async fn ask_owner(&self, job: &Job) -> Result<Option<CopyReply>, Error> {
         let resources = &self.resources;
         let rules = &job.context.options;
-        let cluster =
-            resources.workers.cluster.get().filter(|_| job.object.size >= DELEGATED_BYTES_MIN);
+        let cluster = resources.cluster.get().filter(|_| job.object.size >= DELEGATED_BYTES_MIN);
         let Some((cluster, table)) = cluster.zip(rules.table_id) else {
             return Ok(None);
         };
         if let Some(entry) = job.cached(false).await? {
-            return Ok(Some(entry));
+            return Ok(Some(CopyReply::Stored(Box::new(entry))));
         }
-        resources.cache.check_space().await?;
         let entry = job.entry_of(Written::default()).await?;
         cluster
             .delegate(
@@ -76,6 +94,7 @@ impl Copier {
                     is_for_iceberg: rules.is_for_iceberg,
                     id: job.id.clone(),
                     entry,
+                    party: Some(Party::current()),
                 },
             )
             .await
@@ -104,9 +123,7 @@ impl Copier {
     pub async fn copy_progress(&self, view: &ControlView) -> Vec<CopyProgress> {
         let mut all = self.running.report();
         let mut calls = Vec::new();
-        if let Some((cluster, holders)) =
-            self.resources.workers.cluster.get().zip(holders(view).ok())
-        {
+        if let Some((cluster, holders)) = self.resources.cluster.get().zip(holders(view).ok()) {
             for node in holders.nodes().iter().filter(|node| **node != cluster.node) {
                 calls.push(REPORT.call(&cluster.peers, *node, &(), REPORT_TIMEOUT));
             }

@@ -1,5 +1,6 @@
 //! The record of a generated file in the cache. Format: `docs/internals/formats/rewrite-cache.md`.
 
+use crate::row_groups::RowGroups;
 use crate::source_file::SourceFile;
 use lakeport_sharing_policy::Arguments;
 use serde::{Deserialize, Serialize};
@@ -75,16 +76,18 @@ pub struct Patched {
 }
 
 /// The result of a rewrite, as an [`Entry`] records it. It is the default if no row is left.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Written {
     pub size: u64,
     pub etag: String,
     pub stats: String,
     pub patched: Option<Patched>,
+    /// The runs of a patch, which no entry records.
+    pub row_groups: Vec<RowGroups>,
 }
 
 impl From<Entry> for Written {
     fn from(Entry { size, etag, stats, patched, .. }: Entry) -> Self {
-        Self { size, etag, stats, patched }
+        Self { size, etag, stats, patched, row_groups: Vec::new() }
     }
 }

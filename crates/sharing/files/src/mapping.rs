@@ -13,6 +13,7 @@ use crate::source_file::SourceFile;
 use crate::unchanged::Unchanged;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use lakeport_fair_queue::Party;
 use lakeport_sharing_policy::{binding, internal};
 use lakeport_table_read::low_level::ViewFile;
 use lakeport_table_read::{
@@ -307,7 +308,7 @@ impl Mapping {
     ) -> Result<Vec<Option<Mapped>>, Error> {
         let n_files = batch.len();
         let batch = Arc::new(batch);
-        let at_once = self.context.resources.workers.files_at_once();
+        let at_once = self.context.resources.files_at_once();
         let file = move |at| {
             let file =
                 Arc::clone(&self).file(version, action, Arc::clone(&batch), at, is_for_stream);
@@ -317,7 +318,8 @@ impl Mapping {
         // In any order, so that one large file does not leave the other nodes idle.
         let files = stream::iter(0..n_files).map(file).buffer_unordered(at_once);
         // In a task of its own: a client that stops reading must not keep a permit that others wait for.
-        let task = AbortOnDropHandle::new(tokio::spawn(files.try_collect::<BTreeMap<_, _>>()));
+        let files = Party::current().scope(files.try_collect::<BTreeMap<_, _>>());
+        let task = AbortOnDropHandle::new(tokio::spawn(files));
         Ok(task.await.map_err(internal)??.into_values().collect())
     }
 

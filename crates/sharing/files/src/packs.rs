@@ -97,7 +97,7 @@ impl Job {
         for (job, Encoded { bytes, etag, stats }) in members {
             let mut entry = job.entry_with(
                 object.clone(),
-                Written { size: bytes.len() as u64, etag, stats, patched: None },
+                Written { size: bytes.len() as u64, etag, stats, ..Written::default() },
             );
             entry.pack = (is_pack && entry.size > 0).then(|| Packed { name: name.clone(), offset });
             offset += entry.size;

@@ -2,6 +2,9 @@
 //!
 //! A queue has one task, which goes on when a client gives up, whose next attempt then finds the file. In a cluster it takes the
 //! lease of its first copy. At worst another node writes the same bytes for one of the others.
+//!
+//! A queue asks for its permits in the names of all parties that wait in it, and takes the first that it gets. So a recipient
+//! with little work never waits behind the other files of a busy one that wants the same source.
 
 use crate::cache::LEASES;
 use crate::entry::Entry;
@@ -9,9 +12,11 @@ use crate::job::{Job, count};
 use crate::packs;
 use crate::resources::Resources;
 use crate::split::{Memory, split};
-use futures::FutureExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use lakeport_env::Backoff;
+use lakeport_fair_queue::{FairQueue, Party, Permit};
 use lakeport_object::Precondition;
 use lakeport_sharing_policy::{internal, schema};
 use lakeport_table_read::Error;
@@ -19,11 +24,11 @@ use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::{Cancel, REWRITE_DEADLINE};
 use lakeport_table_write::IcebergReader;
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 /// Copies of one pass. With more, decoding is a negligible part of its work, and the first ones would only wait longer.
@@ -53,15 +58,32 @@ type Outcome = Result<Entry, Error>;
 struct Wanted {
     job: Arc<Job>,
     needs_file: bool,
-    replies: Vec<oneshot::Sender<Outcome>>,
+    requests: Vec<Request>,
+}
+
+struct Request {
+    party: Party,
+    reply: oneshot::Sender<Outcome>,
 }
 
 impl Wanted {
     fn reply(self, outcome: &Outcome) {
-        for reply in self.replies {
-            let _ = reply.send(outcome.clone());
+        for request in self.requests {
+            let _ = request.reply.send(outcome.clone());
         }
     }
+
+    fn parties(&self) -> impl Iterator<Item = &Party> {
+        self.requests.iter().map(|request| &request.party)
+    }
+}
+
+/// The missing copies of one source file.
+#[derive(Default)]
+struct Waiting {
+    copies: Vec<Wanted>,
+    /// Wakes the queue's task when a request has joined.
+    joined: Arc<Notify>,
 }
 
 /// Adds a copy to a queue, which has each at most once, and none that nobody waits for.
@@ -70,7 +92,7 @@ fn push(queue: &mut Vec<Wanted>, new: Wanted) {
     match queue.iter_mut().find(|old| old.job.id == new.job.id) {
         Some(old) => {
             old.needs_file |= new.needs_file;
-            old.replies.extend(new.replies);
+            old.requests.extend(new.requests);
         }
         None => queue.push(new),
     }
@@ -78,16 +100,16 @@ fn push(queue: &mut Vec<Wanted>, new: Wanted) {
 
 fn prune(queue: &mut Vec<Wanted>) {
     queue.retain_mut(|wanted| {
-        wanted.replies.retain(|reply| !reply.is_closed());
-        !wanted.replies.is_empty()
+        wanted.requests.retain(|request| !request.reply.is_closed());
+        !wanted.requests.is_empty()
     });
 }
 
 /// The queues of a node. One exists for as long as its task runs.
 pub(crate) struct Passes {
     resources: Arc<Resources>,
-    queues: Mutex<HashMap<blake3::Hash, Vec<Wanted>>>,
-    pool: Arc<Semaphore>,
+    queues: Mutex<HashMap<blake3::Hash, Waiting>>,
+    pool: FairQueue,
 }
 
 impl Job {
@@ -115,12 +137,12 @@ impl Job {
 
 impl Passes {
     pub(crate) fn new(resources: &Arc<Resources>) -> Self {
-        let n_rewrites = resources.workers.n_rewrites;
-        let pool = Arc::new(Semaphore::new(n_rewrites * POOL_BYTES_PER_REWRITE));
+        let n_rewrites = resources.permits.n_rewrites;
+        let pool = FairQueue::within("pass_memory", n_rewrites * POOL_BYTES_PER_REWRITE);
         Self { resources: Arc::clone(resources), queues: Mutex::default(), pool }
     }
 
-    /// Queues these copies together, and returns their entries. With `needs_file`, a copy is also written if it has an entry.
+    /// Queues these copies together for the current party, and returns their entries. With `needs_file`, a copy is also written if it has an entry.
     pub(crate) async fn write_copies(
         self: &Arc<Self>,
         jobs: Vec<Arc<Job>>,
@@ -142,11 +164,15 @@ impl Passes {
             let queue = queues.entry(key).or_insert_with(|| {
                 let values = &job.context.options.arguments;
                 let lingers = !(values.properties.is_empty() && values.claims.is_empty());
-                tokio::spawn(Queue { passes: Arc::clone(self), key }.run(lingers).boxed());
-                Vec::new()
+                let waiting = Waiting::default();
+                let joined = Arc::clone(&waiting.joined);
+                tokio::spawn(Queue { passes: Arc::clone(self), key, joined }.run(lingers).boxed());
+                waiting
             });
             let (reply, outcome) = oneshot::channel();
-            push(queue, Wanted { job, needs_file, replies: vec![reply] });
+            let requests = vec![Request { party: Party::current(), reply }];
+            push(&mut queue.copies, Wanted { job, needs_file, requests });
+            queue.joined.notify_one();
             outcomes.push(outcome);
         }
         outcomes
@@ -156,12 +182,13 @@ impl Passes {
 struct Queue {
     passes: Arc<Passes>,
     key: blake3::Hash,
+    joined: Arc<Notify>,
 }
 
 impl Queue {
     fn edit<T>(&self, edit: impl FnOnce(&mut Vec<Wanted>) -> T) -> T {
         let mut queues = self.passes.queues.lock();
-        let queue = queues.entry(self.key).or_default();
+        let queue = &mut queues.entry(self.key).or_default().copies;
         prune(queue);
         edit(queue)
     }
@@ -170,10 +197,30 @@ impl Queue {
     fn first(&self) -> Option<(Arc<Job>, bool)> {
         let mut queues = self.passes.queues.lock();
         let mut queue = queues.remove(&self.key)?;
-        prune(&mut queue);
-        let first = queue.first().map(|first| (Arc::clone(&first.job), first.needs_file))?;
+        prune(&mut queue.copies);
+        let first = queue.copies.first().map(|first| (Arc::clone(&first.job), first.needs_file))?;
         queues.insert(self.key, queue);
         Some(first)
+    }
+
+    /// Waits for a permit for any party in the queue, also one that joins meanwhile. `None` if nobody waits any more.
+    async fn acquire(&self, permits: &FairQueue) -> Option<Permit> {
+        let mut asking = HashSet::new();
+        let mut requests = FuturesUnordered::new();
+        loop {
+            self.edit(|queue| {
+                for party in queue.iter().flat_map(Wanted::parties) {
+                    if asking.insert(party.clone()) {
+                        let party = party.clone();
+                        requests.push(async move { permits.acquire(&party, 1).await });
+                    }
+                }
+            });
+            tokio::select! {
+                permit = requests.next() => return permit,
+                () = self.joined.notified() => {}
+            }
+        }
     }
 
     async fn run(self, lingers: bool) {
@@ -194,14 +241,16 @@ impl Queue {
         let resources = &self.passes.resources;
         let cache = &self.passes.resources.cache;
         cache.check_space().await?;
-        if resources.workers.cluster.get().is_none() {
-            let _permit = resources.workers.leases.acquire().await.map_err(internal)?;
-            return self.pass().boxed().await;
+        if resources.cluster.get().is_none() {
+            if let Some(_permit) = self.acquire(&resources.permits.leases).boxed().await {
+                self.pass().boxed().await;
+            }
+            return Ok(());
         }
         let Some(precondition) = self.await_lease(first, needs_file).boxed().await? else {
             return Ok(());
         };
-        let _permit = resources.workers.leases.acquire().await.map_err(internal)?;
+        let _permit = self.acquire(&resources.permits.leases).boxed().await;
         if self.edit(|queue| queue.is_empty()) || !cache.lease(&first.name, precondition).await? {
             return Ok(());
         }
@@ -214,14 +263,14 @@ impl Queue {
                 }
             }
         };
-        let passed = tokio::select! {
-            passed = self.pass().boxed() => passed,
+        tokio::select! {
+            () = self.pass().boxed() => {}
             never = renew => never,
-        };
+        }
         if let Err(error) = cache.delete(LEASES, &first.name).await {
             tracing::debug!(%error, "failed to release the lease of a rewrite");
         }
-        passed
+        Ok(())
     }
 
     /// The precondition for taking a copy's lease, once that is free or stale. `None` if another node has written the copy.
@@ -259,10 +308,17 @@ impl Queue {
     }
 
     /// Copies can join until a thread is free, so the busier the node, the more share a pass.
-    async fn pass(&self) -> Result<(), Error> {
-        let permit = self.passes.resources.workers.rewrites.acquire().await.map_err(internal)?;
-        let taken: Vec<Wanted> =
-            self.edit(|queue| queue.drain(..queue.len().min(COPIES_PER_PASS)).collect());
+    async fn pass(&self) {
+        let rewrites = &self.passes.resources.permits.rewrites;
+        let Some(permit) = self.acquire(rewrites).boxed().await else {
+            return;
+        };
+        let party = permit.party().clone();
+        let taken: Vec<Wanted> = self.edit(|queue| {
+            // The last copies may be left for another pass, so those of the permit's party come first.
+            queue.sort_by_key(|wanted| !wanted.parties().any(|own| *own == party));
+            queue.drain(..queue.len().min(COPIES_PER_PASS)).collect()
+        });
         let lookups: Vec<_> = taken.iter().map(|w| w.job.cached(w.needs_file).boxed()).collect();
         let found = join_all(lookups).await;
         let mut missing = Vec::new();
@@ -274,26 +330,27 @@ impl Queue {
         }
         let (single, mut permit) = match missing.len() {
             0 | 1 => (missing, Some(permit)),
-            _ => (self.write_together(missing, permit).boxed().await, None),
+            _ => (party.scope(self.write_together(missing, permit).boxed()).await, None),
         };
-        for wanted in single {
-            let permit = match permit.take() {
-                Some(permit) => permit,
-                None => self.passes.resources.workers.rewrites.acquire().await.map_err(internal)?,
+        // Each further one waits in the name of its own party.
+        let writes = single.into_iter().map(|wanted| {
+            let permit = permit.take();
+            let write = async move {
+                let permit = match permit {
+                    Some(permit) => permit,
+                    None => rewrites.acquire(&wanted.requests[0].party, 1).await,
+                };
+                let outcome = permit.party().clone().scope(wanted.job.run(permit).boxed()).await;
+                wanted.reply(&outcome);
             };
-            let outcome = wanted.job.run(permit).boxed().await;
-            wanted.reply(&outcome);
-        }
-        Ok(())
+            write.boxed()
+        });
+        join_all(Vec::from_iter(writes)).await;
     }
 
     /// Returns the copies that must be written one by one: one that is too large for memory, or all after an error, so that
     /// each gets only its own.
-    async fn write_together(
-        &self,
-        mut copies: Vec<Wanted>,
-        permit: SemaphorePermit<'_>,
-    ) -> Vec<Wanted> {
+    async fn write_together(&self, mut copies: Vec<Wanted>, permit: Permit) -> Vec<Wanted> {
         let jobs: Vec<Arc<Job>> = copies.iter().map(|wanted| Arc::clone(&wanted.job)).collect();
         let began = Instant::now();
         let mut memory = Memory::new(OWN_BYTES, &self.passes.pool);

@@ -2,31 +2,37 @@
 
 use crate::cache::Cache;
 use crate::checks::Checks;
+use crate::delegate::{CALLS_MAX, Cluster};
 use crate::entry::FORMAT;
+use crate::permits::Permits;
 use crate::schema_changes::VerifiedSchemas;
 use crate::unstored::Unstored;
-use crate::workers::Workers;
 use lakeport_gateway::Gateway;
 use lakeport_object::Engine;
 use lakeport_proto::control::ShareHistory;
 use lakeport_table_read::TableReader;
 use lakeport_types::Secret;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+/// Keeps the lookups of cached files from waiting for each other on a small node.
+const FILES_AT_ONCE_MIN: usize = 16;
 
 /// A node's table reader, caches and permits. There is one per process.
 pub struct Resources {
     pub reader: Arc<TableReader>,
     pub cache: Cache,
     pub unstored: Unstored,
-    pub workers: Workers,
+    pub permits: Permits,
+    /// The other nodes that can take some of the work. Unset on a single node.
+    pub cluster: OnceLock<Cluster>,
     pub(crate) checks: Checks,
     pub(crate) schemas: VerifiedSchemas,
 }
 
 impl Resources {
-    /// Reads tables with `reader`, and keeps rewritten files in `engine`. The node rewrites `n_rewrites` files at once, each
-    /// with a thread of the reader and up to about 150 MiB.
+    /// Reads tables with `reader`, and keeps rewritten files in `engine`. One recipient may have `n_rewrites` files rewritten
+    /// at once, each with a thread of the reader and a worker process.
     pub fn new(
         reader: Arc<TableReader>,
         engine: Engine,
@@ -37,10 +43,17 @@ impl Resources {
             reader,
             cache: Cache::new(engine, gateway),
             unstored: Unstored::new(),
-            workers: Workers::new(n_rewrites),
+            permits: Permits::new(n_rewrites),
+            cluster: OnceLock::new(),
             checks: Checks::new(),
             schemas: VerifiedSchemas::new(),
         })
+    }
+
+    /// Returns the number of files of one request that are looked up or wait for their rewrite at once.
+    pub fn files_at_once(&self) -> usize {
+        (2 * self.permits.n_rewrites * self.cluster.get().map_or(1, Cluster::n_nodes))
+            .clamp(FILES_AT_ONCE_MIN, CALLS_MAX)
     }
 
     /// Drops what this node holds in memory of any copy, before an erasure.

@@ -1,49 +1,75 @@
-//! The rewritten files that a node keeps in memory while the cache cannot be written.
+//! The parts of rewritten files that a node keeps in memory while the cache cannot be written.
+//!
+//! **Invariant:** a download refers to kept bytes only weakly, so eviction frees them however slow its client is.
 
 use crate::entry::Written;
+use crate::row_groups::RowGroups;
 use bytes::Bytes;
-use futures::{StreamExt, stream};
-use lakeport_table_read::Body;
+use lakeport_fair_queue::FairQueue;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Bytes of the files that are kept.
-const KEPT_BYTES: u32 = 128 << 20;
+/// The largest unit that is kept. A larger one is written again for each request.
+pub(crate) const UNIT_BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes of the kept files, and of the evicted ones that slow clients are still reading.
-const MEMORY_BYTES: usize = 192 << 20;
+/// Bytes of the units that are kept.
+const KEPT_BYTES: u64 = 128 << 20;
+
+/// Bytes of the outlines that are kept. Most have some kilobytes, and the largest tail is a unit.
+const OUTLINES_BYTES: u64 = 36 << 20;
+
+/// Bytes that all streams together may have written ahead of their clients.
+const READ_AHEAD_BYTES: usize = 32 << 20;
 
 /// Bytes of the sizes, ETags and statistics that are remembered, so that a repeated query rewrites nothing.
 const MEASURED_BYTES: u64 = 32 << 20;
 
-/// Bytes of an item besides its file or statistics.
+/// Bytes of an item besides its file or statistics, and of a run of row groups.
 const ITEM_BYTES: u64 = 256;
 
-/// Rewrites that go at the pace of a client. Each takes a thread of the table reader.
+/// Rewrites that go at the pace of a client. Each takes a thread of the table reader and a worker.
 const STREAMS: usize = 2;
 
 /// The memory is freed when it was not used for this long.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// The files that a node could not store, by their ids.
+/// What a node remembers of the files that it could not store.
 pub struct Unstored {
+    /// By the ids of the files.
     pub(crate) measured: Cache<String, Written, ByBytes>,
-    pub(crate) files: Cache<String, Arc<Kept>, ByBytes>,
-    pub(crate) memory: Arc<Semaphore>,
-    pub(crate) streams: Arc<Semaphore>,
-    pub(crate) used: Mutex<Option<Instant>>,
+    /// By the file and the unit's first byte.
+    pub(crate) units: Cache<(Name, u64), Arc<Kept>, ByBytes>,
+    pub(crate) outlines: Cache<Name, Arc<Outline>, ByBytes>,
+    pub(crate) read_ahead: FairQueue,
+    pub(crate) streams: FairQueue,
+    used: Mutex<Option<Instant>>,
 }
 
-pub(crate) struct Kept {
+/// Names the bytes of a copy or a patch.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Name {
+    pub(crate) id: String,
     pub(crate) etag: String,
-    pub(crate) pieces: Vec<Bytes>,
-    pub(crate) memory: OwnedSemaphorePermit,
+}
+
+/// Consecutive bytes of a file.
+#[derive(Default)]
+pub(crate) struct Kept {
+    pub(crate) bytes: Range<u64>,
+    pieces: VecDeque<Bytes>,
+}
+
+/// What only a rewrite of a whole patch tells.
+pub(crate) struct Outline {
+    pub(crate) runs: Vec<RowGroups>,
+    /// The footers and the layout behind the row groups, unless they are too large.
+    pub(crate) tail: Option<Arc<Kept>>,
 }
 
 #[derive(Clone)]
@@ -55,13 +81,20 @@ impl Weighter<String, Written> for ByBytes {
     }
 }
 
-impl Weighter<String, Arc<Kept>> for ByBytes {
-    fn weight(&self, _: &String, kept: &Arc<Kept>) -> u64 {
-        ITEM_BYTES + kept.memory.num_permits() as u64
+impl Weighter<(Name, u64), Arc<Kept>> for ByBytes {
+    fn weight(&self, _: &(Name, u64), kept: &Arc<Kept>) -> u64 {
+        ITEM_BYTES + kept.size()
     }
 }
 
-/// The part of `range` in a piece at `position`, which is moved past the piece.
+impl Weighter<Name, Arc<Outline>> for ByBytes {
+    fn weight(&self, _: &Name, outline: &Arc<Outline>) -> u64 {
+        let tail = outline.tail.as_deref().map_or(0, Kept::size);
+        ITEM_BYTES * (1 + outline.runs.len() as u64) + tail
+    }
+}
+
+/// Returns the part of `range` in a piece at `position`, which is moved past the piece.
 pub(crate) fn part_of(piece: &Bytes, position: &mut u64, range: &Range<u64>) -> Bytes {
     let start = *position;
     *position += piece.len() as u64;
@@ -69,21 +102,70 @@ pub(crate) fn part_of(piece: &Bytes, position: &mut u64, range: &Range<u64>) -> 
     piece.slice(at(range.start).min(piece.len())..at(range.end).min(piece.len()))
 }
 
+impl Kept {
+    pub(crate) fn starting_at(start: u64) -> Self {
+        Self { bytes: start..start, ..Self::default() }
+    }
+
+    fn size(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+
+    /// Appends a piece, and drops the first ones that no unit ending here could include.
+    pub(crate) fn push(&mut self, piece: Bytes) {
+        self.bytes.end += piece.len() as u64;
+        self.pieces.push_back(piece);
+        while let Some(len) = self.pieces.front().map(|first| first.len() as u64)
+            && self.size() - len >= UNIT_BYTES_MAX
+        {
+            self.pieces.pop_front();
+            self.bytes.start += len;
+        }
+    }
+
+    /// Returns the parts of the pieces that lie in a range.
+    pub(crate) fn parts(&self, range: Range<u64>) -> impl Iterator<Item = Bytes> {
+        let mut position = self.bytes.start;
+        let parts = self.pieces.iter().map(move |piece| part_of(piece, &mut position, &range));
+        parts.filter(|part| !part.is_empty())
+    }
+
+    /// Returns a range as a unit of its own. `None` if it is too large, or some of it is missing.
+    pub(crate) fn cut(&self, bytes: Range<u64>) -> Option<Arc<Self>> {
+        let is_within = self.bytes.start <= bytes.start && bytes.end <= self.bytes.end;
+        if !is_within || bytes.end - bytes.start > UNIT_BYTES_MAX {
+            return None;
+        }
+        let mut pieces: VecDeque<Bytes> = self.parts(bytes.clone()).collect();
+        // A part of a piece would keep all of it in memory.
+        for at in [0, pieces.len().checked_sub(1)?] {
+            pieces[at] = Bytes::copy_from_slice(&pieces[at]);
+        }
+        Some(Arc::new(Self { bytes, pieces }))
+    }
+}
+
 impl Unstored {
     pub(crate) fn new() -> Self {
         Self {
             measured: Cache::with_weighter(10_000, MEASURED_BYTES, ByBytes),
             // Few expected items give a single shard, which has room for the largest.
-            files: Cache::with_weighter(32, KEPT_BYTES.into(), ByBytes),
-            memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
-            streams: Arc::new(Semaphore::new(STREAMS)),
+            units: Cache::with_weighter(32, KEPT_BYTES, ByBytes),
+            outlines: Cache::with_weighter(32, OUTLINES_BYTES, ByBytes),
+            read_ahead: FairQueue::within("unstored_read_ahead", READ_AHEAD_BYTES),
+            streams: FairQueue::new("unstored_streams", STREAMS),
             used: Mutex::new(None),
         }
     }
 
+    pub(crate) fn mark_used(&self) {
+        *self.used.lock() = Some(Instant::now());
+    }
+
     pub(crate) fn clear(&self) {
         self.measured.clear();
-        self.files.clear();
+        self.units.clear();
+        self.outlines.clear();
     }
 
     pub fn clear_if_idle(&self) {
@@ -92,15 +174,24 @@ impl Unstored {
             self.clear();
         }
     }
+}
 
-    /// A range of a file that is in memory.
-    pub fn read(&self, id: &str, etag: &str, range: Range<u64>) -> Option<Body> {
-        let kept = self.files.get(id).filter(|kept| kept.etag == etag)?;
-        *self.used.lock() = Some(Instant::now());
-        let mut position = 0;
-        let parts = (0..kept.pieces.len())
-            .map(move |at| part_of(&kept.pieces[at], &mut position, &range))
-            .filter(|part| !part.is_empty());
-        Some(stream::iter(parts).map(Ok).boxed())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_long_file_can_be_cut_into_units() {
+        let piece = Bytes::from_iter((0..=250_u8).cycle().take(1_000_000));
+        let mut kept = Kept::default();
+        (0..50).for_each(|_| kept.push(piece.clone()));
+        assert_eq!(kept.bytes, 16_000_000..50_000_000);
+        assert!(kept.cut(50_000_000 - UNIT_BYTES_MAX..50_000_000).is_some());
+        for missing in [15_999_999..16_000_001, 16_000_000..50_000_000, 49_999_999..50_000_001] {
+            assert!(kept.cut(missing).is_none());
+        }
+        let unit = kept.cut(16_999_990..18_000_010).unwrap();
+        let parts = Vec::from_iter(unit.parts(16_999_999..17_000_002));
+        assert_eq!(parts, [&piece[999_999..], &piece[..2]]);
     }
 }

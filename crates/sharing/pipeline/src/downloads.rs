@@ -12,9 +12,9 @@ use lakeport_gateway::{Grant, VirtualFile, VirtualFiles};
 use lakeport_metadata::control::TableSource;
 use lakeport_object::ReadView;
 use lakeport_sharing_files::{
-    Context, Copier, CopyRequest, ENTRIES, Entry, FILES, FORMAT, Job, Layouts, Opening,
-    PLACEHOLDER_PREFIX, Plan, Resources, gone, name_of, parse_layout, read_packed, unavailable,
-    unseal_entry,
+    Context, Copier, CopyReply, CopyRequest, ENTRIES, Entry, FILES, FORMAT, Job, Layouts, Opening,
+    PLACEHOLDER_PREFIX, Plan, Resources, UnstoredFile, gone, name_of, parse_layout, read_packed,
+    store_error, unavailable, unseal_entry,
 };
 use lakeport_sharing_history::{Chains, PromisedFiles, Versions, granted_at};
 use lakeport_sharing_policy::{Arguments, Rules};
@@ -27,6 +27,7 @@ use lakeport_types::{ByteRange, ErrorClass, HasClass};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Serves the generated files of shared tables.
 pub struct Downloads {
@@ -161,6 +162,7 @@ impl Downloads {
             id: id.to_owned(),
             name,
             granted,
+            job: OnceCell::new(),
         };
         let source = &copy.entry.object;
         let Granted { view, table, since, chain_of, .. } = &copy.granted;
@@ -187,20 +189,23 @@ impl Downloads {
     pub(crate) async fn rewrite_for_peer(
         self: Arc<Self>,
         request: CopyRequest,
-    ) -> Result<Entry, Error> {
-        let CopyRequest { table, is_for_iceberg, id, entry } = request;
+    ) -> Result<CopyReply, Error> {
+        let CopyRequest { table, is_for_iceberg, id, entry, .. } = request;
         let granted = Granted {
             is_for_iceberg,
             ..Granted::find(&self.resources.cache.gateway, table).await.map_err(|_| gone(&id))?
         };
         let name = name_of(&granted.table.source, &id);
-        let copy = Listed { downloads: Arc::clone(&self), granted, id, name, entry };
-        self.copier.ensure(&copy.job().await?, false).await
+        let copy =
+            Listed { downloads: Arc::clone(&self), granted, id, name, entry, job: OnceCell::new() };
+        self.copier.write_here(&copy.job().await?).await
     }
 }
 
+/// Whether a listed file can never be generated again. An undecodable one can, once workers may use more memory.
 fn is_final(error: &Error) -> bool {
     matches!(error.class(), ErrorClass::NotFound | ErrorClass::InvalidInput)
+        && !matches!(error, Error::Undecodable { .. })
 }
 
 /// A rewritten file that a URL names.
@@ -211,6 +216,8 @@ struct Listed {
     /// In the cache.
     name: String,
     entry: Entry,
+    /// A download may need it for each row group.
+    job: OnceCell<Arc<Job>>,
 }
 
 /// A listed file whose source is still there.
@@ -265,10 +272,15 @@ impl Listed {
         if self.entry.format != FORMAT {
             return Err(gone(&self.id));
         }
-        match self.job_at(At::Version(self.entry.version)).await {
-            Err(error) if is_final(&error) => self.job_at(At::Latest).await,
-            job => job,
-        }
+        let plan = || {
+            Box::pin(async {
+                match self.job_at(At::Version(self.entry.version)).await {
+                    Err(error) if is_final(&error) => self.job_at(At::Latest).await,
+                    job => job,
+                }
+            })
+        };
+        self.job.get_or_try_init(plan).await.cloned()
     }
 
     /// Deletes the entry of a file that can't be generated again, so that the next query lists a new one. An entry of another
@@ -314,7 +326,7 @@ impl Listed {
         body.ok_or_else(|| unavailable("a file was evicted before it could be read"))
     }
 
-    async fn layout(&self) -> Result<Arc<[Part]>, Error> {
+    async fn layout(self: &Arc<Self>) -> Result<Arc<[Part]>, Error> {
         let Some(patched) = self.entry.patched else {
             return self.job().await?.spliced_parts(&self.entry.etag).await;
         };
@@ -323,12 +335,7 @@ impl Listed {
     }
 
     fn open_patch(self: Arc<Self>, range: Range<u64>) -> Opening {
-        Box::pin(async move {
-            self.written_body(range).await.map_err(|error| match error {
-                Error::Store(error) => error,
-                other => StoreError::Unavailable { what: other.to_string() },
-            })
-        })
+        Box::pin(async move { self.written_body(range).await.map_err(store_error) })
     }
 
     async fn spliced_body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
@@ -360,18 +367,18 @@ impl Listed {
         }
     }
 
-    /// A range of its copy or its patch.
-    async fn written_body(&self, range: Range<u64>) -> Result<Body, Error> {
-        let unstored = &self.downloads.resources.unstored;
-        if let Some(body) = unstored.read(&self.id, &self.entry.etag, range.clone()) {
-            return Ok(body);
+    /// Reads a range of its copy or its patch.
+    async fn written_body(self: &Arc<Self>, range: Range<u64>) -> Result<Body, Error> {
+        let this = Arc::clone(self);
+        let job = Box::pin(async move { this.job().await });
+        let unstored = UnstoredFile::new(&self.downloads.resources, &self.id, &self.entry, job);
+        if unstored.is_in_memory(&range) {
+            return Box::pin(unstored.read(range)).await;
         }
         match Box::pin(self.stored_body(range.clone())).await {
             Err(Error::Store(StoreError::Unavailable { what })) => {
                 tracing::debug!(what, "serving a rewritten file without the cache");
-                let job = self.job().await?;
-                let body = Box::pin(job.read_unstored(&self.entry, range)).await?;
-                body.ok_or_else(|| gone(&self.id))
+                Box::pin(unstored.read(range)).await
             }
             body => body,
         }

@@ -1,8 +1,9 @@
 //! Answers the calls with which nodes share rewrites and report their progress.
 
 use crate::downloads::Downloads;
+use lakeport_fair_queue::Party;
 use lakeport_rpc::{Peers, Refusal, Router, Services};
-use lakeport_sharing_files::{Cluster, CopyProgress, CopyRequest, Entry, REPORT, REWRITE};
+use lakeport_sharing_files::{Cluster, CopyProgress, CopyReply, CopyRequest, REPORT, REWRITE};
 use lakeport_table_read::Error;
 use lakeport_types::NodeId;
 use std::sync::{Arc, Weak};
@@ -18,19 +19,20 @@ pub(crate) fn join(
         .on(REWRITE, rewrite)
         .on(REPORT, report)
         .register(services);
-    downloads.resources.workers.cluster.get_or_init(|| Cluster::new(node, peers));
+    downloads.resources.cluster.get_or_init(|| Cluster::new(node, peers));
 }
 
 async fn rewrite(
     downloads: Weak<Downloads>,
     _: NodeId,
     request: CopyRequest,
-) -> Result<Entry, Refusal> {
-    let entry = match downloads.upgrade() {
-        Some(downloads) => Box::pin(downloads.rewrite_for_peer(request)).await,
+) -> Result<CopyReply, Refusal> {
+    let party = request.party.clone().unwrap_or(Party::NODE);
+    let reply = match downloads.upgrade() {
+        Some(downloads) => party.scope(Box::pin(downloads.rewrite_for_peer(request))).await,
         None => Err(Error::Cancelled),
     };
-    entry.map_err(|error| Refusal::NotNow(error.to_string()))
+    reply.map_err(|error| Refusal::NotNow(error.to_string()))
 }
 
 async fn report(

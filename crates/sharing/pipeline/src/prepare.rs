@@ -1,10 +1,11 @@
 //! Writes the copies of a table's current version before recipients ask for them: `delta_sharing.prepare_copies`.
 //!
 //! Every node takes a part of the files, those that it is the holder of. It only fills the cache, with the copies that a query
-//! would write, so nothing depends on its success.
+//! would write, so nothing depends on its success. In the queues of rewrites it is the node's own work, and no recipient's.
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
+use lakeport_fair_queue::{FairQueue, Party};
 use lakeport_gateway::Attributes;
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
@@ -22,7 +23,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -52,8 +52,8 @@ pub(crate) struct Preparer {
     copier: Arc<Copier>,
     versions: Arc<Versions>,
     node: NodeId,
-    /// Half of the node's leases, so that queries keep the others.
-    slots: Semaphore,
+    /// Weighs its passes by their length and memory, which the queue of rewrites does not. It has no other party, so no reserve.
+    slots: FairQueue,
     hasher: RandomState,
     prepared: quick_cache::sync::Cache<u64, ()>,
 }
@@ -106,7 +106,11 @@ impl Preparer {
             copier: Arc::clone(copier),
             versions: Arc::clone(versions),
             node,
-            slots: Semaphore::new(copier.resources.workers.n_rewrites),
+            slots: FairQueue::with_reserve(
+                "prepare_copies",
+                copier.resources.permits.n_rewrites,
+                0,
+            ),
             hasher: RandomState::new(),
             prepared: quick_cache::sync::Cache::new(FILES_REMEMBERED),
         });
@@ -252,7 +256,7 @@ impl Preparer {
                 ));
                 variants.push((context, Arc::new(plan)));
             }
-            let at_once = self.resources.workers.n_rewrites;
+            let at_once = self.resources.permits.n_rewrites;
             let mut after = None;
             loop {
                 let pending = self.pending(work, pass, after).await?;
@@ -352,9 +356,8 @@ impl Preparer {
         let for_memory =
             row.size().saturating_mul(EXPANSION).div_ceil(POOL_BYTES_PER_REWRITE as u64);
         let n_slots = if jobs.len() > 1 { for_memory.max(2) } else { 1 };
-        let n_slots = u32::try_from(n_slots.min(self.resources.workers.n_rewrites as u64))
-            .map_err(internal)?;
-        let _slots = self.slots.acquire_many(n_slots).await.map_err(internal)?;
+        let _slots =
+            self.slots.acquire(&Party::NODE, n_slots.try_into().unwrap_or(usize::MAX)).await;
         for written in self.copier.write_copies(jobs.into_values().collect(), false).await {
             written?;
         }

@@ -47,9 +47,7 @@ impl Tables {
             {
                 self.reads.record_visible(view, &table, head.version).await?;
             }
-            if let Some(cluster) =
-                self.resources.workers.cluster.get().filter(|_| table.is_filtered())
-            {
+            if let Some(cluster) = self.resources.cluster.get().filter(|_| table.is_filtered()) {
                 cluster.count_nodes(view)?;
             }
             if table.serves_reference() {

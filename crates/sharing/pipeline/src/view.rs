@@ -177,9 +177,7 @@ impl TableView {
     /// with one and doubles, so that it rewrites little that it does not list.
     pub fn files_at_once(&self, n_before: Option<usize>) -> usize {
         let most = match &self.mapping {
-            Some(m) if self.is_plain() => {
-                ROUNDS_PER_CHUNK * m.context.resources.workers.files_at_once()
-            }
+            Some(m) if self.is_plain() => ROUNDS_PER_CHUNK * m.context.resources.files_at_once(),
             Some(_) => CHECKED_PER_CHUNK,
             None => return usize::MAX,
         };

@@ -5,9 +5,7 @@ use super::world::{BUCKET, ListedFile, World};
 use super::{Dice, Received, Restriction};
 use futures::TryStreamExt;
 use lakeport_metadata::control::{SharedTable, TableOptions};
-use lakeport_sharing_files::Context;
-use lakeport_sharing_files::Job;
-use lakeport_sharing_files::Plan;
+use lakeport_sharing_files::{Context, Entry, Job, Plan, UnstoredFile};
 use lakeport_table_read::At;
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use serde_json::json;
@@ -21,7 +19,7 @@ pub(super) fn refuse_writes(world: &World) {
 }
 
 /// A table that is shared with a mask, and has rewritten files.
-async fn filtered(
+pub(super) async fn filtered(
     world: &World,
     seeds: std::ops::Range<u64>,
 ) -> (Table, SharedTable, Vec<ListedFile>) {
@@ -98,13 +96,19 @@ async fn a_streamed_range_completes_only_with_the_listed_bytes() {
     let rules = world.rules(&shared.options);
     let plan = Arc::new(Plan::of(&snapshot, &rules).unwrap());
     let context = Context::new(&world.pipeline.resources, &shared.source, &rules, &snapshot);
-    let job = Job::new(&context, &plan, entry.source).await.unwrap();
+    let job = Job::new(&context, &plan, entry.source.clone()).await.unwrap();
+    let stream = |etag: &str, range| {
+        // A file of this size is never kept in memory.
+        let entry = Entry { etag: etag.to_owned(), size: 1 << 30, ..entry.clone() };
+        let job = Box::pin(std::future::ready(Ok(Arc::clone(&job))));
+        UnstoredFile::new(&world.pipeline.resources, id, &entry, job).read(range)
+    };
     for (start, end) in [(0, whole.len()), (3, 9), (whole.len() - 8, whole.len())] {
         let range = start as u64..end as u64;
-        let body = job.stream(entry.etag.clone(), range.clone()).await.unwrap();
+        let body = stream(&entry.etag, range.clone()).await.unwrap();
         let pieces = body.try_collect::<Vec<_>>().await.unwrap();
         assert_eq!(pieces.concat(), &whole[start..end]);
-        let other = job.stream("0".repeat(32), range).await.unwrap();
+        let other = stream(&"0".repeat(32), range).await.unwrap();
         assert!(other.try_collect::<Vec<_>>().await.is_err());
     }
 }

@@ -1,6 +1,8 @@
 //! Seeded property tests of what recipients get, against an oracle that looks at one row at a time. A failure names its
 //! seed. Each test also counts its cases, so that it fails when they no longer reach what it is about.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
+mod fairness;
 mod lifetime;
 mod oracle;
 mod packs;

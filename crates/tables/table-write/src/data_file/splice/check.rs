@@ -82,7 +82,7 @@ impl SpliceCheck<'_> {
                 return Ok(Some(false));
             }
             for group in doubtful {
-                if surplus::in_chunk(file, group, group.column(at))? {
+                if surplus::in_chunk(file, group.column(at))? {
                     return Ok(Some(false));
                 }
             }

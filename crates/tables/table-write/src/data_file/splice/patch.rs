@@ -1,4 +1,6 @@
 //! A patch: a Parquet file with the columns of a spliced file that had to be encoded again, in the row groups of the stored file.
+//!
+//! **Invariant:** the bytes of a row group depend only on its own batches, so it can be written again without the others.
 
 use super::Splice;
 use crate::data_file::{FileWriter, WriteError, WriteSpec};
@@ -43,8 +45,9 @@ fn wrong_count() -> WriteError {
 }
 
 impl<'a, W: Write + Send> PatchWriter<'a, W> {
+    /// Begins a file with the row counts of `groups`.
     pub fn new(
-        source: &'a ParquetMetaData,
+        groups: &'a [RowGroupMetaData],
         mut spec: WriteSpec,
         schema: &SchemaRef,
         descriptor: &SchemaDescriptor,
@@ -56,13 +59,15 @@ impl<'a, W: Write + Send> PatchWriter<'a, W> {
             .set_max_row_group_bytes(None)
             .set_max_row_group_row_count(None)
             .build();
-        Ok(Self {
-            file: FileWriter::new(&spec, schema, Some(descriptor), sink)?,
-            groups: source.row_groups(),
-        })
+        Ok(Self { file: FileWriter::new(&spec, schema, Some(descriptor), sink)?, groups })
     }
 
-    pub fn write(&mut self, mut rows: RecordBatch) -> Result<(), WriteError> {
+    /// Adds rows. Whenever the sink has got a complete row group, `on_group` is called with the sink and the group's row count.
+    pub fn write(
+        &mut self,
+        mut rows: RecordBatch,
+        mut on_group: impl FnMut(&mut W, usize),
+    ) -> Result<(), WriteError> {
         while rows.num_rows() > 0 {
             let n_rows = self
                 .groups
@@ -75,6 +80,8 @@ impl<'a, W: Write + Send> PatchWriter<'a, W> {
             rows = rows.slice(n_taken, rows.num_rows() - n_taken);
             if n_taken == room {
                 self.file.inner.end_row_group()?;
+                self.file.inner.sync()?;
+                on_group(self.file.sink(), n_rows);
                 self.groups = &self.groups[1..];
             }
         }

@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
+
 use super::*;
 use ColumnSource::{Constant, Stored};
 use arrow::array::{
@@ -23,7 +25,6 @@ fn numbers(n_rows: i64) -> ArrayRef {
 }
 
 /// The bytes in front of the footer, and the footer.
-#[expect(clippy::disallowed_methods, reason = "imitates another writer")]
 fn stored(rows: &RecordBatch, group_rows: usize) -> (Vec<u8>, ParquetMetaData) {
     let properties = WriterProperties::builder()
         .set_bloom_filter_enabled(true)
