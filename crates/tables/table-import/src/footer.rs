@@ -7,12 +7,12 @@ use super::int96;
 use super::problem::Problem;
 use super::time_types::TimeTypes;
 use lakeport_table_read::LocalFile;
-use lakeport_table_read::low_level::Calendar;
+use lakeport_table_read::low_level::{Calendar, read_footer};
 use lakeport_table_write::FileStats;
 use lakeport_table_write::low_level::{has_exact_writer, has_surplus_in_pages};
 use parquet::arrow::parquet_to_arrow_schema;
 use parquet::basic::{Compression, LogicalType};
-use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::ColumnDescPtr;
 use serde_json::Value;
@@ -48,7 +48,7 @@ impl ParquetFile {
     /// file once, unless its writer is known to store only the values of rows.
     pub(super) fn surplus(&self, file: &LocalFile) -> Option<&'static str> {
         *self.surplus.get_or_init(|| {
-            let found = ParquetMetaDataReader::new().parse_and_finish(file).and_then(|metadata| {
+            let found = read_footer(file).and_then(|metadata| {
                 Ok(!has_exact_writer(&metadata)
                     && has_surplus_in_pages(&Arc::new(file.clone()), &metadata)?)
             });
@@ -72,8 +72,7 @@ pub(super) struct RangeIndex {
 
 /// Reads the footer of a file that is to go into a table.
 pub(super) fn read(file: &impl ChunkReader, format: Format) -> Result<ParquetFile, Problem> {
-    let metadata = ParquetMetaDataReader::new().parse_and_finish(file);
-    let metadata = metadata.map_err(Problem::damaged)?;
+    let metadata = read_footer(file).map_err(Problem::damaged)?;
     let descriptor = metadata.file_metadata().schema_descr();
     // Without the schema that Arrow's writers embed: other engines do not read it.
     let schema = parquet_to_arrow_schema(descriptor, None).map_err(Problem::damaged)?;

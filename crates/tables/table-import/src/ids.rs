@@ -13,13 +13,11 @@ use super::prepare::DataFile;
 use super::problem::Problem;
 use crate::ImportError;
 use bytes::Bytes;
-use lakeport_table_read::low_level::{has_new_column_order, write_footer};
+use lakeport_table_read::low_level::{has_new_column_order, read_footer_to_rewrite, write_footer};
 use lakeport_table_write::low_level::is_harmless;
 use parquet::basic::LogicalType;
 use parquet::errors::{ParquetError, Result};
-use parquet::file::metadata::{
-    FileMetaData, KeyValue, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
-};
+use parquet::file::metadata::{FileMetaData, KeyValue, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 use serde_json::Value;
@@ -105,12 +103,8 @@ impl Footer {
         if file.len() != size {
             return Err(ParquetError::General("its size has changed".to_owned()));
         }
-        // A mask of the page encodings can't be written back.
-        let options = ParquetMetaDataOptions::new().with_encoding_stats_as_mask(false);
-        let mut reader = ParquetMetaDataReader::new().with_metadata_options(Some(options));
-        reader.try_parse(file)?;
-        let len = reader.metadata_size().unwrap_or_default() as u64;
-        Ok(Self { start: size - len, metadata: reader.finish()? })
+        let (start, metadata) = read_footer_to_rewrite(file)?;
+        Ok(Self { start, metadata })
     }
 
     /// Writes the footer without embedded schemas. `marks` are in the order of the schema's nodes, and further nodes get no id.
@@ -204,6 +198,8 @@ fn add(part: &Type, id: &Value, kind: &Value, marks: &mut Vec<Mark>) -> Option<(
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
+
     use super::super::columns::Kind;
     use super::super::footer::tests::{file, footer};
     use super::*;
@@ -212,6 +208,7 @@ mod tests {
         StructArray,
     };
     use arrow::datatypes::{DataType, Field, Int64Type, Schema};
+    use lakeport_table_read::low_level::read_footer;
     use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
     use parquet::arrow::{ArrowWriter, PARQUET_FIELD_ID_META_KEY};
     use serde_json::json;
@@ -220,7 +217,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     fn read(file: &File) -> Result<ParquetMetaData> {
-        ParquetMetaDataReader::new().parse_and_finish(file)
+        read_footer(file)
     }
 
     fn ids_in(part: &Type, found: &mut Vec<(String, i32)>) {
@@ -262,7 +259,7 @@ mod tests {
         file.read_exact_at(&mut whole, 0).unwrap();
         whole.extend_from_slice(&end.bytes);
         let whole = Bytes::from(whole);
-        let metadata = ParquetMetaDataReader::new().parse_and_finish(&whole);
+        let metadata = read_footer(&whole);
         let metadata = metadata.unwrap();
         let mut found = Vec::new();
         ids_in(metadata.file_metadata().schema(), &mut found);
@@ -274,7 +271,7 @@ mod tests {
         let rows = ParquetRecordBatchReaderBuilder::try_new(whole).unwrap();
         let rows: usize = rows.build().unwrap().map(|b| b.unwrap().num_rows()).sum();
         assert_eq!(rows, 3);
-        let plain = ParquetMetaDataReader::new().parse_and_finish(&file).unwrap();
+        let plain = read_footer(&file).unwrap();
         for (old, new) in plain.row_group(0).columns().iter().zip(metadata.row_group(0).columns()) {
             assert_eq!(old.statistics(), new.statistics());
             assert_eq!(old.byte_range(), new.byte_range());

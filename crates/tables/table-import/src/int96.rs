@@ -4,12 +4,11 @@ use super::columns::timestamp_type;
 use super::time_types::{embedded_schema, leaves};
 use arrow::datatypes::{DataType, TimeUnit};
 use lakeport_table_read::LocalFile;
+use lakeport_table_read::low_level::{read_pages, read_values};
 use parquet::basic::Type;
-use parquet::column::reader::ColumnReaderImpl;
 use parquet::data_type::Int96Type;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{FileMetaData, ParquetMetaData};
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::schema::types::ColumnPath;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -18,7 +17,6 @@ use std::sync::Arc;
 const EPOCH_DAY: u32 = 2_440_588;
 /// Whole days that 63 bits of nanoseconds hold, less one for the time of day.
 const NANOSECOND_DAYS_MAX: u32 = 106_750;
-const BATCH_ROWS: usize = 8_192;
 
 /// The columns that had no zone in the program that wrote them. Only an embedded Arrow schema tells; Spark writes instants.
 pub(super) fn local_columns(head: &FileMetaData) -> HashSet<ColumnPath> {
@@ -55,30 +53,16 @@ fn exact_unit(file: &LocalFile, metadata: &ParquetMetaData, column: usize) -> Re
     let mut has_distant_day = false;
     for group in metadata.row_groups() {
         let chunk = group.column(column);
-        let n_rows = usize::try_from(group.num_rows())?;
-        let pages = SerializedPageReader::new(Arc::new(file.clone()), chunk, n_rows, None)?;
-        let mut reader =
-            ColumnReaderImpl::<Int96Type>::new(chunk.column_descr_ptr(), Box::new(pages));
-        loop {
-            let mut values = Vec::new();
-            let mut definitions = Vec::new();
-            let mut repetitions = Vec::new();
-            let read = reader.read_records(
-                BATCH_ROWS,
-                Some(&mut definitions),
-                Some(&mut repetitions),
-                &mut values,
-            );
-            if read? == (0, 0, 0) {
-                break;
-            }
-            for value in &values {
+        let pages = read_pages(&Arc::new(file.clone()), chunk);
+        read_values::<Int96Type>(&chunk.column_descr_ptr(), pages, |values, _, _| {
+            for value in values {
                 let words = value.data();
                 let nanoseconds = (u64::from(words[1]) << 32 | u64::from(words[0])).cast_signed();
                 has_nanoseconds |= nanoseconds % 1_000 != 0;
                 has_distant_day |= words[2].abs_diff(EPOCH_DAY) > NANOSECOND_DAYS_MAX;
             }
-        }
+            Ok(())
+        })?;
     }
     match (has_nanoseconds, has_distant_day) {
         (false, _) => Ok(TimeUnit::Microsecond),

@@ -1,7 +1,7 @@
 //! Reads the rows of Parquet files that need converting.
 
 use super::Progress;
-use super::batch::{BATCH_ROWS, Batch, Sink};
+use super::batch::{Batch, Sink};
 use super::footer::ParquetFile;
 use super::forms;
 use super::inputs::Input;
@@ -10,14 +10,11 @@ use super::problem::Problem;
 use crate::ImportError;
 use arrow::array::{ArrayRef, Int64Array};
 use lakeport_table_read::LocalFile;
-use lakeport_table_read::low_level::Calendar;
+use lakeport_table_read::low_level::{Batches, Calendar, read_footer};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
-    ParquetRecordBatchReaderBuilder,
-};
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::file::metadata::{FileMetaData, ParquetMetaData};
 use std::sync::Arc;
 
 /// Passes on the rows of a Parquet file, or only the first `limit`.
@@ -32,11 +29,10 @@ pub(super) fn read(
     let file = input.file.clone();
     let all_rows = described.footer.n_rows;
     let mut row_numbers = 0..all_rows;
-    let stored = ParquetMetaDataReader::new().parse_and_finish(&file);
-    let stored = stored.map_err(|error| damaged(&error))?;
+    let stored = read_footer(&file).map_err(|error| damaged(&error))?;
     let calendar = Calendar::of(&stored);
     let inexact = |why: String| Problem::new(why, "import the rewritten file").in_file(&input.name);
-    for rows in open(file, &stored, all_rows, limit).map_err(|error| damaged(&error))? {
+    for rows in open(file, &stored, limit).map_err(|error| damaged(&error))? {
         let rows = rows.map_err(|error| damaged(&error))?;
         let rows = calendar.rebase(rows, &ProjectionMask::all()).map_err(inexact)?;
         let n_rows = rows.num_rows();
@@ -57,14 +53,19 @@ pub(super) fn read(
 fn open(
     file: LocalFile,
     stored: &ParquetMetaData,
-    n_rows: i64,
     limit: Option<usize>,
-) -> Result<ParquetRecordBatchReader, ParquetError> {
-    // The reader sizes its batches by the file's total, and reads nothing if that is wrongly 0.
+) -> Result<Batches, ParquetError> {
+    // The file's key-value metadata is left out, with any embedded schema.
     let head = stored.file_metadata();
     let created_by = head.created_by().map(str::to_owned);
-    let head =
-        FileMetaData::new(head.version(), n_rows, created_by, None, head.schema_descr_ptr(), None);
+    let head = FileMetaData::new(
+        head.version(),
+        head.num_rows(),
+        created_by,
+        None,
+        head.schema_descr_ptr(),
+        None,
+    );
     let metadata = Arc::new(ParquetMetaData::new(head, stored.row_groups().to_vec()));
     let mut found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), ArrowReaderOptions::new())?;
     let types = int96::exact_types(&file, stored)?;
@@ -72,10 +73,6 @@ fn open(
         let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
         found = ArrowReaderMetadata::try_new(metadata, options)?;
     }
-    let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, found);
-    let reader = reader.with_batch_size(BATCH_ROWS);
-    match limit {
-        Some(limit) => reader.with_limit(limit).build(),
-        None => reader.build(),
-    }
+    let rows = 0..limit.map_or(u64::MAX, |limit| limit as u64);
+    Ok(Batches::new(file, &found, &ProjectionMask::all())?.with_rows(std::iter::once(rows)))
 }

@@ -16,11 +16,10 @@ use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use arrow::error::ArrowError;
 use parquet::arrow::ProjectionMask;
 use parquet::basic::{ConvertedType, LogicalType, Type as Physical};
-use parquet::column::reader::{ColumnReader, get_column_reader};
+use parquet::data_type as physical;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, KeyValue, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::file::statistics::Statistics;
 use parquet::schema::types::ColumnDescriptor;
 use rebase::{Unit, Zone};
@@ -199,15 +198,15 @@ impl<'a> Calendar<'a> {
                     continue;
                 };
                 let mut is_shifted = false;
-                let n_rows = usize::try_from(group.num_rows())?;
                 let mut see =
                     |value: i64| is_shifted |= self.zone.rebase(value, unit) != Some(value);
-                let pages = SerializedPageReader::new(Arc::clone(file), chunk, n_rows, None)?;
-                match get_column_reader(chunk.column_descr_ptr(), Box::new(pages)) {
-                    ColumnReader::Int32ColumnReader(days) => for_each(days, |day| see(day.into()))?,
-                    ColumnReader::Int64ColumnReader(times) => for_each(times, see)?,
-                    ColumnReader::Int96ColumnReader(times) => {
-                        for_each(times, |time| see(time.to_micros()))?;
+                match chunk.column_type() {
+                    Physical::INT32 => {
+                        for_each::<physical::Int32Type>(file, chunk, |day| see(day.into()))?
+                    }
+                    Physical::INT64 => for_each::<physical::Int64Type>(file, chunk, see)?,
+                    Physical::INT96 => {
+                        for_each::<physical::Int96Type>(file, chunk, |time| see(time.to_micros()))?;
                     }
                     _ => {}
                 }

@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// Types that are nested deeper are refused, so that recursion over a schema can't overflow the stack.
 const DEPTH_MAX: usize = 64;
+/// The JSON parser, which the kernel uses too, stops at 127 levels. A struct takes three of them, and a column four.
+const STRUCT_DEPTH_MAX: usize = 41;
 
 /// A column at any depth, or the element of an array, or the key or value of a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,8 +56,24 @@ pub enum LocalTimes {
 
 /// The top-level columns of a schema. Column mapping annotations count only as far as `mapping` uses them.
 pub fn parse(schema: &str, mapping: ColumnMapping) -> Result<Vec<Field>, Error> {
-    let json = serde_json::from_str(schema).map_err(|_| invalid("is not valid JSON"))?;
+    let json = parse_json(schema)?;
     parse_fields(&json, mapping, 0)
+}
+
+fn parse_json(schema: &str) -> Result<Value, Error> {
+    serde_json::from_str(schema).map_err(|error| {
+        if error.to_string().starts_with("recursion limit") {
+            too_deep()
+        } else {
+            invalid("is not valid JSON")
+        }
+    })
+}
+
+fn too_deep() -> Error {
+    invalid(&format!(
+        "is nested too deeply: the limit is {DEPTH_MAX} levels, or {STRUCT_DEPTH_MAX} of structs; flatten its columns"
+    ))
 }
 
 fn invalid(what: &str) -> Error {
@@ -83,7 +101,7 @@ fn parse_fields(json: &Value, mapping: ColumnMapping, depth: usize) -> Result<Ve
 
 fn parse_kind(json: &Value, mapping: ColumnMapping, depth: usize) -> Result<Kind, Error> {
     if depth > DEPTH_MAX {
-        return Err(invalid(&format!("is nested more than {DEPTH_MAX} deep")));
+        return Err(too_deep());
     }
     let element = |name: &str, key: &str, is_nullable: bool| {
         parse_kind(&json[key], mapping, depth + 1)
@@ -122,7 +140,7 @@ pub fn retain_metadata(schema: &str, is_kept: fn(&str, &Value) -> bool) -> Resul
             _ => {}
         }
     }
-    let mut json: Value = serde_json::from_str(schema).map_err(|_| invalid("is not valid JSON"))?;
+    let mut json: Value = parse_json(schema)?;
     retain(&mut json, is_kept);
     Ok(json.to_string())
 }

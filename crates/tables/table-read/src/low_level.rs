@@ -1,12 +1,17 @@
 //! The building blocks of `lakeport-table-write`. Code that only reads tables needs none of them.
 //!
 //! They are the replayed Delta log ([`Log`]), reads confined to a table ([`Files`]), the deletes of an Iceberg snapshot
-//! ([`DeleteIndex`]), the one writer of Parquet footers ([`write_footer`]), and the rules for names and timestamps that
+//! ([`DeleteIndex`]), the one reader of Parquet files ([`open_parquet`]) and the one writer of their footers ([`write_footer`]),
+//! and the rules for names and timestamps that
 //! readers and writers must share.
 //!
 //! Most of them block, so they run inside [`TableReader::run_blocking`]. None exposes a type of `delta_kernel`.
 
 pub use crate::calendar::Calendar;
+pub use crate::decode::{
+    Batches, decode_footer, decode_schema, open_parquet, read_footer, read_footer_to_rewrite,
+    read_pages, read_pages_with_statistics, read_values, row_group_rows,
+};
 pub use crate::footer::{
     ChunkWriter, FinishedFile, RowWriter, has_new_column_order, has_portable_column_index,
     without_bounds, write_footer,

@@ -1,18 +1,15 @@
 //! Timestamps in Parquet files that may not fit a table's microsecond columns: nanoseconds, and the legacy INT96 type.
 
+use crate::decode::{read_pages, read_values};
 use arrow::datatypes::{DataType, FieldRef, Fields, Schema, TimeUnit};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::{LogicalType, TimeUnit as ParquetUnit, Type as Physical};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
+use parquet::data_type::{Int64Type, Int96Type};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::ParquetMetaData;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::schema::types::ColumnDescriptor;
 use std::sync::Arc;
-
-/// Rows that are decoded at a time.
-const BATCH_ROWS: usize = 8_192;
 
 pub const NANOS_PER_MICRO: i64 = 1_000;
 
@@ -44,15 +41,13 @@ pub fn precision<R: ChunkReader + 'static>(
     let mut found = Precision::default();
     for group in metadata.row_groups() {
         let chunk = group.column(leaf);
-        let n_rows = usize::try_from(group.num_rows())?;
-        let pages = SerializedPageReader::new(Arc::clone(file), chunk, n_rows, None)?;
-        match get_column_reader(chunk.column_descr_ptr(), Box::new(pages)) {
-            ColumnReader::Int96ColumnReader(reader) => for_each(reader, |value| {
+        match chunk.column_type() {
+            Physical::INT96 => for_each::<Int96Type>(file, chunk, |value| {
                 let micros = value.to_micros();
                 found.has_nanos |= value.to_nanos() != micros.wrapping_mul(NANOS_PER_MICRO);
                 found.exceeds_nanos |= micros.saturating_abs() >= i64::MAX / NANOS_PER_MICRO;
             })?,
-            ColumnReader::Int64ColumnReader(reader) => for_each(reader, |nanos| {
+            Physical::INT64 => for_each::<Int64Type>(file, chunk, |nanos| {
                 found.has_nanos |= nanos % NANOS_PER_MICRO != 0;
             })?,
             _ => {}
@@ -61,25 +56,16 @@ pub fn precision<R: ChunkReader + 'static>(
     Ok(found)
 }
 
+/// Visits the values of a column chunk.
 pub(crate) fn for_each<T: parquet::data_type::DataType>(
-    mut reader: ColumnReaderImpl<T>,
+    file: &Arc<impl ChunkReader + 'static>,
+    chunk: &ColumnChunkMetaData,
     mut visit: impl FnMut(T::T),
 ) -> Result<(), ParquetError> {
-    let mut definitions = Vec::new();
-    let mut repetitions = Vec::new();
-    let mut values = Vec::new();
-    loop {
-        definitions.clear();
-        repetitions.clear();
-        let definitions = Some(&mut definitions);
-        let repetitions = Some(&mut repetitions);
-        let (n_rows, _, n_levels) =
-            reader.read_records(BATCH_ROWS, definitions, repetitions, &mut values)?;
-        values.drain(..).for_each(&mut visit);
-        if n_rows == 0 && n_levels == 0 {
-            return Ok(());
-        }
-    }
+    read_values::<T>(&chunk.column_descr_ptr(), read_pages(file, chunk), |values, _, _| {
+        values.iter().cloned().for_each(&mut visit);
+        Ok(())
+    })
 }
 
 /// Makes the reader decode some INT96 leaf columns as microseconds. Its default, nanoseconds, wraps around for dates

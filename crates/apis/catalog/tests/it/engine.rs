@@ -1,4 +1,5 @@
 //! A small engine: it writes to a table of the catalog and reads it, as the large ones do.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use crate::support::{World, main_at, new_table};
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};

@@ -1,4 +1,5 @@
 //! Files that are read without the table's schema and partition values.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use super::tables::Table;
 use super::world::World;

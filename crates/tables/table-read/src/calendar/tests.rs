@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
+
 use super::*;
 use arrow::array::{Date32Array, ListArray, TimestampMicrosecondArray};
 use arrow::datatypes::Date32Type;

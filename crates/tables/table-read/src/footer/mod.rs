@@ -15,12 +15,11 @@ mod writer;
 pub use bounds::{has_portable_column_index, without_bounds};
 pub use writer::{ChunkWriter, FinishedFile, RowWriter};
 
+use crate::decode::decode_footer;
 use parquet::basic::ColumnOrder;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::FOOTER_SIZE;
-use parquet::file::metadata::{
-    FooterTail, ParquetMetaData, ParquetMetaDataReader, ParquetMetaDataWriter,
-};
+use parquet::file::metadata::{FooterTail, ParquetMetaData, ParquetMetaDataWriter};
 use parquet::file::writer::TrackedWrite;
 use std::io::{self, Write};
 
@@ -61,7 +60,7 @@ pub fn write_footer(metadata: &ParquetMetaData, start: u64) -> Result<Vec<u8>> {
 fn decode(end: &[u8]) -> Result<ParquetMetaData> {
     let (rest, tail) = end.split_at(end.len() - FOOTER_SIZE);
     let len = FooterTail::try_from(tail)?.metadata_length();
-    ParquetMetaDataReader::decode_metadata(&rest[rest.len() - len..])
+    decode_footer(&rest[rest.len() - len..])
 }
 
 /// Sets the element type of `null_pages`, the first field of each column index in `end`, which is at `start` in its file.

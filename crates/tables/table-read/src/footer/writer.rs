@@ -76,6 +76,11 @@ impl<W: Write + Send> RowWriter<W> {
         self.0.in_progress_size()
     }
 
+    /// The memory of the open row group, without its compression contexts.
+    pub fn memory_bytes(&self) -> usize {
+        self.0.memory_size()
+    }
+
     /// The rows of the open row group.
     pub fn in_progress_rows(&self) -> usize {
         self.0.in_progress_rows()

@@ -2,6 +2,7 @@
 
 use super::error::explain;
 use crate::calendar::Calendar;
+use crate::decode::{Batches, open_parquet};
 use crate::error::Error;
 use crate::schema::ColumnMapping;
 use crate::snapshot::TableSnapshot;
@@ -16,16 +17,15 @@ use delta_kernel::engine::reader_options;
 use delta_kernel::schema::{DataType as KernelType, StructField, StructType};
 use lakeport_iceberg_format::DeletedRows;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::file::metadata::KeyValue;
 use parquet::file::reader::ChunkReader;
+use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// Rows that are read at a time.
-const ROWS_AT_ONCE: usize = 8_192;
-
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "SerializedShape", try_from = "SerializedShape")]
 pub struct FileShape {
     kernel: Arc<StructType>,
     /// The columns that data files hold.
@@ -35,10 +35,35 @@ pub struct FileShape {
     pub has_column_mapping: bool,
 }
 
-impl FileShape {
-    /// Each batch of [`Self::read`] has what is left of so many rows of the file.
-    pub const BATCH_ROWS: usize = ROWS_AT_ONCE;
+/// A [`FileShape`] on its way to a worker.
+#[derive(Serialize, Deserialize)]
+struct SerializedShape {
+    /// A JSON text of its own, since a schema may use all the levels that a JSON parser allows.
+    kernel: String,
+    partitions: Vec<String>,
+    has_column_mapping: bool,
+}
 
+impl From<FileShape> for SerializedShape {
+    fn from(FileShape { kernel, partitions, has_column_mapping, .. }: FileShape) -> Self {
+        let kernel = serde_json::to_string(&*kernel).expect("a schema is JSON");
+        Self { kernel, partitions, has_column_mapping }
+    }
+}
+
+impl TryFrom<SerializedShape> for FileShape {
+    type Error = ArrowError;
+
+    fn try_from(shape: SerializedShape) -> Result<Self, ArrowError> {
+        let SerializedShape { kernel, partitions, has_column_mapping } = shape;
+        let kernel: StructType = serde_json::from_str(&kernel)
+            .map_err(|error| ArrowError::SchemaError(error.to_string()))?;
+        let arrow = Arc::new(Schema::try_from_kernel(&kernel)?);
+        Ok(Self { kernel: Arc::new(kernel), arrow, partitions, has_column_mapping })
+    }
+}
+
+impl FileShape {
     /// Every column but those that the partition tells, under its physical name.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
         let configuration = snapshot.log()?.kernel.table_configuration();
@@ -100,11 +125,8 @@ impl FileShape {
         let calendar = Calendar::strictly_of(&footer);
         let (ordering, mask) = parquet_read_plan(&self.kernel, &metadata).map_err(text)?;
         let mask = mask.unwrap_or_else(ProjectionMask::all);
-        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata)
-            .with_batch_size(ROWS_AT_ONCE)
-            .with_projection(mask.clone());
         let mut position = 0;
-        for batch in builder.build().map_err(text)? {
+        for batch in Batches::new(file, &metadata, &mask).map_err(text)? {
             let batch = calendar.rebase(batch.map_err(text)?, &mask)?;
             let end = position + batch.num_rows() as u64;
             let batch = fixup_parquet_read(batch, &ordering, None, None, Some(&self.kernel));
@@ -151,7 +173,7 @@ fn text(error: impl Display) -> String {
 /// What a file says at its end. Times of 96 bits are read as microseconds: counted in nanoseconds they
 /// reach from 1677 to 2262, and those beyond would become others.
 fn read_end(file: &impl ChunkReader) -> Result<ArrowReaderMetadata, String> {
-    let metadata = ArrowReaderMetadata::load(file, reader_options()).map_err(text)?;
+    let metadata = open_parquet(file, reader_options()).map_err(text)?;
     let columns = metadata.parquet_schema().columns().iter();
     let are_int96: Vec<bool> = columns.map(|column| is_int96(column)).collect();
     read_as_micros(metadata, reader_options(), &are_int96).map_err(text)

@@ -83,10 +83,17 @@ fn malformed_and_deep_schemas_are_refused() {
         let wrap = |inner, _| json!({"type": "array", "elementType": inner});
         of_type((0..depth).fold(json!("long"), wrap))
     };
+    let structs = |depth: usize| {
+        let wrap = |inner, _| struct_of(&[field("s", inner, json!({}))]);
+        of_type((0..depth).fold(json!("long"), wrap))
+    };
+    assert!(parse(&structs(41), ColumnMapping::None).is_ok());
     assert!(parse(&arrays(64), ColumnMapping::None).is_ok());
     for (schema, words) in [
-        (arrays(65), "nested more than 64"),
-        ("[".repeat(10_000), "not valid JSON"),
+        (arrays(65), "nested too deeply"),
+        (structs(42), "41 of structs"),
+        ("[".repeat(10_000), "nested too deeply"),
+        ("[".to_owned(), "not valid JSON"),
         ("[]".to_owned(), "without fields"),
         (struct_of(&[json!({"type": "long"})]).to_string(), "a name"),
         (of_type(json!({"type": "udt"})), "unknown type"),

@@ -8,6 +8,7 @@
 
 mod annotations;
 mod chunks;
+mod memory;
 mod metrics;
 mod partition;
 mod properties;
@@ -30,7 +31,6 @@ pub(crate) use metrics::ColumnSpec;
 pub use partition::Partition;
 pub(crate) use partition::{Partitioning, partition_folder};
 pub(crate) use properties::spark_size;
-pub(crate) use spec::ROW_GROUP_BYTES;
 pub use spec::WriteSpec;
 pub use splice::{ColumnSource, PATCH_START, Part, PatchWriter, Splice, SpliceCheck};
 pub(crate) use splice::{OffsetIndexes, read_offset_index};

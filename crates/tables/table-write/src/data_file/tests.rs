@@ -1,4 +1,5 @@
 //! Writes rows by the specification of a table, and checks the files and their statistics.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use super::metrics::Mode;
 use super::*;

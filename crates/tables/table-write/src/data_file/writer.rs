@@ -2,12 +2,14 @@
 
 use super::WriteError;
 use super::chunks::Chunks;
+use super::memory::{self, Contexts, ROW_GROUP_MEMORY_MAX};
 use super::partition::Partition;
 use super::spec::WriteSpec;
 use super::stats::FileStats;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use lakeport_table_read::low_level::{FinishedFile, RowWriter};
+use parquet::arrow::ArrowSchemaConverter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::column::writer::ColumnCloseResult;
 use parquet::file::metadata::KeyValue;
@@ -28,6 +30,7 @@ const PARTITIONS_MAX: usize = 10_000;
 /// One Parquet file. The same batches and specification give the same bytes.
 pub struct FileWriter<W: Write + Send> {
     pub(super) inner: RowWriter<W>,
+    contexts: Contexts,
     row_group_bytes: usize,
     /// The bytes of the file, once it is finished.
     finished_size: Option<u64>,
@@ -41,14 +44,19 @@ impl<W: Write + Send> FileWriter<W> {
         descriptor: Option<&SchemaDescriptor>,
         sink: W,
     ) -> Result<Self, WriteError> {
-        let mut options = ArrowWriterOptions::new()
-            .with_properties(spec.parquet.clone())
+        let descriptor = match descriptor {
+            Some(descriptor) => descriptor.clone(),
+            None => ArrowSchemaConverter::new().convert(schema)?,
+        };
+        let contexts = Contexts::new(spec.parquet.compression(&"".into()));
+        let options = ArrowWriterOptions::new()
+            .with_properties(memory::properties(spec, descriptor.num_columns()))
+            .with_page_store_factory(Arc::new(contexts.clone()))
+            .with_parquet_schema(descriptor)
             .with_skip_arrow_metadata(true);
-        if let Some(descriptor) = descriptor {
-            options = options.with_parquet_schema(descriptor.clone());
-        }
         Ok(Self {
             inner: RowWriter::new(sink, Arc::clone(schema), options)?,
+            contexts,
             row_group_bytes: spec.row_group_bytes.unwrap_or(usize::MAX),
             finished_size: None,
         })
@@ -72,6 +80,9 @@ impl<W: Write + Send> FileWriter<W> {
         for start in (0..n_rows).step_by(step) {
             let end = n_rows.min(start + step);
             self.inner.write(&rows.slice(start, end - start))?;
+            if self.inner.memory_bytes() + self.contexts.bytes() >= ROW_GROUP_MEMORY_MAX {
+                self.inner.end_row_group()?;
+            }
             if self.inner.bytes_written() + self.inner.in_progress_size() >= file_bytes {
                 // Open pages are not compressed yet, so the estimate can be far too high.
                 self.inner.end_row_group()?;

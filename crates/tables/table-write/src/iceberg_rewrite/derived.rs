@@ -130,7 +130,7 @@ impl IcebergReader {
         let strays = Strays(values);
         let mut has_strays = false;
         let filter = (&self.ids, &strays as &dyn RowFilter);
-        let read = self.read(files, file, origin, Some(filter), &mut |_, rows| {
+        let read = self.read(files, file, origin, Some(filter), None, &mut |_, rows| {
             has_strays = strays.count(rows)? > 0;
             if has_strays { Err(Error::Cancelled) } else { Ok(()) }
         });

@@ -15,28 +15,19 @@ use arrow::error::ArrowError;
 use lakeport_iceberg_format::{DeletedRows, Json, PartitionKey, PartitionSpec, Schema};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{
-    Calendar, DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type,
-    fields_by_id, is_int96, precision, read_as_micros,
+    Batches, Calendar, DeleteTarget, DeletedKeys, Files, ParquetFile, Told, Windows, common_type,
+    fields_by_id, is_int96, open_parquet, precision, read_as_micros,
 };
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
-    ParquetRecordBatchReaderBuilder,
-};
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 #[cfg(test)]
 mod tests;
 
-/// Most rows that are decoded at once.
-const BATCH_ROWS: u64 = 8_192;
-
-/// Bytes that they may take: rows with long texts come in smaller numbers.
-const BATCH_BYTES: u64 = 16 * 1024 * 1024;
-
 /// Files up to this size are read in one piece.
-pub(super) const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
+pub(crate) const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Bytes that are read ahead of all columns of a larger one together, and twice as many are kept.
 const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
@@ -71,7 +62,7 @@ pub(super) struct InputRows<'a> {
     file: &'a SurveyedFile,
     parquet: ParquetFile,
     projection: Projection,
-    batches: ParquetRecordBatchReader,
+    batches: Batches,
     deleted: &'a DeletedRows,
     /// Rows that were read, deleted ones too.
     n_read: u64,
@@ -273,8 +264,8 @@ pub(super) fn reader_options() -> ArrowReaderOptions {
     ArrowReaderOptions::new().with_skip_arrow_metadata(true)
 }
 
-pub(super) fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, Error> {
-    ArrowReaderMetadata::load(parquet, reader_options()).map_err(|error| parquet.explain(&error))
+pub(crate) fn read_footer(parquet: &ParquetFile) -> Result<ArrowReaderMetadata, Error> {
+    open_parquet(parquet, reader_options()).map_err(|error| parquet.explain(&error))
 }
 
 impl<'a> Input<'a> {
@@ -295,15 +286,12 @@ impl<'a> Input<'a> {
 
     /// Begins to read its rows, without the deleted ones.
     pub(super) fn rows(self, deleted: &'a DeletedRows) -> Result<InputRows<'a>, Error> {
-        let n_rows = batch_rows(&self.metadata);
         let parquet = self.for_rows();
         let mask = ProjectionMask::roots(
             self.metadata.parquet_schema(),
             self.projection.roots.iter().copied(),
         );
-        let builder =
-            ParquetRecordBatchReaderBuilder::new_with_metadata(parquet.clone(), self.metadata);
-        let batches = builder.with_projection(mask).with_batch_size(n_rows).build();
+        let batches = Batches::new(parquet.clone(), &self.metadata, &mask);
         Ok(InputRows {
             file: self.file,
             batches: batches.map_err(|error| parquet.explain(&error))?,
@@ -315,28 +303,19 @@ impl<'a> Input<'a> {
     }
 }
 
-/// How many rows of a file are decoded at once.
-pub(super) fn batch_rows(metadata: &ArrowReaderMetadata) -> usize {
-    let groups = metadata.metadata().row_groups().iter();
-    let bytes = groups.fold(0_u64, |sum, group| {
-        sum.saturating_add(u64::try_from(group.total_byte_size()).unwrap_or(0))
-    });
-    let n_records = metadata.metadata().file_metadata().num_rows();
-    let bytes_per_row = bytes / n_records.max(1).unsigned_abs();
-    let n_rows = (BATCH_BYTES / bytes_per_row.max(1)).clamp(1, BATCH_ROWS);
-    usize::try_from(n_rows).unwrap_or(1)
-}
-
 /// A small file is read whole. In a larger one a reader goes through all columns side by side, each in pieces of its own.
-pub(super) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows {
+pub(crate) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows {
     if size <= WHOLE_BYTES {
         return Windows { bytes: size, number: 1 };
     }
     let n_columns = metadata.parquet_schema().num_columns();
-    Windows {
-        bytes: (AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN),
-        number: 2 * n_columns,
-    }
+    column_windows((AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN), n_columns)
+}
+
+/// Two windows of this size for each column, as far as they fit.
+pub(super) fn column_windows(bytes: u64, n_columns: usize) -> Windows {
+    let fitting = usize::try_from(2 * AHEAD_BYTES / bytes).unwrap_or(usize::MAX);
+    Windows { bytes, number: fitting.min(2 * n_columns) }
 }
 
 impl InputRows<'_> {

@@ -27,6 +27,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::SchemaDescriptor;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 #[derive(Clone, Debug)]
@@ -254,15 +255,16 @@ impl<'a> ParquetReader<'a> {
     }
 
     /// Passes on the top-level columns at these positions. A filter comes with the positions of its
-    /// own. Stops at the first error of `each`.
+    /// own. With `rows`, it reads only the row groups that begin there, each independently of the others. Stops at the first error of `each`.
     pub fn read(
         self,
         roots: &[usize],
         filter: Option<(&[usize], &dyn RowFilter)>,
+        rows: Option<Range<u64>>,
         each: EachBatch<'_>,
     ) -> Result<(), Error> {
         let parquet = self.for_rows()?;
-        Scan { parquet, metadata: self.metadata }.read(roots, filter, each).map(drop)
+        Scan { parquet, metadata: self.metadata }.read(roots, filter, rows, each).map(drop)
     }
 }
 
@@ -348,14 +350,15 @@ impl IcebergReader {
         inputs.complete_columns(&survey.files[0])
     }
 
-    /// Passes on the rows of a file. A filter comes with the field ids of its columns. Stops at the
-    /// first error of `each`.
+    /// Passes on the rows of a file. A filter comes with the field ids of its columns. With `rows`, it reads only the
+    /// row groups that begin there, each independently of the others. Stops at the first error of `each`.
     pub fn read(
         &self,
         files: &Files,
         file: &StoredFile,
         origin: &IcebergOrigin,
         filter: Option<(&HashSet<i32>, &dyn RowFilter)>,
+        rows: Option<Range<u64>>,
         each: EachBatch<'_>,
     ) -> Result<(), Error> {
         let survey = self.survey(files, file, origin)?;
@@ -374,7 +377,7 @@ impl IcebergReader {
             .as_ref()
             .map(|filter| (&filter.columns.projection.roots[..], filter as &dyn RowFilter));
         let columns = Projected { projection, target: inputs.target, scan: &scan };
-        let n_rows = scan.read(&columns.projection.roots, filter, &mut |first, stored| {
+        let n_rows = scan.read(&columns.projection.roots, filter, rows, &mut |first, stored| {
             each(first, columns.of(&stored)?)
         })?;
         check_row_count(&survey.files[0], n_rows)

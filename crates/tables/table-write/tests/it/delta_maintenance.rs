@@ -1,4 +1,5 @@
 //! Tables that are looked after, also while others write to them.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use crate::faulty::{Fault, Faulty};
 use crate::support::{EPOCH, Lake, metadata, metadata_with, protocol, remove};

@@ -1,4 +1,5 @@
 //! Data files of the same tables, written again: their rows stay as they are.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use super::recipient::{Rows, expected, selected};
 use super::story::Lake;

@@ -1,4 +1,5 @@
 //! Reads a table as recipients do: the kernel of their clients gets a log made of what they are sent.
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use super::story::Lake;
 use arrow::array::RecordBatch;

@@ -11,21 +11,17 @@ mod tests;
 pub use notes::is_harmless;
 pub(super) use notes::of_calendar as calendar_marks;
 
+use lakeport_table_read::low_level::read_pages_with_statistics;
 use parquet::basic::Type;
-use parquet::column::page::PageReader;
-use parquet::column::reader::ColumnReaderImpl;
-use parquet::data_type::{self as physical, DataType};
+use parquet::data_type as physical;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, RowGroupMetaData};
-use parquet::file::properties::ReaderProperties;
 use parquet::file::reader::ChunkReader;
-use parquet::file::serialized_reader::SerializedPageReader;
 use std::sync::Arc;
 
 /// These writers compute dictionaries, statistics and bloom filters from the values of the rows alone.
 const EXACT_WRITERS: [&str; 4] =
     ["parquet-mr version ", "parquet-rs version ", "delta-rs version ", "lakeport version "];
-const BATCH_ROWS: usize = 1_024;
 /// Some writers repeat a chunk's metadata behind it, with bounds of up to 4 KiB in two forms.
 const REPEATED_METADATA_BYTES_MAX: i64 = 20 << 10;
 
@@ -62,11 +58,10 @@ pub fn has_exact_writer(footer: &ParquetMetaData) -> bool {
 /// Decodes one chunk.
 pub(super) fn in_chunk(
     file: &Arc<impl ChunkReader + 'static>,
-    group: &RowGroupMetaData,
     chunk: &ColumnChunkMetaData,
 ) -> Result<bool> {
     use pages::has_surplus;
-    let pages = page_reader(file, group, chunk)?;
+    let pages = read_pages_with_statistics(file, chunk);
     with_physical_type!(chunk, has_surplus(&**file, chunk, pages))
 }
 
@@ -74,7 +69,7 @@ pub(super) fn in_chunk(
 pub fn in_pages(file: &Arc<impl ChunkReader + 'static>, footer: &ParquetMetaData) -> Result<bool> {
     for group in footer.row_groups() {
         for chunk in group.columns() {
-            if in_chunk(file, group, chunk)? {
+            if in_chunk(file, chunk)? {
                 return Ok(true);
             }
         }
@@ -111,38 +106,4 @@ fn has_unreferenced_bytes(file: &impl ChunkReader, footer: &ParquetMetaData) -> 
 
 pub(super) fn invalid(what: &str) -> ParquetError {
     ParquetError::General(what.to_owned())
-}
-
-pub(super) fn page_reader(
-    file: &Arc<impl ChunkReader + 'static>,
-    group: &RowGroupMetaData,
-    chunk: &ColumnChunkMetaData,
-) -> Result<Box<dyn PageReader>> {
-    let start = chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset());
-    if start < 0 || chunk.compressed_size() < 0 {
-        return Err(invalid("a column chunk has a negative offset or size"));
-    }
-    let options = Arc::new(ReaderProperties::builder().set_read_page_statistics(true).build());
-    let file = Arc::clone(file);
-    let n_rows = usize::try_from(group.num_rows())?;
-    Ok(Box::new(SerializedPageReader::new_with_properties(file, chunk, n_rows, None, options)?))
-}
-
-/// Passes on a chunk's values with their definition and repetition levels, in batches of whole rows.
-pub(super) fn decode<T: DataType>(
-    chunk: &ColumnChunkMetaData,
-    pages: Box<dyn PageReader>,
-    mut each: impl FnMut(&[T::T], &[i16], &[i16]) -> Result<()>,
-) -> Result<()> {
-    let mut reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), pages);
-    loop {
-        let mut values = Vec::new();
-        let mut definitions = Vec::new();
-        let mut repetitions = Vec::new();
-        let levels = (Some(&mut definitions), Some(&mut repetitions));
-        if reader.read_records(BATCH_ROWS, levels.0, levels.1, &mut values)? == (0, 0, 0) {
-            return Ok(());
-        }
-        each(&values, &definitions, &repetitions)?;
-    }
 }

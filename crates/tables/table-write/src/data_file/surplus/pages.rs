@@ -1,6 +1,7 @@
 //! Compares a column chunk's values with those that its dictionary, bounds and bloom filter name.
 
-use super::{decode, invalid};
+use super::invalid;
+use lakeport_table_read::low_level::read_values;
 use parquet::basic::Type;
 use parquet::bloom_filter::Sbbf;
 use parquet::column::page::{Page, PageMetadata, PageReader};
@@ -165,14 +166,18 @@ pub(super) fn has_surplus<T: DataType>(
     let mut filter = (!stored_bits.is_empty()).then(|| Sbbf::new(&vec![0; stored_bits.len()]));
     // It holds the pages of one batch.
     let (sender, decoded) = mpsc::channel();
-    decode::<T>(chunk, Box::new(Observed(pages, sender)), |values, _, _| {
-        decoded.try_iter().for_each(|page| unmatched.add_page(&page));
-        for value in values {
-            unmatched.remove(value.as_bytes());
-            filter.iter_mut().for_each(|filter| filter.insert(value));
-        }
-        Ok(())
-    })?;
+    read_values::<T>(
+        &chunk.column_descr_ptr(),
+        Box::new(Observed(pages, sender)),
+        |values, _, _| {
+            decoded.try_iter().for_each(|page| unmatched.add_page(&page));
+            for value in values {
+                unmatched.remove(value.as_bytes());
+                filter.iter_mut().for_each(|filter| filter.insert(value));
+            }
+            Ok(())
+        },
+    )?;
     decoded.try_iter().for_each(|page| unmatched.add_page(&page));
     Ok(unmatched.is_unverifiable
         || !unmatched.values.is_empty()

@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
+
 use super::*;
 use crate::data_file::trim::{self, Trim};
 use arrow::array::{

@@ -4,11 +4,11 @@ use super::Trim;
 use crate::data_file::spec::COPY_WRITER;
 use crate::data_file::splice::constant_bounds;
 use crate::data_file::stats::FileStats;
-use crate::data_file::surplus::{calendar_marks, decode, invalid, page_reader};
+use crate::data_file::surplus::{calendar_marks, invalid};
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Float32Type, Float64Type};
-use lakeport_table_read::low_level::{Calendar, ChunkWriter};
+use lakeport_table_read::low_level::{Calendar, ChunkWriter, read_pages, read_values};
 use parquet::basic::{Compression, Repetition, Type as Physical};
 use parquet::column::page::PageReader;
 use parquet::data_type::{
@@ -78,7 +78,7 @@ pub(crate) fn copy(
             let mut column = columns.next_column()?.ok_or_else(too_many)?;
             let copy = ChunkCopy {
                 chunk,
-                pages: page_reader(file, group, chunk)?,
+                pages: read_pages(file, chunk),
                 rows: &rows,
                 is_blanked: trim.blanked.binary_search(&leaf).is_ok(),
             };
@@ -162,38 +162,42 @@ impl ChunkCopy<'_> {
         let is_optional = leaf.self_type().get_basic_info().repetition() == Repetition::OPTIONAL;
         let mut rows = self.rows.iter();
         let mut is_kept = false;
-        decode::<In>(self.chunk, self.pages, |stored, definitions, repetitions| {
-            let mut values = Vec::with_capacity(stored.len());
-            let mut kept_definitions = Vec::with_capacity(definitions.len());
-            let mut kept_repetitions = Vec::with_capacity(repetitions.len());
-            let n_levels = definitions.len().max(stored.len());
-            let mut stored = stored.iter();
-            for level in 0..n_levels {
-                let mut definition = definitions.get(level).copied();
-                let repetition = repetitions.get(level).copied();
-                if repetition.unwrap_or(0) == 0 {
-                    is_kept = rows.next().ok_or_else(wrong_row_count)?;
+        read_values::<In>(
+            &self.chunk.column_descr_ptr(),
+            self.pages,
+            |stored, definitions, repetitions| {
+                let mut values = Vec::with_capacity(stored.len());
+                let mut kept_definitions = Vec::with_capacity(definitions.len());
+                let mut kept_repetitions = Vec::with_capacity(repetitions.len());
+                let n_levels = definitions.len().max(stored.len());
+                let mut stored = stored.iter();
+                for level in 0..n_levels {
+                    let mut definition = definitions.get(level).copied();
+                    let repetition = repetitions.get(level).copied();
+                    if repetition.unwrap_or(0) == 0 {
+                        is_kept = rows.next().ok_or_else(wrong_row_count)?;
+                    }
+                    let value = definition.is_none_or(|own| own == defined).then(|| stored.next());
+                    if !is_kept {
+                        continue;
+                    }
+                    match value.flatten() {
+                        None => {}
+                        Some(_) if self.is_blanked && is_optional => definition = Some(defined - 1),
+                        Some(_) if self.is_blanked => values.push(blank.clone()),
+                        Some(value) => values.push(convert(value)?),
+                    }
+                    kept_definitions.extend(definition);
+                    kept_repetitions.extend(repetition);
                 }
-                let value = definition.is_none_or(|own| own == defined).then(|| stored.next());
-                if !is_kept {
-                    continue;
+                if values.is_empty() && kept_definitions.is_empty() {
+                    return Ok(());
                 }
-                match value.flatten() {
-                    None => {}
-                    Some(_) if self.is_blanked && is_optional => definition = Some(defined - 1),
-                    Some(_) if self.is_blanked => values.push(blank.clone()),
-                    Some(value) => values.push(convert(value)?),
-                }
-                kept_definitions.extend(definition);
-                kept_repetitions.extend(repetition);
-            }
-            if values.is_empty() && kept_definitions.is_empty() {
-                return Ok(());
-            }
-            let [definitions, repetitions] = [&kept_definitions, &kept_repetitions]
-                .map(|levels| (!levels.is_empty()).then_some(&levels[..]));
-            column.typed::<Out>().write_batch(&values, definitions, repetitions).map(drop)
-        })?;
+                let [definitions, repetitions] = [&kept_definitions, &kept_repetitions]
+                    .map(|levels| (!levels.is_empty()).then_some(&levels[..]));
+                column.typed::<Out>().write_batch(&values, definitions, repetitions).map(drop)
+            },
+        )?;
         if rows.next().is_some() { Err(wrong_row_count()) } else { Ok(()) }
     }
 }

@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
+
 use super::*;
 use arrow::array::{Int64Array, ListArray, RecordBatch, StringArray, StructArray};
 use arrow::datatypes::{DataType, Int32Type};

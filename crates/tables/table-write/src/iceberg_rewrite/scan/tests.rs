@@ -66,7 +66,7 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
             let file =
                 StoredFile { key: format!("{group_rows}{statistics:?}"), size: bytes.len() as u64 };
             store.put("lake", &file.key, bytes, TimestampMs(1));
-            let read = |filter: Option<&dyn RowFilter>| {
+            let read_rows = |filter: Option<&dyn RowFilter>, rows| {
                 let mut batches = Vec::new();
                 let mut keep = |first, rows| {
                     batches.push((first, rows));
@@ -74,11 +74,18 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
                 };
                 ParquetReader::open(&files, &file)
                     .unwrap()
-                    .read(&[0, 1], Some(&[1][..]).zip(filter), &mut keep)
+                    .read(&[0, 1], Some(&[1][..]).zip(filter), rows, &mut keep)
                     .unwrap();
                 batches
             };
+            let read = |filter: Option<&dyn RowFilter>| read_rows(filter, None);
             let all = read(None);
+            let starts = (0..N_ROWS.unsigned_abs()).step_by(group_rows);
+            let alone = starts.flat_map(|start| read_rows(None, Some(start..start + 1)));
+            let together = read_rows(None, Some(0..u64::MAX));
+            assert_eq!(Vec::from_iter(alone), together, "{}", file.key);
+            let read_ids = together.iter().flat_map(|(_, rows)| ids(rows).values());
+            assert!(read_ids.copied().eq(0..N_ROWS), "{}", file.key);
             for wanted in [&[][..], &[0], &[8_191, 8_192], &[20_001, 49_999], &[40_001]] {
                 let filter = Ids(wanted, Cell::new(0));
                 let mut expected = all.clone();
