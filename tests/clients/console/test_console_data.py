@@ -25,13 +25,15 @@ def user(store, name, *statements):
 
 
 def children(store):
+    """The processes of a node's imports."""
     found = []
     for file in Path("/proc").glob("[0-9]*/stat"):
         try:
             state, parent = file.read_text().rpartition(")")[2].split()[:2]
+            is_import = b"--unix-socket" in file.with_name("cmdline").read_bytes()
         except OSError:
             continue
-        found += [file.parent] * (int(parent) == store.process.pid and state != "Z")
+        found += [file.parent] * (int(parent) == store.process.pid and state != "Z" and is_import)
     return found
 
 
@@ -72,13 +74,27 @@ def test_an_import_has_the_users_permissions_and_its_limits(console_store):
     with begin((1 << 30) + 1) as connection:
         assert b" 413 " in connection.recv(100)
     with begin(100):
-        wait_for(lambda: any(str(2 << 30) in (child / "limits").read_text() for child in children(store)), "it runs with its limits")
+        wait_for(lambda: any(str(4 << 30) in (child / "limits").read_text() for child in children(store)), "it runs with its limits")
         folder = (children(store)[0] / "cwd").resolve()
         assert folder.stat().st_mode & 0o777 == 0o700
     wait_for(lambda: not children(store) and not folder.exists(), "the interrupted import ends")
     store.cli("admin", "quota", "set", "it/data", "1KiB")
     assert "Quota" in run(b"id\n4\n", append="on")
     assert ids() == [1, 2, 3]
+
+
+def test_an_import_beyond_the_limit_of_a_worker_names_it_and_stores_nothing(console_store):
+    store = console_store(n_drives=1, args=["--worker-memory", "128MiB"])
+    store.s3().create_bucket(Bucket="data")
+    ann = user(store, "ann", {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]})
+
+    def run(text):
+        pq.write_table(pa.table({"text": [text]}), parquet := io.BytesIO(), compression="zstd")
+        return ann.post(f"{store.console}/api/import", parquet.getvalue(), params={"format": "delta", "table": "data/t"}).json()
+
+    assert "128 MiB of --worker-memory" in run("x" * 250_000_000)["error"]["message"]
+    assert "Contents" not in store.s3().list_objects_v2(Bucket="data")
+    assert run("x")["rows"] == 1
 
 
 def test_the_inventory_has_what_the_user_may_list(console_store):

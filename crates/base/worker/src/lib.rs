@@ -7,6 +7,7 @@
 //! **Invariant:** a worker inherits no secret: no environment variable that may hold one, no open file, and no memory.
 
 mod link;
+mod load;
 mod process;
 mod supervisor;
 mod watch;

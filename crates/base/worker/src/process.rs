@@ -17,6 +17,9 @@ const LIMIT_VARIABLE: &str = "LAKEPORT_WORKER_LIMIT";
 /// The kernel refuses allocations beyond so many times the limit. It also counts memory that is never touched.
 const ALLOCATED_PER_RESIDENT: u64 = 3;
 
+/// What a worker has allocated before its first task, mostly for stacks.
+const ALLOCATED_AT_START: u64 = 128 << 20;
+
 /// The signals by which a process ends through its own fault.
 const FAULTS: [Signal; 6] =
     [Signal::ABORT, Signal::SEGV, Signal::BUS, Signal::ILL, Signal::FPE, Signal::TRAP];
@@ -66,7 +69,7 @@ pub fn enter() -> io::Result<bool> {
     else {
         return Ok(false);
     };
-    lower(Resource::Data, limit.saturating_mul(ALLOCATED_PER_RESIDENT))?;
+    lower(Resource::Data, limit * ALLOCATED_PER_RESIDENT + ALLOCATED_AT_START)?;
     // A core dump would hold the rows of a table.
     lower(Resource::Core, 0)?;
     // A container may forbid these, and the worker is correct without them.

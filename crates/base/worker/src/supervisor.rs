@@ -1,5 +1,6 @@
 //! Keeps a node's workers: the idle ones for the next tasks, and the busy ones within their memory.
 
+use crate::load::Loads;
 use crate::process::Worker;
 use crate::watch::{Watch, Watched};
 use lakeport_fair_queue::{FairQueue, Party};
@@ -7,13 +8,13 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// The time between two measurements of a busy worker. It can touch some tens of MiB meanwhile.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// An idle worker ends after this time, unless it is the last one.
+/// An idle worker ends after this time, unless it is the last one with the normal priority.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 static INSTALLED: OnceLock<Supervisor> = OnceLock::new();
@@ -42,8 +43,10 @@ pub struct Supervisor {
 #[derive(Default)]
 struct State {
     watched: Vec<Weak<Mutex<Watched>>>,
-    /// The worker that has been idle longest comes first.
-    idle: VecDeque<(Instant, Worker)>,
+    /// The idle workers with the normal priority, and the demoted ones: raising a priority needs a privilege. In each, the
+    /// worker that has been idle longest comes first.
+    idle: [VecDeque<(Instant, Worker)>; 2],
+    loads: Loads,
 }
 
 impl Supervisor {
@@ -68,8 +71,9 @@ impl Supervisor {
     /// Returns an idle worker or a new one, for a task of the current party. Their number is bounded by that of the
     /// threads that call this.
     pub fn take(&self) -> io::Result<Worker> {
+        let is_heavy = self.state.lock().loads.is_heavy(&Party::current(), Instant::now());
         let mut worker = loop {
-            let idle = self.state.lock().idle.pop_back();
+            let idle = self.state.lock().idle[usize::from(is_heavy)].pop_back();
             let Some((_, mut worker)) = idle else {
                 break Worker::start(self.limits.limit_bytes)?;
             };
@@ -77,15 +81,19 @@ impl Supervisor {
                 break worker;
             }
         };
-        worker.watch = Some(self.watch(worker.child.id())?);
+        let watch = self.watch(worker.child.id())?;
+        if is_heavy {
+            watch.demote();
+        }
+        worker.watch = Some(watch);
         Ok(worker)
     }
 
     /// Takes back a worker whose task has ended. One that has needed a slot ends, which returns its memory.
     pub fn put_back(&self, mut worker: Worker) {
-        worker.watch = worker.watch.take().and_then(Watch::end_if_small);
-        if worker.watch.is_none() {
-            self.state.lock().idle.push_back((Instant::now(), worker));
+        if let Some(watch) = worker.watch.take_if(|watch| watch.release_if_small()) {
+            let is_demoted = watch.is_demoted();
+            self.state.lock().idle[usize::from(is_demoted)].push_back((Instant::now(), worker));
         }
     }
 
@@ -104,10 +112,12 @@ impl Supervisor {
         let mut state = self.state.lock();
         loop {
             let is_expired = |(since, _): &mut (Instant, Worker)| since.elapsed() >= IDLE_MAX;
-            while state.idle.len() > 1
-                && let Some(expired) = state.idle.pop_front_if(is_expired)
-            {
-                MutexGuard::unlocked(&mut state, || drop(expired));
+            for (at, n_kept) in [(0, 1), (1, 0)] {
+                while state.idle[at].len() > n_kept
+                    && let Some(expired) = state.idle[at].pop_front_if(is_expired)
+                {
+                    MutexGuard::unlocked(&mut state, || drop(expired));
+                }
             }
             state.watched.retain(|watched| watched.strong_count() > 0);
             metrics::gauge!("lakeport_workers_busy").set(state.watched.len() as f64);
@@ -122,8 +132,21 @@ impl Supervisor {
         }
     }
 
+    fn demote_heavy(&self, busy: &[Arc<Mutex<Watched>>]) {
+        let now = Instant::now();
+        let loads = &mut self.state.lock().loads;
+        for watched in busy {
+            let mut watched = watched.lock();
+            loads.add(&watched.party, INTERVAL, now);
+            if loads.is_heavy(&watched.party, now) {
+                watched.demote();
+            }
+        }
+    }
+
     fn check_all(&self) {
         let all: Vec<_> = self.state.lock().watched.iter().filter_map(Weak::upgrade).collect();
+        self.demote_heavy(&all);
         let mut all: Vec<_> =
             all.iter().map(|watched| (watched, watched.lock().measure(&self.limits))).collect();
         let mut shared: u64 = all.iter().map(|(_, excess)| excess).sum();

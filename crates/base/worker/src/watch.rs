@@ -5,11 +5,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use lakeport_fair_queue::{FairQueue, Party, Permit};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpriority_process, kill_process, setpriority_pgrp};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
+
+/// What a demoted worker adds to the node's nice value. Beside a busy thread of the node it then gets a tenth of a CPU.
+const NICENESS: i32 = 10;
 
 /// The supervisor watches a process for as long as this exists.
 pub struct Watch(Arc<Mutex<Watched>>);
@@ -18,7 +21,8 @@ pub(crate) struct Watched {
     pid: Pid,
     /// Reading it fails once the process is gone, so it never measures a later owner of the id.
     statm: File,
-    party: Party,
+    pub(crate) party: Party,
+    is_demoted: bool,
     state: State,
 }
 
@@ -42,7 +46,7 @@ impl Watch {
     pub(crate) fn new(id: u32, party: Party) -> io::Result<Self> {
         let pid = id.try_into().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
         let statm = File::open(format!("/proc/{id}/statm"))?;
-        let watched = Watched { pid, statm, party, state: State::Running };
+        let watched = Watched { pid, statm, party, is_demoted: false, state: State::Running };
         Ok(Self(Arc::new(Mutex::new(watched))))
     }
 
@@ -55,15 +59,23 @@ impl Watch {
         matches!(self.0.lock().state, State::Exceeded { .. })
     }
 
-    /// Ends the watch if the process runs without a slot. Otherwise returns it.
-    pub(crate) fn end_if_small(self) -> Option<Self> {
+    /// Lowers the priority of the process for good.
+    pub fn demote(&self) {
+        self.0.lock().demote();
+    }
+
+    pub(crate) fn is_demoted(&self) -> bool {
+        self.0.lock().is_demoted
+    }
+
+    /// Leaves the process alone from now on if it runs without a slot, and returns whether it does.
+    pub(crate) fn release_if_small(&self) -> bool {
         let mut watched = self.0.lock();
-        if matches!(watched.state, State::Running) {
+        let is_small = matches!(watched.state, State::Running);
+        if is_small {
             watched.state = State::Released;
-            return None;
         }
-        drop(watched);
-        Some(self)
+        is_small
     }
 }
 
@@ -79,6 +91,15 @@ impl Watched {
             unchanged => unchanged,
         };
         if matches!(self.state, State::Running | State::Waiting(_)) { excess } else { 0 }
+    }
+
+    pub(crate) fn demote(&mut self) {
+        if !self.is_demoted && !matches!(self.state, State::Released) {
+            self.is_demoted = true;
+            // A worker leads its own process group, so this reaches all of its threads. A container may forbid it.
+            let _ = getpriority_process(None)
+                .and_then(|own| setpriority_pgrp(Some(self.pid), own + NICENESS));
+        }
     }
 
     /// Lets the process run without a slot.

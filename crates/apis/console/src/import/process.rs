@@ -4,7 +4,7 @@ use super::arguments::ALIAS;
 use axum::body::Body;
 use futures::StreamExt;
 use lakeport_worker::{Death, Supervisor, Watch};
-use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_process};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Map, Value, json};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
@@ -19,7 +19,6 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 const TEMPORARY_FILE_BYTES_MAX: u64 = 4 << 30;
-const NICENESS: i32 = 10;
 const OUTPUT_BYTES_MAX: u64 = 32 << 20;
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -74,8 +73,7 @@ impl Process {
         let own = rustix::process::getrlimit(Resource::Fsize).maximum;
         let limit = Some(own.unwrap_or(u64::MAX).min(TEMPORARY_FILE_BYTES_MAX));
         prlimit(Some(pid), Resource::Fsize, Rlimit { current: limit, maximum: limit })?;
-        // This only favours the node, and a container may forbid it.
-        let _ = setpriority_process(Some(pid), NICENESS);
+        watch.demote();
         let input = child.stdin.take();
         Ok((Self { child, input, watch, limit_bytes, _folder: folder }, socket))
     }
@@ -105,7 +103,9 @@ impl Process {
                     format!("the file needs more than the {limit} MiB of --worker-memory")
                 }
                 Death::Crash(_) => {
-                    format!("the file is damaged, or needs too much memory ({status})")
+                    format!(
+                        "the file is damaged, or needs far more than the {limit} MiB of --worker-memory ({status})"
+                    )
                 }
                 Death::Interrupted(_) => {
                     format!("the file may need more than 4 GiB of temporary space ({status})")

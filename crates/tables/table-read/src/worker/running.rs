@@ -269,7 +269,12 @@ impl Session {
             }
             Ok(Death::Crash(status)) => {
                 tracing::error!(task = self.name, %status, "a worker crashed");
-                self.blame("crash", DAMAGED.to_owned())
+                // A refused allocation aborts, as a stack overflow does.
+                let why = format!(
+                    "its decoder crashed, or asked for far more than the {} MiB of a worker; replace the file if it is damaged, or else raise --worker-memory on every node",
+                    self.memory_bytes >> 20
+                );
+                self.blame("crash", why)
             }
             Ok(Death::Interrupted(status)) => {
                 count_failure("interrupted");
