@@ -105,8 +105,12 @@ pub(crate) async fn files_of(
     let scanned = Arc::clone(snapshot);
     let work = move |giver: &mut Giver<FileBatch>| {
         let outcome = guarded(|| scan_all(&scanning, &scanned, giver));
-        // The next query starts from scratch: the cached snapshot may refer to files that are gone.
-        if let Err(Error::InvalidLog { .. } | Error::InvalidMetadata { .. }) = outcome {
+        // The next query starts from scratch: the cached snapshot may refer to files that are gone, or to a bad
+        // checkpoint that a newer one supersedes.
+        if let Err(
+            Error::InvalidLog { .. } | Error::InvalidMetadata { .. } | Error::Undecodable { .. },
+        ) = outcome
+        {
             scanning.cache.remove(&scanned.name());
         }
         outcome
