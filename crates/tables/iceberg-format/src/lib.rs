@@ -7,7 +7,7 @@
 //! does the same for views.
 //!
 //! Requests are parsed here, from their bytes, because a default value must not pass through a float on its way from
-//! client to file. See [`Json`].
+//! client to file. See [`Json`]. [`parsed_size`] predicts the memory that parsing a text takes.
 //!
 //! [`TableMetadata::expiry`] plans snapshot expiration.
 //!
@@ -50,7 +50,7 @@ pub use error::Error;
 pub use expiry::{Ancestry, Retention};
 pub use file_error::FileError;
 pub use growth::TableLimit;
-pub use json::{Json, Object};
+pub use json::{Json, Object, parsed_size};
 pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
     ColumnFacts, DataFile, DeletedAs, Entry, EntryStatus, FieldSummary, FileContent, IdentityField,

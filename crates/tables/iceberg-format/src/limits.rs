@@ -14,6 +14,10 @@ pub const JSON_DEPTH_MAX: usize = 127;
 /// Most columns of one schema, nested ones included. Engines stall at a tenth of this.
 pub(crate) const COLUMNS_MAX: usize = 65_536;
 
+/// Most bytes of the full names of a new schema's columns. A full name repeats the names of all parents, so the length
+/// of the schema does not bound them.
+pub(crate) const FULL_NAMES_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// Most schemas, partition specs, sort orders and encryption keys of a table, each. A new one is compared with all
 /// others.
 pub(crate) const VERSIONS_MAX: usize = 10_000;

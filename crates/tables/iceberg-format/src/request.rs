@@ -36,14 +36,14 @@ pub struct TableCommit {
 impl TableCommit {
     /// Parses the body of a commit to one table.
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
-        Self::read(&Json::parse_request(body)?)
+        Self::read(Json::parse_request(body)?)
     }
 
     /// Parses a `CommitTransactionRequest`. Each change must name its table, and no two the same.
     pub fn parse_transaction(body: &[u8]) -> Result<Vec<Self>, Error> {
-        let json = Json::parse_request(body)?;
+        let mut json = Json::parse_request(body)?;
         json.need::<&[Json]>("table-changes")?;
-        let changes = json.list("table-changes", UPDATES_MAX, Self::read)?;
+        let changes = json.take_list("table-changes", UPDATES_MAX, Self::read)?;
         let mut seen = HashSet::new();
         for (at, change) in changes.iter().enumerate() {
             let reason = match &change.identifier {
@@ -57,13 +57,13 @@ impl TableCommit {
         Ok(changes)
     }
 
-    fn read(json: &Object) -> Result<Self, Error> {
+    fn read(mut json: Object) -> Result<Self, Error> {
         let identifier = match json.get("identifier") {
-            Some(_) => Some(part(json, "identifier", |i| Identifier::read(&i))?),
+            Some(_) => Some(part(&mut json, "identifier", |i| Identifier::read(&i))?),
             None => None,
         };
         let requirements = json.list("requirements", UPDATES_MAX, TableRequirement::read)?;
-        let updates = json.list("updates", UPDATES_MAX + REMOVALS_MAX, TableUpdate::read)?;
+        let updates = json.take_list("updates", UPDATES_MAX + REMOVALS_MAX, TableUpdate::read)?;
         let others = updates.iter();
         let others = others.filter(|u| !matches!(u, TableUpdate::RemoveSnapshots(_)));
         match others.count() {

@@ -43,7 +43,7 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) fn read(json: Object) -> Result<Self, Error> {
         if let Some(summary) = json.find::<&Object>("summary")? {
-            texts(summary).map_err(|e| e.within("summary"))?;
+            check_texts(summary).map_err(|e| e.within("summary"))?;
         }
         if json.find::<Vec<&str>>("manifests")?.is_none() {
             json.need::<&str>("manifest-list")?;
@@ -214,6 +214,14 @@ impl EncryptionKey {
     /// The key as it is stored.
     pub fn json(&self) -> &Object {
         &self.json
+    }
+}
+
+/// Checks that all values of an object are strings.
+pub(crate) fn check_texts(object: &Object) -> Result<(), Error> {
+    match object.iter().find(|(_, value)| value.as_str().is_none()) {
+        None => Ok(()),
+        Some((name, _)) => Err(Error::invalid(name, "expected a string")),
     }
 }
 

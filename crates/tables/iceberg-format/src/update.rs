@@ -39,8 +39,9 @@ pub enum TableUpdate {
 }
 
 impl TableUpdate {
-    pub(crate) fn read(json: &Object) -> Result<Self, Error> {
-        let action: &str = json.need("action")?;
+    pub(crate) fn read(mut json: Object) -> Result<Self, Error> {
+        let json = &mut json;
+        let action = text(json, "action")?;
         Ok(match action.to_ascii_lowercase().as_str() {
             "assign-uuid" => Self::AssignUuid(json.need("uuid")?),
             "upgrade-format-version" => Self::UpgradeFormatVersion(json.need("format-version")?),
@@ -52,8 +53,8 @@ impl TableUpdate {
             "set-default-sort-order" => Self::SetDefaultSortOrder(json.need("sort-order-id")?),
             "add-snapshot" => Self::AddSnapshot(part(json, "snapshot", Snapshot::read)?),
             "set-snapshot-ref" => {
-                let name: &str = json.need("ref-name")?;
-                Self::SetSnapshotRef(name.to_owned(), reference(json)?)
+                let name = text(json, "ref-name")?;
+                Self::SetSnapshotRef(name, reference(std::mem::take(json))?)
             }
             "remove-snapshots" => Self::RemoveSnapshots(json.need("snapshot-ids")?),
             "remove-snapshot-ref" => Self::RemoveSnapshotRef(text(json, "ref-name")?),
@@ -77,10 +78,7 @@ impl TableUpdate {
                 Self::AddEncryptionKey(part(json, "encryption-key", EncryptionKey::read)?)
             }
             "remove-encryption-key" => Self::RemoveEncryptionKey(text(json, "key-id")?),
-            _ => {
-                let action = action.to_owned();
-                return Err(Error::UnknownAction { action });
-            }
+            _ => return Err(Error::UnknownAction { action }),
         })
     }
 
@@ -113,13 +111,15 @@ fn is_location_property(property: &str) -> bool {
     .contains(&property)
 }
 
-/// Reads the object in a field.
+/// Takes the object out of a required field, and reads it.
 pub(crate) fn part<T>(
-    json: &Object,
+    json: &mut Object,
     name: &str,
     read: impl Fn(Object) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    read(json.need::<&Object>(name)?.clone()).map_err(|e| e.within(name))
+    let object = json.take_object(name)?;
+    let object = object.ok_or_else(|| Error::invalid(name, "missing: expected an object"))?;
+    read(object).map_err(|e| e.within(name))
 }
 
 pub(crate) fn text(json: &Object, name: &str) -> Result<String, Error> {
@@ -127,14 +127,9 @@ pub(crate) fn text(json: &Object, name: &str) -> Result<String, Error> {
 }
 
 /// A snapshot reference is stored as the update without `action` and `ref-name`.
-fn reference(json: &Object) -> Result<SnapshotRef, Error> {
-    let mut stored = Object::default();
-    for (name, value) in json.iter() {
-        if !["action", "ref-name"].contains(&name) && *value != Json::Null {
-            stored.set(name, value.clone());
-        }
-    }
-    SnapshotRef::read(stored)
+fn reference(mut json: Object) -> Result<SnapshotRef, Error> {
+    json.retain(|name, value| !["action", "ref-name"].contains(&name) && *value != Json::Null);
+    SnapshotRef::read(json)
 }
 
 /// Early clients send `updated` and `removed`.

@@ -8,10 +8,13 @@
 mod lists;
 mod object;
 mod read;
+mod size;
 mod write;
 
 pub(crate) use object::FromJson;
 pub use object::Object;
+pub(crate) use size::allocation;
+pub use size::parsed_size;
 pub(crate) use write::{check_length, objects, to_text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -54,6 +54,15 @@ impl Object {
         let (_, value) = self.0.remove(at);
         (value != Json::Null).then_some(value)
     }
+
+    /// Takes an optional object out, so that it is not copied.
+    pub(crate) fn take_object(&mut self, name: &str) -> Result<Option<Self>, Error> {
+        match self.take(name) {
+            None => Ok(None),
+            Some(Json::Object(object)) => Ok(Some(object)),
+            Some(_) => Err(Error::invalid(name, "expected an object")),
+        }
+    }
 }
 
 impl<const N: usize> From<[(&str, Json); N]> for Object {

@@ -91,6 +91,9 @@ impl Schema {
     }
 
     pub(crate) fn with_id(&self, id: i32) -> Self {
+        if id == self.id {
+            return self.clone();
+        }
         let mut json = Object::clone(&self.json);
         json.set("schema-id", Json::int(id));
         Self { id, column_id_max: self.column_id_max, json: Arc::new(json) }

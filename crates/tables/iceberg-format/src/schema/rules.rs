@@ -2,12 +2,14 @@ use super::columns::{Column, ColumnType};
 use super::index::{ColumnIndex, full_name};
 use super::{Schema, types};
 use crate::error::Error;
+use crate::limits::FULL_NAMES_BYTES_MAX;
 use std::collections::{HashMap, HashSet};
 
 /// Checks a schema that a client adds. Refuses a type or default that the format version does not
 /// have, a duplicate name, and an identifier field that could be null.
 pub(crate) fn check_new(schema: &Schema, format_version: u8) -> Result<(), Error> {
     let columns = schema.columns();
+    check_name_lengths(&columns)?;
     let mut names = HashSet::with_capacity(columns.len());
     for at in 0..columns.len() {
         let name = full_name(&columns, at);
@@ -19,6 +21,23 @@ pub(crate) fn check_new(schema: &Schema, format_version: u8) -> Result<(), Error
         }
     }
     check_identifiers(schema)
+}
+
+fn check_name_lengths(columns: &[Column<'_>]) -> Result<(), Error> {
+    let mut lengths: Vec<usize> = Vec::with_capacity(columns.len());
+    for column in columns {
+        lengths.push(column.parent.map_or(0, |at| lengths[at] + 1) + column.name.len());
+    }
+    match lengths.iter().sum::<usize>() {
+        0..=FULL_NAMES_BYTES_MAX => Ok(()),
+        found => {
+            let reason = format!(
+                "the full names of the columns have {found} bytes, and the limit is {FULL_NAMES_BYTES_MAX}: shorten \
+                 the names of the structs"
+            );
+            Err(Error::invalid("fields", reason))
+        }
+    }
 }
 
 fn check_column(column: &Column<'_>, format_version: u8) -> Result<(), String> {

@@ -6,6 +6,7 @@ use crate::json::{Json, Object, check_length};
 use crate::partition::{PARTITION_ID_FIRST, PartitionSpec};
 use crate::schema::{ColumnIndex, FreshIds, Schema, check_new};
 use crate::sort::SortOrder;
+use crate::update::part;
 use lakeport_types::TimestampMs;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -52,16 +53,16 @@ pub struct NewTable<'a> {
 
 impl CreateTable {
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
-        let json = Json::parse_request(body)?;
-        let schema = Schema::read(json.need::<&Object>("schema")?.clone());
+        let mut json = Json::parse_request(body)?;
+        let schema = Schema::read(part(&mut json, "schema", Ok)?);
         Ok(Self {
             name: json.need::<&str>("name")?.to_owned(),
             location: json.find::<&str>("location")?.map(str::to_owned),
             is_staged: json.find("stage-create")?.unwrap_or(false),
             properties: read_properties(&json)?,
             schema: schema.map_err(|e| e.within("schema"))?,
-            spec: json.find::<&Object>("partition-spec")?.cloned(),
-            order: json.find::<&Object>("write-order")?.cloned(),
+            spec: json.take_object("partition-spec")?,
+            order: json.take_object("write-order")?,
         })
     }
 
@@ -69,7 +70,8 @@ impl CreateTable {
     /// sort order follow. Fails if they are inconsistent, or need another format version.
     pub fn metadata(&self, new: &NewTable<'_>) -> Result<TableMetadata, Error> {
         let format_version = self.format_version()?;
-        let mut schema = self.schema.with_id(0).json().clone();
+        let mut schema = self.schema.json().clone();
+        schema.set("schema-id", Json::int(0));
         let ids = FreshIds::number(&mut schema)?;
         let schema = Schema::read(schema)?;
         check_new(&schema, format_version).map_err(|e| e.within("schema"))?;

@@ -7,6 +7,7 @@ mod for_readers;
 mod foreign;
 mod outline;
 mod read;
+mod size;
 mod summary;
 mod version1;
 mod write;

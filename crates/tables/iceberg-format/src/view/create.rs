@@ -23,13 +23,13 @@ pub struct CreateView {
 
 impl CreateView {
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
-        let json = Json::parse_request(body)?;
+        let mut json = Json::parse_request(body)?;
         Ok(Self {
             name: json.need::<&str>("name")?.to_owned(),
             location: json.find::<&str>("location")?.map(str::to_owned),
             properties: read_properties(&json)?,
-            schema: part(&json, "schema", Schema::read)?,
-            version: part(&json, "view-version", Ok)?,
+            schema: part(&mut json, "schema", Schema::read)?,
+            version: part(&mut json, "view-version", Ok)?,
         })
     }
 

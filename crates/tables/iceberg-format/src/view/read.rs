@@ -3,7 +3,7 @@ use crate::error::Error;
 use crate::json::{Json, Object, objects, to_text};
 use crate::limits::{LOG_MAX, VERSIONS_MAX};
 use crate::schema::Schema;
-use crate::snapshot::texts;
+use crate::snapshot::check_texts;
 use crate::table::{read_properties, without_trailing_slash};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::HashSet;
@@ -94,7 +94,7 @@ impl Serialize for ViewMetadata {
 impl ViewVersion {
     pub(super) fn read(json: Object) -> Result<Self, Error> {
         if let Some(summary) = json.find::<&Object>("summary")? {
-            texts(summary).map_err(|e| e.within("summary"))?;
+            check_texts(summary).map_err(|e| e.within("summary"))?;
         }
         json.need::<Vec<&Object>>("representations")?;
         json.need::<Vec<&str>>("default-namespace")?;

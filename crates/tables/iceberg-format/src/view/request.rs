@@ -25,8 +25,9 @@ pub enum ViewUpdate {
 }
 
 impl ViewUpdate {
-    fn read(json: &Object) -> Result<Self, Error> {
-        let action: &str = json.need("action")?;
+    fn read(mut json: Object) -> Result<Self, Error> {
+        let json = &mut json;
+        let action = text(json, "action")?;
         Ok(match action.to_ascii_lowercase().as_str() {
             "assign-uuid" => Self::AssignUuid(json.need("uuid")?),
             "upgrade-format-version" => {
@@ -39,10 +40,7 @@ impl ViewUpdate {
             "remove-properties" => Self::RemoveProperties(remove_properties(json)?),
             "add-view-version" => Self::AddVersion(part(json, "view-version", Ok)?),
             "set-current-view-version" => Self::SetCurrentVersion(json.need("view-version-id")?),
-            _ => {
-                let action = action.to_owned();
-                return Err(Error::UnknownAction { action });
-            }
+            _ => return Err(Error::UnknownAction { action }),
         })
     }
 }
@@ -74,15 +72,15 @@ pub struct ViewCommit {
 
 impl ViewCommit {
     pub fn parse(body: &[u8]) -> Result<Self, Error> {
-        let json = Json::parse_request(body)?;
+        let mut json = Json::parse_request(body)?;
         let identifier = match json.get("identifier") {
-            Some(_) => Some(part(&json, "identifier", |i| Identifier::read(&i))?),
+            Some(_) => Some(part(&mut json, "identifier", |i| Identifier::read(&i))?),
             None => None,
         };
         Ok(Self {
             identifier,
             requirements: json.list("requirements", UPDATES_MAX, ViewRequirement::read)?,
-            updates: json.list("updates", UPDATES_MAX, ViewUpdate::read)?,
+            updates: json.take_list("updates", UPDATES_MAX, ViewUpdate::read)?,
         })
     }
 }

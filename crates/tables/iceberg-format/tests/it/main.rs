@@ -14,6 +14,7 @@ mod logs;
 mod manifests;
 mod reading;
 mod requirements;
+mod sizes;
 mod support;
 mod updates;
 mod views;
