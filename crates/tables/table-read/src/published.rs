@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::iceberg::IcebergState;
-use crate::iceberg::state::read_metadata;
+use crate::iceberg::metadata_file::read_metadata;
 use crate::kernel::Cancel;
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::overwritten::has_uuid_in_name;

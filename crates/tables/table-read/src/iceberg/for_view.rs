@@ -67,8 +67,7 @@ impl IcebergFacts {
 
     /// Bytes of memory, about.
     pub(super) fn memory(&self) -> usize {
-        let columns = self.table.schemas().iter().map(|s| s.columns().len());
-        1_024 * self.table.snapshots().len() + 256 * columns.sum::<usize>()
+        self.table.memory_bytes()
     }
 }
 

@@ -62,13 +62,18 @@ impl TableReader {
     ) -> BoxFuture<'a, Result<Arc<TableSnapshot>, Error>> {
         Box::pin(async move {
             let state = Arc::new(state.clone());
-            if let Some(known) = self.cache.get(&Name::Iceberg(Arc::clone(&state))) {
-                metrics::counter!(
-                    "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
-                )
-                .increment(1);
-                return Ok(known);
-            }
+            // Concurrent queries wait for one load, and share it even if it is too large for the cache.
+            let name = Name::Iceberg(Arc::clone(&state));
+            let waiters = match self.cache.get_value_or_guard_async(&name).await {
+                Ok(known) => {
+                    metrics::counter!(
+                        "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
+                    )
+                    .increment(1);
+                    return Ok(known);
+                }
+                Err(waiters) => waiters,
+            };
             metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "iceberg")
                 .increment(1);
             let table = state.table_ref()?;
@@ -82,7 +87,8 @@ impl TableReader {
                 remedies.explain(error)
             })?;
             let snapshot = Arc::new(TableSnapshot::of_iceberg(table, state, loaded));
-            self.keep(&snapshot);
+            drop(waiters.insert(Arc::clone(&snapshot)));
+            self.measure_cache();
             Ok(snapshot)
         })
     }

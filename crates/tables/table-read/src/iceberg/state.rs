@@ -3,7 +3,7 @@
 use super::deletes::DeleteIndex;
 use super::equality::{KeyColumn, KeyColumns, common_type};
 use super::fallbacks::{Fallbacks, NAME_MAPPING};
-use super::files::{Files, explain, split_uri};
+use super::files::{Files, explain};
 use super::for_view::{IcebergFacts, IcebergUse};
 use super::gather::DeleteCaches;
 use super::inventory::Inventory;
@@ -20,11 +20,10 @@ use crate::retained::EarlierVersions;
 use crate::schema::{ColumnMapping, TableSchema};
 use crate::snapshot::{TableMetadata, TableProtocol};
 use lakeport_iceberg_format::{
-    ColumnType, Json, METADATA_BYTES_MAX, ManifestFile, Schema, SimpleType, Snapshot,
-    TableMetadata as IcebergMetadata, read_manifest_list,
+    ColumnType, Json, ManifestFile, Schema, SimpleType, Snapshot, TableMetadata as IcebergMetadata,
+    read_manifest_list,
 };
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::io::Read;
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
@@ -323,30 +322,6 @@ pub(super) fn shared_names(
         // A table that recipients can't read now loses nothing.
         _ => HashMap::new(),
     }
-}
-
-pub(crate) fn read_metadata(files: &Files, location: &str) -> Result<IcebergMetadata, Error> {
-    let outside = || Error::OutsidePath { path: location.to_owned() };
-    let (bucket, key) = split_uri(location).ok_or_else(outside)?;
-    let read = |input: &mut dyn Read| {
-        let mut text = Vec::new();
-        let limit = METADATA_BYTES_MAX as u64 + 1;
-        let read = input.take(limit).read_to_end(&mut text);
-        read.map_err(|error| explain(location, error.into()))?;
-        if text.len() > METADATA_BYTES_MAX {
-            let what = format!("metadata of more than {METADATA_BYTES_MAX} bytes");
-            return Err(Error::Unsupported { what });
-        }
-        Ok(text)
-    };
-    let mut body = files.open_key(bucket, key)?;
-    let mut text = read(&mut body)?;
-    if text.starts_with(&[0x1f, 0x8b]) {
-        let plain = read(&mut flate2::read::MultiGzDecoder::new(&text[..]))?;
-        text = plain;
-    }
-    let table = IcebergMetadata::parse(&text);
-    table.map_err(|error| Error::invalid_metadata(format!("'{location}': {error}")))
 }
 
 /// Whether a past or the next version of a table is likely to have column mapping or deletes.
