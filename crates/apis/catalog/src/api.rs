@@ -6,7 +6,9 @@ use crate::error::{Error, Kind};
 use crate::files::{Loaded, MetadataFiles, NewFile};
 use crate::location::Location;
 use crate::table_files::{RemovalCheck, SelfContained};
+use crate::tables::validated::file_of;
 use async_trait::async_trait;
+use axum::response::Response;
 use bytes::Bytes;
 use lakeport_env::Mutant;
 use lakeport_gateway::Gateway;
@@ -24,8 +26,8 @@ use uuid::{Builder, Uuid};
 /// Settings that are fixed for the lifetime of the process.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The size of the metadata cache in bytes. Metadata that does not fit is read from the store
-    /// on every request.
+    /// The size of the metadata cache in bytes, from which the budgets for requests are derived.
+    /// Metadata that does not fit is read from the store for each group of concurrent requests.
     pub cache_bytes: u64,
 }
 
@@ -52,8 +54,6 @@ pub struct CatalogApi {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) engine: Engine,
     pub(crate) files: MetadataFiles,
-    /// The memory budget for request bodies.
-    pub(crate) body_bytes: usize,
     /// Reads and writes the rows of tables, for their maintenance.
     pub(crate) reader: Arc<TableReader>,
     /// Serialises the commits to each table.
@@ -90,7 +90,6 @@ impl CatalogApi {
             is_in_backup: OnceLock::new(),
             retained_files: OnceLock::new(),
             windows: OnceLock::new(),
-            body_bytes: usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
             removal,
             delete_guard: DeleteGuard::new(neighbours.as_ref()),
@@ -169,23 +168,53 @@ impl CatalogApi {
         self.files.table(&bucket, file, row.revision, id_of("entry", &row.uuid)?).await
     }
 
-    /// Returns the metadata that [`Self::cache_table`] has cached under this name.
-    pub fn cached_table(&self, name: &str, revision: u64) -> Option<Arc<Loaded<TableMetadata>>> {
-        self.files.kept_table(name, revision)
+    /// Returns metadata that is derived from a table's row. `derive` runs only if that is neither
+    /// cached nor being derived by another request. `name` must not be the URL of a file.
+    pub async fn derived_table(
+        &self,
+        warehouse: &Warehouse,
+        row: &EntryRow,
+        name: &str,
+        derive: impl Future<Output = Result<TableMetadata, Error>>,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        let derive = async {
+            self.files.charge_ahead(&self.bucket(warehouse).await?, file_of(row)).await?;
+            derive.await
+        };
+        self.files.derived_table(name, row.revision, derive).await
     }
 
-    /// Caches metadata that was derived from a table's row. `name` must not be the URL of a file.
-    pub fn cache_table(&self, name: &str, revision: u64, loaded: Arc<Loaded<TableMetadata>>) {
-        self.files.keep_table(name, revision, loaded);
-    }
-
-    /// Runs `work`, which processes about `text_bytes` of metadata, within the memory budget for that.
+    /// Runs `work` on a table's metadata. The request is charged for two further copies of it until it ends.
     pub async fn process_metadata<T: Send + 'static>(
         &self,
-        text_bytes: usize,
-        work: impl FnOnce() -> T + Send + 'static,
+        loaded: &Arc<Loaded<TableMetadata>>,
+        work: impl FnOnce(&TableMetadata) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        self.files.workers().run(text_bytes, work).await
+        let loaded = Arc::clone(loaded);
+        self.files.memory.run(2 * loaded.memory_bytes(), move || work(&loaded.metadata)).await
+    }
+
+    /// Returns the metadata file that `key` identifies. Concurrent requests share one run of
+    /// `render`, and its text is charged until the last of them drops it.
+    pub async fn shared_file(
+        &self,
+        key: String,
+        render: impl Future<Output = Result<Bytes, Error>>,
+    ) -> Result<Bytes, Error> {
+        let render = async { Ok((render.await?, ())) };
+        let (json, ()) = self.files.memory.shared_text(format!("file {key}"), render).await?;
+        Ok(json)
+    }
+
+    /// Responds with the metadata that `key` identifies. Concurrent requests share one run of
+    /// `render`: its text, and the details that it returns for `respond`.
+    pub async fn respond_with_shared<D: Clone + Send + Sync + 'static>(
+        &self,
+        key: String,
+        render: impl Future<Output = Result<(Bytes, D), Error>>,
+        respond: impl FnOnce(&Bytes, D) -> Response,
+    ) -> Result<Response, Error> {
+        self.files.memory.respond_with_shared(key, render, respond).await
     }
 
     /// Writes a JSON record with the encryption of the file at `source`. It never overwrites an

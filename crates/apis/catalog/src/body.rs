@@ -1,4 +1,4 @@
-//! Parsing of small request bodies. It uses the JSON parser for table metadata, which limits
+//! Parsing of simple request bodies. It uses the JSON parser for table metadata, which limits
 //! nesting and rejects duplicate keys.
 
 use crate::error::Error;
@@ -16,8 +16,7 @@ impl Body {
     }
 
     pub(crate) fn text(&self, name: &str) -> Result<&str, Error> {
-        let value = self.0.get(name).and_then(Json::as_str);
-        value.ok_or_else(|| expected(name, "a string"))
+        text(&self.0, name)
     }
 
     pub(crate) fn optional_text(&self, name: &str) -> Result<Option<&str>, Error> {
@@ -35,14 +34,7 @@ impl Body {
 
     /// Returns an array of strings, which defaults to empty.
     pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, Error> {
-        let items = match self.0.get(name) {
-            None => return Ok(Vec::new()),
-            Some(Json::Array(items)) => items,
-            Some(_) => return Err(expected(name, "an array of strings")),
-        };
-        let texts = items.iter().map(|item| item.as_str().map(str::to_owned));
-        let texts: Option<Vec<String>> = texts.collect();
-        texts.ok_or_else(|| expected(name, "an array of strings"))
+        texts(&self.0, name)
     }
 
     /// Returns a map of strings, sorted by name as control state requires.
@@ -65,13 +57,27 @@ impl Body {
     pub(crate) fn identifier(&self, name: &str) -> Result<(Vec<String>, String), Error> {
         match self.0.get(name) {
             Some(Json::Object(object)) => {
-                let identifier = Self(object.clone());
-                let levels = identifier.texts("namespace")?;
-                Ok((levels, identifier.text("name")?.to_owned()))
+                Ok((texts(object, "namespace")?, text(object, "name")?.to_owned()))
             }
             _ => Err(expected(name, "a namespace and a name")),
         }
     }
+}
+
+fn text<'a>(object: &'a Object, name: &str) -> Result<&'a str, Error> {
+    let value = object.get(name).and_then(Json::as_str);
+    value.ok_or_else(|| expected(name, "a string"))
+}
+
+fn texts(object: &Object, name: &str) -> Result<Vec<String>, Error> {
+    let items = match object.get(name) {
+        None => return Ok(Vec::new()),
+        Some(Json::Array(items)) => items,
+        Some(_) => return Err(expected(name, "an array of strings")),
+    };
+    let texts = items.iter().map(|item| item.as_str().map(str::to_owned));
+    let texts: Option<Vec<String>> = texts.collect();
+    texts.ok_or_else(|| expected(name, "an array of strings"))
 }
 
 fn expected(name: &str, what: &str) -> Error {

@@ -46,7 +46,7 @@ pub(crate) async fn namespace(req: CatalogRequest) -> Result<Response, Error> {
     let update = UpdateNamespace {
         warehouse_id: warehouse.row.warehouse_id,
         levels,
-        set: Body::parse(&req.body)?.properties("properties")?,
+        set: req.parsed(Body::parse).await?.properties("properties")?,
         ..UpdateNamespace::default()
     };
     preview(&req.api, &view, &Command::UpdateNamespace(update))?;

@@ -29,6 +29,7 @@ mod error;
 pub mod extension;
 mod files;
 mod location;
+mod memory;
 mod names;
 mod namespaces;
 mod observe;

@@ -127,7 +127,7 @@ fn namespace_json(row: NamespaceRow) -> Value {
 pub(crate) async fn create_namespace(req: CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let warehouse = req.warehouse(&view).await?;
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let levels = body.texts("namespace")?;
     check_new(levels.iter().map(String::as_str))?;
     let on = On::Namespace(warehouse.name(), &levels);
@@ -155,7 +155,7 @@ pub(crate) async fn update_properties(req: CatalogRequest) -> Result<Response, E
     let (view, warehouse, levels) = req.namespace().await?;
     let on = On::Namespace(warehouse.name(), &levels);
     req.may(req.action, on).await?;
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let set = body.properties("updates")?;
     let unset = body.texts("removals")?;
     let unset: BTreeSet<String> = unset.into_iter().collect();

@@ -3,12 +3,14 @@
 use crate::api::CatalogApi;
 use crate::change::OnceKey;
 use crate::error::{Error, Kind};
+use crate::memory::{Bodies, announced_length, offload};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body_util::LengthLimitError;
 use lakeport_diagnostics::clients::{Client, Quirk};
-use lakeport_gateway::{BODY_TIME_MAX, Caller};
+use lakeport_fair_queue::{Party, Permit};
+use lakeport_gateway::{BODY_TIME_MAX, Caller, has_bearer_token};
 use lakeport_iam::Action;
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
@@ -27,6 +29,8 @@ pub struct CatalogRequest {
     pub body: Bytes,
     params: Vec<(String, String)>,
     query: Vec<(String, String)>,
+    /// The memory of the body, as text and parsed.
+    _permits: [Option<Permit>; 2],
 }
 
 #[derive(Clone)]
@@ -34,6 +38,8 @@ pub(crate) struct Served {
     pub(crate) api: Arc<CatalogApi>,
     pub(crate) endpoints: Arc<[String]>,
     pub(crate) body_max: usize,
+    /// The memory for the bodies of requests with a bearer token. The router charges the others.
+    pub(crate) bodies: Option<Bodies>,
 }
 
 impl CatalogRequest {
@@ -51,6 +57,13 @@ impl CatalogRequest {
     ) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
         let params = params(route, parts.uri.path(), writes_forms(&parts.headers))?;
+        let length = announced_length(&body, served.body_max)?;
+        let mut text_permit = None;
+        if let Some(bodies) = &served.bodies
+            && has_bearer_token(&parts.headers)
+        {
+            text_permit = Some(bodies.charge(&Party::current(), length).await?);
+        }
         let body = axum::body::to_bytes(body, served.body_max);
         let body = tokio::time::timeout(BODY_TIME_MAX, body).await;
         let body = body
@@ -62,6 +75,10 @@ impl CatalogRequest {
                     Error::malformed("the request body is incomplete")
                 }
             })?;
+        if let Some(permit) = &mut text_permit {
+            permit.shrink_to(body.len());
+        }
+        let parsed_permit = served.api.files.memory.charge_parsed(&body).await?;
         let once = match parts.headers.get("idempotency-key") {
             Some(key) if is_change(&parts.method) => {
                 let target = parts.uri.path_and_query().map_or("", |p| p.as_str());
@@ -82,18 +99,17 @@ impl CatalogRequest {
             body,
             params,
             query: query.into_owned().collect(),
+            _permits: [text_permit, parsed_permit],
         })
     }
 
-    /// Parses the body, on a blocking thread if it is large.
-    pub(crate) async fn parsed<T: Send + 'static>(
+    /// Parses the body, on a blocking thread if it is large. Its parsed size is charged already.
+    pub(crate) async fn parsed<T: Send + 'static, E: Into<Error> + Send + 'static>(
         &self,
-        parse: fn(&[u8]) -> Result<T, lakeport_iceberg_format::Error>,
+        parse: fn(&[u8]) -> Result<T, E>,
     ) -> Result<T, Error> {
         let body = self.body.clone();
-        let parse = move || parse(&body);
-        let workers = self.api.files.workers();
-        Ok(workers.run(self.body.len(), parse).await??)
+        offload(body.len(), move || parse(&body)).await?.map_err(Into::into)
     }
 
     /// Returns the caller's name, which owns new objects and scopes idempotency keys.

@@ -2,6 +2,7 @@
 
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind, UNKNOWN, unauthenticated};
+use crate::memory::{Bodies, announced_length};
 use crate::observe::Observed;
 use crate::request::{CatalogRequest, Served, is_change};
 use axum::Router;
@@ -12,12 +13,11 @@ use axum::response::Response;
 use axum::routing::{MethodFilter, any};
 use futures::future::BoxFuture;
 use http::{Method, Request};
-use http_body::Body as _;
-use lakeport_gateway::{Caller, Proof, Routes, has_bearer_token};
+use lakeport_fair_queue::Party;
+use lakeport_gateway::{Caller, Proof, RequestInfo, Routes, has_bearer_token};
 use lakeport_iam::Action;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tracing::Instrument;
 
 /// The base path of the warehouse catalog. Clients are configured with it, without `/v1`.
@@ -30,12 +30,6 @@ pub const SHARES_BASE: &str = "/_iceberg-sharing";
 /// balancers time out after a minute, and some clients treat a broken connection as a definite
 /// failure.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(50);
-
-/// The body bytes that one permit stands for. Most commits take one or two permits.
-const BODY_PAGE: usize = 16 * 1024;
-
-/// How long a request waits for memory for its body.
-const ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The base path, authentication and body limit of a set of routes.
 #[derive(Clone, Copy)]
@@ -69,7 +63,8 @@ impl Mounts {
         }
     }
 
-    /// Adds and advertises a route of the specification. `path` is written as it is there.
+    /// Adds and advertises a route of the specification. `path` is written as it is there. The
+    /// request is charged for its metadata until it ends.
     #[must_use]
     pub fn declared<W, F>(
         mut self,
@@ -84,10 +79,16 @@ impl Mounts {
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
         self.endpoints.push(format!("{method} /v1{path}"));
-        self.on(method, path, action, name, work)
+        let is_change = is_change(&method);
+        let work = move |req: CatalogRequest| -> Working {
+            let api = Arc::clone(&req.api);
+            charged(api, is_change, Box::pin(work(req)))
+        };
+        self.add(method, path, action, name, Arc::new(work))
     }
 
     /// Adds a route without advertising it: an extension, or one that responds "not implemented".
+    /// It may run for long, so it is charged for metadata only while it parses.
     #[must_use]
     pub fn on<W, F>(
         self,
@@ -145,18 +146,25 @@ impl Mounts {
     /// Builds the router, with the unauthenticated routes in `others` and fallbacks for unknown
     /// paths and methods.
     pub fn finish(self, api: &Arc<CatalogApi>, others: Router) -> Router {
-        let Mount { base, body_max, .. } = self.mount;
-        let served = Served { api: Arc::clone(api), endpoints: self.endpoints.into(), body_max };
-        let router = self.routes.with_state(served);
-        let router = router.method_not_allowed_fallback(wrong_method);
+        let Mount { base, body_max, proof, .. } = self.mount;
         // The memory for request bodies is split in two. One half is reserved for requests with a
         // bearer token, which is checked before the body is read. A signature can't be checked that
-        // early, so anyone who knows an access key ID can exhaust the other half.
-        let half_bytes = api.body_bytes.div_ceil(2).max(2 * body_max);
-        let half = || Arc::new(Semaphore::new(half_bytes / BODY_PAGE));
-        let rooms = [half(), half()];
-        let limit_body_memory =
-            from_fn(move |request, next| limit_body_memory(rooms.clone(), body_max, request, next));
+        // early, so anyone who knows an access key ID can compete for the other half. The gateway
+        // charges the bodies of recipients.
+        let budget = api.files.memory.budget() / 2;
+        let half = |name| (proof != Proof::Bearer).then(|| Bodies::new(name, budget, body_max));
+        let signed = half("catalog_signed_bodies");
+        let served = Served {
+            api: Arc::clone(api),
+            endpoints: self.endpoints.into(),
+            body_max,
+            bodies: half("catalog_bodies"),
+        };
+        let router = self.routes.with_state(served);
+        let router = router.method_not_allowed_fallback(wrong_method);
+        let limit_body_memory = from_fn(move |request, next| {
+            limit_body_memory(signed.clone(), body_max, request, next)
+        });
         let no_such_route = move |request: Request<Body>| no_such_route(base, request);
         router
             .layer(limit_body_memory)
@@ -168,30 +176,31 @@ impl Mounts {
     }
 }
 
-/// Admits a request when there is memory for its body. An oversized request is rejected before its
-/// signature is checked, because that would require reading the body.
+/// Admits a signed request when there is memory for its body. An oversized request is rejected before
+/// its signature is checked, because that would require reading the body.
 async fn limit_body_memory(
-    [with_token, signed]: [Arc<Semaphore>; 2],
+    signed: Option<Bodies>,
     body_max: usize,
     request: Request<Body>,
     next: Next,
 ) -> Response {
-    if request.body().size_hint().lower() > body_max as u64 {
-        return error_response(&Error::too_large(body_max), request.method());
+    let length = match announced_length(request.body(), body_max) {
+        Ok(length) => length,
+        Err(error) => return error_response(&error, request.method()),
+    };
+    let Some(signed) = signed.filter(|_| !has_bearer_token(request.headers())) else {
+        return next.run(request).await;
+    };
+    let info = request.extensions().get::<RequestInfo>();
+    let party = info.map_or(Party::NODE, |info| Party::address(info.remote));
+    match signed.charge(&party, length).await {
+        Ok(_permit) => next.run(request).await,
+        Err(error) => error_response(&error, request.method()),
     }
-    let announced = request.body().size_hint().upper();
-    let bytes = announced.and_then(|n| usize::try_from(n).ok());
-    let bytes = bytes.map_or(body_max, |n| n.min(body_max));
-    let pages = u32::try_from(bytes.div_ceil(BODY_PAGE)).unwrap_or(u32::MAX);
-    let bodies = if has_bearer_token(request.headers()) { with_token } else { signed };
-    let room = tokio::time::timeout(ROOM_TIME_MAX, bodies.acquire_many(pages)).await;
-    match room {
-        Ok(Ok(_room)) => next.run(request).await,
-        Ok(Err(_)) | Err(_) => {
-            let error = Error::new(Kind::NotNow, "too many large requests, try again");
-            error_response(&error, request.method())
-        }
-    }
+}
+
+fn charged(api: Arc<CatalogApi>, is_change: bool, handler: Working) -> Working {
+    Box::pin(async move { api.files.memory.serve(is_change, handler).await })
 }
 
 /// Runs a handler, at most once for each idempotency key.
@@ -210,6 +219,7 @@ async fn keyed(req: CatalogRequest, work: Work) -> Result<Response, Error> {
 async fn run_to_completion(
     work: impl Future<Output = Result<Response, Error>> + Send + 'static,
 ) -> Result<Response, Error> {
+    let work = Party::current().scope(work);
     let work = tokio::spawn(lakeport_gateway::audit::propagate(work).in_current_span());
     match tokio::time::timeout(CHANGE_TIME_MAX, work).await {
         Ok(Ok(answer)) => answer,

@@ -24,6 +24,7 @@ use lakeport_metadata::control::{ControlView, Rewrite, TableLocations};
 use lakeport_proto::control::EntryRow;
 use lakeport_table_read::{At, Error as TableError, IcebergState};
 use serde_json::Value;
+use std::sync::Arc;
 
 /// `GET …/tables/{table}`
 pub(crate) async fn load_table(req: ShareRequest) -> Result<Response, Error> {
@@ -61,25 +62,31 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     let forms = req.forms(&view, &found);
     let access =
         access(req, &view, &found, pin_of(&forms, row, state.as_ref()), found.locations()?).await?;
-    let loaded = published::table(&req.api, &view, &found.table, warehouse, row).await;
-    let mut loaded = loaded.map_err(unnamed)?;
-    if let Some(state) = &state {
-        loaded = published::metadata(&loaded, state)?;
-    }
-    let history = serves_own_manifests(&view, &found.table);
-    let only_refs = snapshots == "refs";
-    let json = for_recipients(&req.api, &view, &forms, warehouse, &loaded, only_refs).await?;
-    let mut json = with_chain(req, &view, &forms, version, json, &mut start).await?;
-    if history && only_refs {
-        json = streams::only_current(&json)?;
-    }
-    let generated = MetadataFile { api: &req.api, forms: &forms, version };
-    Ok(table_response(&TableResponse {
-        file: Some(&generated.url(loaded.metadata.location(), file)),
-        json: &json,
-        access,
-        tag: Some(tag(start)),
-    }))
+    let tag_before = tag(start);
+    let render = async {
+        let latest = published::table(&req.api, &view, &found.table, warehouse, row).await;
+        let latest = latest.map_err(unnamed)?;
+        let loaded = match &state {
+            Some(state) => published::metadata(&latest, state)?,
+            None => Arc::clone(&latest),
+        };
+        let only_refs = snapshots == "refs";
+        let json = for_recipients(&req.api, &view, &forms, warehouse, &loaded, only_refs).await?;
+        let mut json = with_chain(req, &view, &forms, version, json, &mut start).await?;
+        if only_refs && serves_own_manifests(&view, &found.table) {
+            json = streams::only_current(&json)?;
+        }
+        let generated = MetadataFile { api: &req.api, forms: &forms, version };
+        Ok((json, (generated.url(loaded.metadata.location(), file), tag(start))))
+    };
+    // The chain is the recipient's own, and the forms of the files depend on the client.
+    let recipient = req.recipient()?.recipient_id;
+    let only_checks = req.client_has(Quirk::OnlyChecks);
+    let key = format!("{recipient} {version} {tag_before} {:?} {only_checks}", forms.defects);
+    let respond = |json: &Bytes, (file, tag): (String, String)| {
+        table_response(&TableResponse { file: Some(&file), json, access, tag: Some(tag) })
+    };
+    req.api.catalog.respond_with_shared(key, Box::pin(render), respond).await
 }
 
 fn chain_start(

@@ -114,11 +114,17 @@ pub(crate) async fn generate(
     if id.as_u64_pair().0 != file.hash("") {
         return Err(no_such_file());
     }
-    let json = file.generate(view, name).await?;
-    match streams::of_grant(api, view, grant, forms, At::Version(version)).await? {
-        Some(chain) => chain.add_to_file(json.as_bytes()).map_err(explain),
-        None => Ok(json.into()),
-    }
+    let render = async {
+        let json = file.generate(view, name).await?;
+        match streams::of_grant(api, view, grant, forms, At::Version(version)).await? {
+            Some(chain) => chain.add_to_file(json.as_bytes()).map_err(explain),
+            None => Ok(json.into()),
+        }
+    };
+    // The chain is the recipient's own, and an erasure changes it.
+    let erased_below = forms.table.timeline.erased_below;
+    let identity = format!("{} {:?} {erased_below} {key}", grant.token_id, forms.defects);
+    api.catalog.shared_file(identity, Box::pin(render)).await
 }
 
 /// Whether a client would read wrong rows with metadata that was loaded for another, because the
@@ -152,12 +158,11 @@ pub(crate) async fn for_recipients(
         return Err(Error::invalid("the table is encrypted, and can't be shared"));
     }
     let has_history = serves_own_manifests(view, &forms.table);
-    let whole = Arc::clone(loaded);
-    let render = move || {
-        let filtered = whole.metadata.for_readers(has_history);
+    let render = move |whole: &TableMetadata| {
+        let filtered = whole.for_readers(has_history);
         if only_refs { filtered.with_referenced_snapshots().to_json() } else { filtered.to_json() }
     };
-    let json = api.catalog.process_metadata(loaded.n_bytes(), render).await?;
+    let json = api.catalog.process_metadata(loaded, render).await?;
     if has_history {
         return Ok(json);
     }

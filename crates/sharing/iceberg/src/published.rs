@@ -80,20 +80,16 @@ pub(crate) async fn table(
     let found = found.with_head(pinned.as_ref()).with_promised(&promised);
     let versions = (found.first_promised().map_err(explain)?, &promised.versions);
     let name = format!("{versions:?} {}", file_of(row));
-    if let Some(loaded) = api.catalog.cached_table(&name, row.revision) {
-        return Ok(loaded);
-    }
-    let metadata =
+    let derive = async {
         match api.reader.promised_metadata(found.promised_state().map_err(explain)?).await {
             // The catalog says what is wrong with the latest file.
             Err(TableError::InvalidMetadata { .. }) => {
-                return api.catalog.table(warehouse, row).await;
+                Ok(api.catalog.table(warehouse, row).await?.metadata.clone())
             }
-            read => read.map_err(explain)?,
-        };
-    let loaded = Arc::new(Loaded::of_table(metadata));
-    api.catalog.cache_table(&name, row.revision, Arc::clone(&loaded));
-    Ok(loaded)
+            read => read.map_err(explain),
+        }
+    };
+    api.catalog.derived_table(warehouse, row, &name, Box::pin(derive)).await
 }
 
 /// A commit came between two lookups, or the table was registered again without that version.

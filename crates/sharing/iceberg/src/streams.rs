@@ -1,5 +1,6 @@
 //! Serves a recipient's [`SnapshotChain`], which lets streams go on across commits.
 
+use crate::chain::raw_metadata::RawMetadata;
 use crate::chain::{IcebergHistory, SnapshotChain};
 use crate::endpoint::Endpoint;
 use crate::errors::{explain, no_such_file, unnamed};
@@ -14,7 +15,6 @@ use lakeport_gateway::Grant;
 use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_sharing_history::{has_own_snapshots, has_snapshot_chain};
 use lakeport_table_read::At;
-use serde_json::Value;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -44,6 +44,7 @@ pub(crate) async fn open(
             Some(api.catalog.table(&warehouse, &row).await.map_err(unnamed)?)
         };
         let live = own.iter().flat_map(|own| own.metadata.snapshots()).map(|one| one.id).collect();
+        drop(own);
         if at == At::Latest && !table.is_held_back() {
             // The metadata lacks the snapshots of later commits.
             at = At::Version(row.delta_version);
@@ -76,10 +77,8 @@ pub(crate) async fn extend(
     let Some(mut chain) = chain else {
         return Ok(json);
     };
-    let mut metadata: Value = serde_json::from_slice(&json)
-        .map_err(|error| Error::new(Kind::Internal, error.to_string()))?;
     let is_recorded =
-        if req.client_has(Quirk::OnlyChecks) { Ok(true) } else { chain.extend(&metadata).await };
+        if req.client_has(Quirk::OnlyChecks) { Ok(true) } else { chain.extend(&json).await };
     match is_recorded {
         Ok(true) => {}
         // This kind of error makes the caller load the table again.
@@ -87,17 +86,14 @@ pub(crate) async fn extend(
         Err(error) => tracing::warn!(%error, "failed to record a snapshot of a shared table"),
     }
     *start = chain.start();
-    chain.add_to(&mut metadata);
-    Ok(metadata.to_string().into())
+    chain.add_to_file(&json).map_err(explain)
 }
 
 /// Leaves only the current snapshot in a table's metadata, as `snapshots=refs` asks.
 pub(crate) fn only_current(json: &[u8]) -> Result<Bytes, Error> {
-    let mut metadata: Value = serde_json::from_slice(json)
-        .map_err(|error| Error::new(Kind::Internal, error.to_string()))?;
-    let current = metadata["current-snapshot-id"].clone();
-    if let Some(all) = metadata["snapshots"].as_array_mut() {
-        all.retain(|snapshot| snapshot["snapshot-id"] == current);
-    }
-    Ok(metadata.to_string().into())
+    let failed = |error: serde_json::Error| Error::new(Kind::Internal, error.to_string());
+    let mut metadata = RawMetadata::parse(json).map_err(failed)?;
+    let current = metadata.integer("current-snapshot-id");
+    metadata.snapshots.retain(|snapshot| Some(snapshot.keys.snapshot_id) == current);
+    metadata.to_json().map_err(failed)
 }

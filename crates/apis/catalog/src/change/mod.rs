@@ -20,7 +20,7 @@ use crate::api::{CatalogApi, Warehouse};
 use crate::commit_locks::CommitLock;
 use crate::error::{Error, Kind};
 use crate::files::{NewFile, Written};
-use crate::observe;
+use crate::{memory, observe};
 use async_trait::async_trait;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::BucketHandle;
@@ -90,6 +90,7 @@ impl CatalogApi {
         names: &[(&[String], &str)],
         is_stale: impl Future<Output = bool>,
     ) -> Result<Option<CommitLock>, Error> {
+        memory::release().await;
         let outage = async {
             loop {
                 tokio::time::sleep(CHECK_EVERY).await;
@@ -184,6 +185,8 @@ impl CatalogApi {
                 Proposed::Lost => {
                     self.files.discard(&bucket, written, principal).await;
                     observe::change("lost");
+                    drop(plan.validated);
+                    memory::release().await;
                     if let Some(commit_lock) = request.commit_lock() {
                         self.commit_locks.retake(commit_lock).await;
                     }

@@ -5,93 +5,40 @@
 //! and registered again from a different file of the same name.
 
 mod again;
+mod cache;
 mod encryption;
 mod erase;
-pub(crate) mod gzip;
+mod gzip;
+mod loaded;
 mod name;
+mod read;
 mod reader;
-mod workers;
 
 pub use again::again_if_gone;
 pub use erase::{Eraser, delete_exact_version};
+pub use loaded::Loaded;
 pub(crate) use name::next_name;
+pub(crate) use read::Origin;
 pub use reader::MetadataReader;
-pub(crate) use workers::Workers;
 
 use crate::error::{Error, Kind};
 use crate::location::Location;
+use crate::memory::{Memory, offload};
 use bytes::Bytes;
-use lakeport_iceberg_format::{METADATA_BYTES_MAX, TableMetadata, ViewMetadata};
-use lakeport_object::{
-    BucketHandle, DeleteItem, Engine, Exemption, GetRequest, PutRequest, body_of,
-};
+use cache::MetadataCache;
+use lakeport_iceberg_format::{TableMetadata, ViewMetadata};
+use lakeport_object::{BucketHandle, DeleteItem, Engine, Exemption, PutRequest, body_of};
 use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey};
-use quick_cache::Weighter;
-use quick_cache::sync::Cache;
 use std::slice::from_ref;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A cache entry holds the JSON text and the parsed metadata, which is about four times as large.
-const MEMORY_PER_TEXT: u64 = 5;
-
-/// The number of entries that the cache is initially sized for. It can grow beyond that.
-const CACHED_FILES: usize = 10_000;
-
-/// Parsed metadata, together with the JSON text that responses return.
-pub struct Loaded<T> {
-    pub metadata: T,
-    pub(crate) json: Bytes,
-}
-
-impl Loaded<TableMetadata> {
-    /// The length of the metadata file, uncompressed.
-    pub fn n_bytes(&self) -> usize {
-        self.json.len()
-    }
-
-    /// Returns other metadata that is derived from this, and counts as equally large.
-    #[must_use]
-    pub fn with_metadata(&self, metadata: TableMetadata) -> Self {
-        Self { metadata, json: self.json.clone() }
-    }
-
-    /// Wraps table metadata that has not been written to a file.
-    pub fn of_table(metadata: TableMetadata) -> Self {
-        let json = metadata.to_json().into();
-        Self { metadata, json }
-    }
-}
-
-impl Loaded<ViewMetadata> {
-    /// Wraps view metadata that has not been written to a file.
-    pub(crate) fn of_view(metadata: ViewMetadata) -> Self {
-        let json = metadata.to_json().into();
-        Self { metadata, json }
-    }
-}
-
-/// The URL of a metadata file, and the revision of the row that pointed to it.
-type Key = (String, u64);
-
-type Files<T> = Cache<Key, Arc<Loaded<T>>, ByMemory>;
-
-#[derive(Clone)]
-struct ByMemory;
-
-impl<T> Weighter<Key, Arc<Loaded<T>>> for ByMemory {
-    fn weight(&self, key: &Key, loaded: &Arc<Loaded<T>>) -> u64 {
-        let (file, _) = key;
-        (file.len() + loaded.json.len()) as u64 * MEMORY_PER_TEXT
-    }
-}
-
 /// Access to metadata files, with a cache for tables and one for views.
 pub(crate) struct MetadataFiles {
     engine: Engine,
-    workers: Workers,
-    tables: Files<TableMetadata>,
-    views: Files<ViewMetadata>,
+    pub(crate) memory: Memory,
+    tables: MetadataCache<TableMetadata>,
+    views: MetadataCache<ViewMetadata>,
 }
 
 #[derive(Clone, Debug)]
@@ -132,15 +79,11 @@ impl MetadataFiles {
     pub(crate) fn new(engine: Engine, cache_bytes: u64) -> Self {
         Self {
             engine,
-            workers: Workers::new(cache_bytes / 4),
-            tables: Cache::with_weighter(CACHED_FILES, cache_bytes, ByMemory),
+            memory: Memory::new(usize::try_from(cache_bytes).unwrap_or(usize::MAX)),
+            tables: MetadataCache::new(cache_bytes),
             // Views are smaller and fewer than tables.
-            views: Cache::with_weighter(CACHED_FILES, cache_bytes / 8, ByMemory),
+            views: MetadataCache::new(cache_bytes / 8),
         }
-    }
-
-    pub(crate) fn workers(&self) -> &Workers {
-        &self.workers
     }
 
     /// Opens the bucket of a warehouse. The ID distinguishes it from a later bucket of the same
@@ -167,20 +110,32 @@ impl MetadataFiles {
         revision: u64,
         uuid: Uuid,
     ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
-        let key = (file.to_owned(), revision);
-        if let Some(loaded) = self.tables.get(&key) {
+        if let Some(loaded) = self.tables.get(file, revision) {
             count_read("cache");
             return Ok(loaded);
         }
-        let loaded = self.read(bucket, file, TableMetadata::parse).await;
-        let loaded = loaded.map_err(damaged)?;
-        let loaded = match loaded.metadata.uuid() {
-            Some(_) => loaded,
-            None => Arc::new(Loaded::of_table(loaded.metadata.clone().with_uuid(uuid))),
-        };
-        self.tables.insert(key, Arc::clone(&loaded));
+        let load = Box::pin(async {
+            let loaded = self.read(bucket, file, Origin::Committed, TableMetadata::parse).await;
+            self.with_uuid(loaded.map_err(damaged)?, || uuid).await
+        });
+        let loaded = self.tables.load(file, revision, load).await;
         self.measure();
-        Ok(loaded)
+        loaded
+    }
+
+    /// Gives old metadata a UUID, if it has none.
+    pub(crate) async fn with_uuid(
+        &self,
+        loaded: Arc<Loaded<TableMetadata>>,
+        uuid: impl FnOnce() -> Uuid,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        if loaded.metadata.uuid().is_some() {
+            return Ok(loaded);
+        }
+        let uuid = uuid();
+        let bytes = loaded.memory_bytes();
+        let assign = move || Arc::new(Loaded::of_table(loaded.metadata.clone().with_uuid(uuid)));
+        self.memory.run(bytes, assign).await
     }
 
     /// Loads the metadata of a view whose row has `revision`.
@@ -190,74 +145,55 @@ impl MetadataFiles {
         file: &str,
         revision: u64,
     ) -> Result<Arc<Loaded<ViewMetadata>>, Error> {
-        let key = (file.to_owned(), revision);
-        if let Some(loaded) = self.views.get(&key) {
+        if let Some(loaded) = self.views.get(file, revision) {
             count_read("cache");
             return Ok(loaded);
         }
-        let loaded = self.read(bucket, file, ViewMetadata::parse).await;
-        let loaded = loaded.map_err(damaged)?;
-        self.views.insert(key, Arc::clone(&loaded));
+        let load = Box::pin(async {
+            self.read(bucket, file, Origin::Committed, ViewMetadata::parse).await.map_err(damaged)
+        });
+        let loaded = self.views.load(file, revision, load).await;
         self.measure();
-        Ok(loaded)
+        loaded
     }
 
-    /// Returns what [`Self::keep_table`] has cached under this name.
-    pub(crate) fn kept_table(
+    /// Returns the table metadata that `derive` builds, through the cache.
+    pub(crate) async fn derived_table(
         &self,
         name: &str,
         revision: u64,
-    ) -> Option<Arc<Loaded<TableMetadata>>> {
-        self.tables.get(&(name.to_owned(), revision))
+        derive: impl Future<Output = Result<TableMetadata, Error>>,
+    ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
+        if let Some(loaded) = self.tables.get(name, revision) {
+            return Ok(loaded);
+        }
+        let load = Box::pin(async {
+            let metadata = derive.await?;
+            // Its length is not known before it is written.
+            let loaded = offload(usize::MAX, move || Loaded::of_table(metadata)).await?;
+            Ok(Arc::new(loaded))
+        });
+        let loaded = self.tables.load(name, revision, load).await;
+        self.measure();
+        loaded
     }
 
     /// Caches the table metadata that this node has committed.
     pub(crate) fn keep_table(&self, file: &str, revision: u64, loaded: Arc<Loaded<TableMetadata>>) {
-        self.tables.insert((file.to_owned(), revision), loaded);
+        self.tables.keep(file, revision, loaded);
         self.measure();
     }
 
     /// Caches the view metadata that this node has committed.
     pub(crate) fn keep_view(&self, file: &str, revision: u64, loaded: Arc<Loaded<ViewMetadata>>) {
-        self.views.insert((file.to_owned(), revision), loaded);
+        self.views.keep(file, revision, loaded);
         self.measure();
     }
 
     fn measure(&self) {
-        let bytes = self.tables.weight() + self.views.weight();
+        let bytes = self.tables.bytes() + self.views.bytes();
         #[allow(clippy::cast_precision_loss, reason = "a gauge")]
         metrics::gauge!("lakeport_catalog_metadata_cache_bytes").set(bytes as f64);
-    }
-
-    /// Reads and parses any metadata file, bypassing the cache.
-    pub(crate) async fn read<T: Send + 'static>(
-        &self,
-        bucket: &BucketHandle,
-        file: &str,
-        parse: fn(&[u8]) -> Result<T, lakeport_iceberg_format::Error>,
-    ) -> Result<Arc<Loaded<T>>, Error> {
-        let location = Location::parse(file)?;
-        let key = ObjectKey::new(location.key());
-        let key = key.map_err(|error| Error::invalid(format!("{file}: {error}")))?;
-        let failed = |error: lakeport_object::Error| Error::of_file(&error, file);
-        let answer = self.engine.get(&GetRequest::new(bucket, key)).await;
-        let body = answer.map_err(failed)?.body;
-        if body.remaining() > METADATA_BYTES_MAX as u64 {
-            return Err(Error::invalid(format!("metadata file {file} is too large")));
-        }
-        let bytes = body.collect(METADATA_BYTES_MAX as u64).await.map_err(failed)?;
-        count_read("store");
-        // The decompressed size is not known in advance. Metadata compresses to about a tenth.
-        let is_compressed = gzip::is_compressed(&bytes);
-        let text_bytes = bytes.len() * if is_compressed { 10 } else { 1 };
-        let read = move || -> Result<Loaded<T>, Error> {
-            let json = if is_compressed { gzip::decompress(&bytes)?.into() } else { bytes };
-            let metadata = parse(&json)?;
-            Ok(Loaded { metadata, json })
-        };
-        let loaded = self.workers.run(text_bytes, read).await?;
-        let named = |error: Error| Error::invalid(format!("{file}: {}", error.message));
-        Ok(Arc::new(loaded.map_err(named)?))
     }
 
     /// Writes a file under a new name. It never overwrites an object.
@@ -275,7 +211,7 @@ impl MetadataFiles {
         let body = if file.is_compressed {
             let text = file.text.clone();
             let compress = move || gzip::compress(&text);
-            let compressed = self.workers.run(file.text.len(), compress).await?;
+            let compressed = self.memory.run(file.text.len(), compress).await?;
             let failed = |_| Error::new(Kind::Internal, "the metadata can't be compressed");
             compressed.map_err(failed)?.into()
         } else {

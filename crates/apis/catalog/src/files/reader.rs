@@ -1,6 +1,6 @@
 //! Reads the current metadata of tables and views for other crates.
 
-use super::{Loaded, MetadataFiles};
+use super::{Loaded, MetadataFiles, Origin};
 use crate::error::Error;
 use crate::tables::validated::file_of;
 use lakeport_iceberg_format::{METADATA_BYTES_MAX, TableMetadata, ViewMetadata};
@@ -22,7 +22,7 @@ impl MetadataReader {
         entry: &EntryRow,
     ) -> Result<Arc<Loaded<TableMetadata>>, Error> {
         let bucket = self.0.bucket(&warehouse.name, warehouse.bucket_id).await?;
-        self.0.read(&bucket, file_of(entry), TableMetadata::parse).await
+        self.0.read(&bucket, file_of(entry), Origin::Committed, TableMetadata::parse).await
     }
 
     pub async fn view(
@@ -31,6 +31,6 @@ impl MetadataReader {
         entry: &EntryRow,
     ) -> Result<Arc<Loaded<ViewMetadata>>, Error> {
         let bucket = self.0.bucket(&warehouse.name, warehouse.bucket_id).await?;
-        self.0.read(&bucket, file_of(entry), ViewMetadata::parse).await
+        self.0.read(&bucket, file_of(entry), Origin::Committed, ViewMetadata::parse).await
     }
 }

@@ -6,6 +6,7 @@ use super::site::Site;
 use super::walk::if_readable;
 use crate::api::CatalogApi;
 use crate::error::{Error, Kind};
+use crate::files::Origin;
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_object::{ListObjects, ObjectInfo};
 use lakeport_table_read::{TableKind, table_of_marker};
@@ -96,7 +97,7 @@ impl OtherTables {
             return Ok(());
         }
         let url = format!("s3://{}/{}", site.location.bucket(), object.key);
-        let read = api.files.read(site.bucket, &url, TableMetadata::parse_foreign);
+        let read = api.files.read(site.bucket, &url, Origin::Foreign, TableMetadata::parse_foreign);
         let loaded = match read.await {
             // The file was deleted since it was listed.
             Err(error) if error.kind == Kind::NoSuchFile => return Ok(()),

@@ -5,10 +5,12 @@ use crate::access::Access;
 use crate::api::{Warehouse, id_of};
 use crate::error::{Error, Kind, UNKNOWN};
 use crate::files::Loaded;
+use crate::memory::in_pieces;
 use crate::request::CatalogRequest;
 use crate::rights::On;
 use axum::body::Body;
 use axum::response::Response;
+use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::TableMetadata;
@@ -22,7 +24,7 @@ pub struct TableResponse<'a> {
     /// The URL of the metadata file, which a staged table does not have.
     pub file: Option<&'a str>,
     /// The metadata, possibly reduced to the snapshots that the client asked for.
-    pub json: &'a [u8],
+    pub json: &'a Bytes,
     pub access: Access,
     pub tag: Option<String>,
 }
@@ -65,16 +67,16 @@ pub fn table(table: &TableResponse<'_>) -> Response {
 }
 
 /// Builds a JSON object of a metadata file's URL, its content and further fields. The content can
-/// have megabytes, so it is copied without being parsed.
-pub(crate) fn object(file: Option<&str>, json: &[u8], fields: &[(&str, Value)]) -> Response {
+/// have megabytes, so it is neither parsed nor copied.
+pub(crate) fn object(file: Option<&str>, json: &Bytes, fields: &[(&str, Value)]) -> Response {
     let file = file.map_or(Value::Null, Value::from);
-    let mut body = format!("{{\"metadata-location\":{file},\"metadata\":").into_bytes();
-    body.extend_from_slice(json);
+    let head = format!("{{\"metadata-location\":{file},\"metadata\":");
+    let mut tail = Vec::new();
     for (name, value) in fields {
-        body.extend_from_slice(format!(",\"{name}\":{value}").as_bytes());
+        tail.extend_from_slice(format!(",\"{name}\":{value}").as_bytes());
     }
-    body.push(b'}');
-    let mut response = Response::new(Body::from(body));
+    tail.push(b'}');
+    let mut response = Response::new(in_pieces([head.into(), json.clone(), tail.into()]));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
@@ -133,7 +135,7 @@ mod tests {
     #[tokio::test]
     async fn metadata_is_copied_verbatim() {
         let fields = [("config", serde_json::json!({"a": "b"}))];
-        let response = object(None, br#"{"x": 1.10}"#, &fields);
+        let response = object(None, &r#"{"x": 1.10}"#.into(), &fields);
         let body = axum::body::to_bytes(response.into_body(), 1_000).await;
         let expected = r#"{"metadata-location":null,"metadata":{"x": 1.10},"config":{"a":"b"}}"#;
         assert_eq!(body.unwrap(), expected);

@@ -12,6 +12,7 @@ use crate::delete_guard::InFlightCommit;
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, NewFile, again_if_gone};
 use crate::location::Location;
+use crate::memory::{offload, release};
 use crate::owned_locations::OwnedLocations;
 use crate::published::Published;
 use crate::request::CatalogRequest;
@@ -160,16 +161,21 @@ async fn is_stale(
     warehouse: &Warehouse,
     commits: &[Named],
 ) -> bool {
+    let mut is_stale = false;
     for named in commits {
         if named.requires_ref()
             && let Ok(Some(row)) = view.entry(warehouse.id, &named.levels, &named.name)
             && let Ok(base) = api.table(warehouse, &row).await
-            && named.commit.requirements.iter().any(|one| one.check(&base.metadata).is_err())
         {
-            return true;
+            is_stale =
+                named.commit.requirements.iter().any(|one| one.check(&base.metadata).is_err());
+        }
+        release().await;
+        if is_stale {
+            break;
         }
     }
-    false
+    is_stale
 }
 
 async fn execute(
@@ -215,16 +221,17 @@ async fn execute(
                 let loaded = Arc::clone(&table.loaded);
                 api.files.keep_table(file_of(row), row.revision, loaded);
             }
-            let release = async move {
+            let unlock = async move {
                 if let Some(commit_lock) = commit_lock {
                     api.commit_locks.succeed(commit_lock, attempt).await;
                 }
             };
             let expired = tables.iter().flat_map(|t| t.expired.clone()).collect();
-            tokio::join!(release, delete_expired(req, warehouse, expired));
+            tokio::join!(unlock, delete_expired(req, warehouse, expired));
         }
         Err(error) if error.kind == Kind::CommitFailed => {
             drop(commit_lock);
+            release().await;
             api.commit_locks.conflict(warehouse.id, &names, attempt).await;
         }
         _ => {}
@@ -446,14 +453,16 @@ impl Commits<'_> {
                 changed.keep_previous_file();
                 changed
             };
-            changed = api.files.workers().run(n_bytes, keep).await?;
+            changed = api.files.memory.run(n_bytes, keep).await?;
         }
         let new_version = changed.is_data_changed || changed.is_schema_changed;
         // Files outside the owned locations are never deleted, whatever the metadata log lists.
         let expired = changed.expired_metadata_files.iter();
         let expired = expired.filter_map(|file| locations.inside(file).ok()).collect();
         let folder = locations.for_metadata(changed.metadata.properties());
-        let (mut file, validated) = Self::written(api, folder, *changed, Some(&file), expired)?;
+        let (mut file, validated) =
+            Self::written(api, folder, *changed, Some(&file), expired).await?;
+        api.files.memory.check_metadata(validated.loaded.parsed_bytes, base.parsed_bytes)?;
         if only_removes(&req.updates, &base.metadata, &validated.loaded.metadata) {
             file.exemption = Exemption::Quota;
         }
@@ -502,7 +511,7 @@ impl Commits<'_> {
                 "internal error: no metadata was generated for the new table",
             ));
         };
-        let (file, validated) = Self::written(api, &location, *changed, None, Vec::new())?;
+        let (file, validated) = Self::written(api, &location, *changed, None, Vec::new()).await?;
         let table = &validated.loaded.metadata;
         let uuid = table.uuid().unwrap_or_default();
         let facts = facts(table, &location, &validated.file);
@@ -529,7 +538,7 @@ impl Commits<'_> {
         let base = base.cloned();
         let file = file.map(str::to_owned);
         let location = location.url();
-        let text_bytes = base.as_ref().map_or(0, |b| b.json.len());
+        let bytes = base.as_ref().map_or(0, |base| base.memory_bytes());
         let validate = move || {
             let context = CommitContext {
                 now,
@@ -540,17 +549,17 @@ impl Commits<'_> {
             let current = base.as_ref().map(|b| &b.metadata);
             commit(current, &req.requirements, &req.updates, &context)
         };
-        Ok(api.files.workers().run(text_bytes, validate).await??)
+        Ok(api.files.memory.run(bytes, validate).await??)
     }
 
-    fn written(
+    async fn written(
         api: &CatalogApi,
         location: &Location,
         change: Change,
         current: Option<&str>,
         expired: Vec<Location>,
     ) -> Result<(NewFile, Validated), Error> {
-        let loaded = Arc::new(Loaded { json: change.json.into(), metadata: change.metadata });
+        let loaded = Arc::new(offload(change.json.len(), move || Loaded::of_change(change)).await?);
         let uuid = api.new_uuid();
         let properties = loaded.metadata.properties();
         let text = loaded.json.clone();

@@ -9,6 +9,7 @@ use crate::change::{Changed, Plan, Request, decide};
 use crate::error::{Error, Kind};
 use crate::files::Loaded;
 use crate::location::Location;
+use crate::memory::offload;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use async_trait::async_trait;
@@ -28,7 +29,8 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     let (view, warehouse, levels) = req.namespace().await?;
     let mut wanted = req.parsed(CreateTable::parse).await?;
     wanted.properties.entry(DELETE_OLD_METADATA.to_owned()).or_insert_with(|| "true".to_owned());
-    let name = Name::table(&levels, &wanted.name);
+    let table_name = std::mem::take(&mut wanted.name);
+    let name = Name::table(&levels, &table_name);
     req.may(A::CreateTable, On::New(warehouse.name(), &name)).await?;
 
     let mut uuid = req.api.new_uuid();
@@ -55,15 +57,19 @@ pub(crate) async fn create_table(req: CatalogRequest) -> Result<Response, Error>
     }
     let properties = wanted.properties.clone().into_iter().collect();
     location.check_updates(&[TableUpdate::SetProperties(properties)])?;
-    let new = NewTable { uuid, location: &location.url(), now: req.api.now() };
-    let table = Arc::new(Loaded::of_table(wanted.metadata(&new)?));
+    let is_staged = wanted.is_staged;
+    let url = location.url();
+    let now = req.api.now();
+    let build =
+        move || wanted.metadata(&NewTable { uuid, location: &url, now }).map(Loaded::of_table);
+    let table = Arc::new(offload(req.body.len(), build).await??);
     if !is_used && check_free(&view, &warehouse, &name).is_ok() {
         let engine = &req.api.engine;
         engine.place_new_folder(warehouse.name(), location.key()).await;
     }
     let creation =
         Creation { req: &req, warehouse: &warehouse, name, uuid, location, is_used, table };
-    if wanted.is_staged { creation.stage(&view).await } else { creation.commit().await }
+    if is_staged { creation.stage(&view).await } else { creation.commit().await }
 }
 
 struct Creation<'a> {

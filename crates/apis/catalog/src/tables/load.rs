@@ -9,12 +9,12 @@ use crate::page::Page;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use axum::response::Response;
+use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use lakeport_iam::Action as A;
 use lakeport_metadata::control::TableLocations;
 use lakeport_proto::control::{EntryKind, EntryRow};
 use serde_json::json;
-use std::sync::Arc;
 
 /// `GET …/tables/{table}`
 pub(crate) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
@@ -31,24 +31,21 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     if let Some(answer) = unchanged(req, &tag) {
         return Ok(answer);
     }
-    let loaded = req.api.table(&warehouse, &row).await?;
-    let some;
-    let json: &[u8] = match snapshots {
-        "refs" => {
-            let whole = Arc::clone(&loaded);
-            let choose = move || whole.metadata.with_referenced_snapshots().to_json();
-            let workers = req.api.files.workers();
-            some = workers.run(loaded.json.len(), choose).await?;
-            some.as_bytes()
+    let render = async {
+        let loaded = req.api.table(&warehouse, &row).await?;
+        if snapshots == "all" {
+            return Ok((loaded.json.clone(), ()));
         }
-        _ => &loaded.json,
+        let bytes = loaded.memory_bytes();
+        let choose = move || Bytes::from(loaded.metadata.with_referenced_snapshots().to_json());
+        Ok((req.api.files.memory.run(bytes, choose).await?, ()))
     };
-    Ok(answer::table(&TableResponse {
-        file: Some(file),
-        json,
-        access: Access::to(req, &Name::of(&row), &TableLocations::of(&row)).await,
-        tag: Some(tag),
-    }))
+    let access = Access::to(req, &Name::of(&row), &TableLocations::of(&row)).await;
+    let respond = |json: &Bytes, ()| {
+        answer::table(&TableResponse { file: Some(file), json, access, tag: Some(tag) })
+    };
+    let key = format!("{} {snapshots} {file}", row.revision);
+    req.api.files.memory.respond_with_shared(key, Box::pin(render), respond).await
 }
 
 /// Parses the `snapshots` parameter: `all`, or `refs` for those that branches and tags point to.

@@ -32,7 +32,7 @@ pub(crate) async fn list_locations(req: CatalogRequest) -> Result<Response, Erro
 
 /// `POST …/tables/{table}/locations`
 pub(crate) async fn add_location(req: CatalogRequest) -> Result<Response, Error> {
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     edit(&req, Edit::Add, body.text("location")?).await
 }
 

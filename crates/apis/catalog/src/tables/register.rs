@@ -9,7 +9,7 @@ use crate::body::Body;
 use crate::change::{Changed, Plan, Request};
 use crate::dry_run;
 use crate::error::{Error, Kind};
-use crate::files::{Loaded, NewFile};
+use crate::files::{Loaded, NewFile, Origin};
 use crate::location::Location;
 use crate::owned_locations::OwnedLocations;
 use crate::request::CatalogRequest;
@@ -46,7 +46,7 @@ pub(crate) async fn check_table(req: CatalogRequest) -> Result<Response, Error> 
 
 async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let name = Name::table(&levels, body.text("name")?);
     let file = Location::parse(body.text("metadata-location")?)?;
     let url = file.url();
@@ -56,7 +56,8 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
 
     file.check_warehouse(warehouse.name())?;
     let bucket = req.api.bucket(&warehouse).await?;
-    let loaded = req.api.files.read(&bucket, &url, TableMetadata::parse_foreign).await?;
+    let loaded =
+        req.api.files.read(&bucket, &url, Origin::Foreign, TableMetadata::parse_foreign).await?;
     let (location, earlier) = check_locations(&loaded.metadata, &file)?;
     location.check_warehouse(warehouse.name())?;
     let there = view.entry(warehouse.id, &levels, name.name)?;
@@ -69,13 +70,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     for location in earlier.iter().filter(|location| !is_owned(location)) {
         added.push(req.added_location(location, false).await?);
     }
-    let loaded = match loaded.metadata.uuid() {
-        Some(_) => loaded,
-        None => {
-            let uuid = req.api.new_uuid();
-            Arc::new(Loaded::of_table(loaded.metadata.clone().with_uuid(uuid)))
-        }
-    };
+    let loaded = req.api.files.with_uuid(loaded, || req.api.new_uuid()).await?;
     let registration = Registration {
         req: &req,
         warehouse: &warehouse,

@@ -29,7 +29,7 @@ pub(crate) async fn rename_view(req: CatalogRequest) -> Result<Response, Error> 
 async fn rename(req: &CatalogRequest, kind: EntryKind, action: A) -> Result<Response, Error> {
     let view = req.api.view().await?;
     let warehouse = req.warehouse(&view).await?;
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let (from_levels, from_name) = body.identifier("source")?;
     let (to_levels, to_name) = body.identifier("destination")?;
     let name = |levels, name| Name { kind, levels, name };

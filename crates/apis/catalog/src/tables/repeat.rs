@@ -8,7 +8,7 @@ use super::commit::Commits;
 use super::validated::file_of;
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::{Error, Kind};
-use crate::files::Loaded;
+use crate::files::{Loaded, Origin};
 use crate::owned_locations::OwnedLocations;
 use crate::table_files::{Site, fingerprint, if_readable};
 use lakeport_iceberg_format::{
@@ -163,7 +163,11 @@ impl History<'_> {
         let locations = OwnedLocations::of(self.row)?;
         let files = table.metadata_log().iter().rev().take(EARLIER_FILES_MAX);
         for earlier in files.filter(|earlier| locations.inside(&earlier.file).is_ok()) {
-            let read = self.api.files.read(&bucket, &earlier.file, TableMetadata::parse).await;
+            let read = self
+                .api
+                .files
+                .read(&bucket, &earlier.file, Origin::Committed, TableMetadata::parse)
+                .await;
             let Some(earlier) = if_readable(read)? else {
                 continue;
             };

@@ -6,7 +6,7 @@ use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::arrivals::Arrivals;
 use crate::change::{Plan, Request};
 use crate::error::{Error, Kind};
-use crate::files::{NewFile, gzip};
+use crate::files::{NewFile, Origin};
 use crate::location::{Location, key_in};
 use crate::rights::Name;
 use crate::table_files::{
@@ -54,15 +54,8 @@ impl CatalogApi {
         for at_ms in times {
             let read = async {
                 let bytes = files.read(key_of(row, file)?, *at_ms).await?;
-                let size = bytes.len();
-                let parse = move || -> Result<TableMetadata, Error> {
-                    Ok(if gzip::is_compressed(&bytes) {
-                        TableMetadata::parse(&gzip::decompress(&bytes)?)?
-                    } else {
-                        TableMetadata::parse(&bytes)?
-                    })
-                };
-                Ok::<_, Failure>(self.files.workers().run(size, parse).await??)
+                let loaded = self.files.parse(file, bytes, Origin::Committed, TableMetadata::parse);
+                Ok::<_, Failure>(loaded.await?.metadata)
             };
             match read.await {
                 Ok(table) => return Ok(table.with_uuid(id_of("entry", &row.uuid)?)),
@@ -325,14 +318,15 @@ impl Restoration<'_> {
             return Ok((Step::Recreate, vec![], moved));
         }
         let bucket = api.bucket(&self.warehouse).await?;
-        let (step, now) = match api.files.read(&bucket, file, TableMetadata::parse).await {
-            Ok(loaded) => (Step::RollBack, Some(loaded.metadata.clone())),
-            Err(error) if error.kind == Kind::NotNow => return Err(error),
-            Err(_) => {
-                let times = [live.updated_ms, live.updated_ms + SKEW_MS];
-                (Step::Recreate, api.past_metadata(self.files, live, file, &times).await.ok())
-            }
-        };
+        let (step, now) =
+            match api.files.read(&bucket, file, Origin::Committed, TableMetadata::parse).await {
+                Ok(loaded) => (Step::RollBack, Some(loaded.metadata.clone())),
+                Err(error) if error.kind == Kind::NotNow => return Err(error),
+                Err(_) => {
+                    let times = [live.updated_ms, live.updated_ms + SKEW_MS];
+                    (Step::Recreate, api.past_metadata(self.files, live, file, &times).await.ok())
+                }
+            };
         self.check_not_swept(view, past, now.as_ref()).await?;
         let Some(mut now) = now.filter(|now| continues(now, past)) else {
             return Ok((step, vec![], moved));

@@ -22,7 +22,7 @@ pub(crate) async fn replace_view(req: CatalogRequest) -> Result<Response, Error>
         req: &req,
         warehouse: &warehouse,
         name: Name::view(&levels, req.param("view")),
-        commit: req.parsed(ViewCommit::parse).await?,
+        commit: Arc::new(req.parsed(ViewCommit::parse).await?),
     };
     // Unauthorised callers must not queue for the lock. A retry of a committed request is never
     // refused.
@@ -39,7 +39,7 @@ struct Replacement<'a> {
     req: &'a CatalogRequest,
     warehouse: &'a Warehouse,
     name: Name<'a>,
-    commit: ViewCommit,
+    commit: Arc<ViewCommit>,
 }
 
 #[async_trait]
@@ -52,23 +52,34 @@ impl Request for Replacement<'_> {
         let row = self.req.entry(view, warehouse, &self.name, A::UpdateView);
         let row = row.await?;
         let base = api.view_of(warehouse, &row).await?;
-        let ViewCommit { requirements, updates, .. } = &self.commit;
-        let committed = commit_view(Some(&base.metadata), requirements, updates, api.now());
+        let current = Arc::clone(&base);
+        let commit = Arc::clone(&self.commit);
+        let now = api.now();
+        let apply = move || {
+            let ViewCommit { requirements, updates, .. } = &*commit;
+            let committed = commit_view(Some(&current.metadata), requirements, updates, now);
+            committed.map(|committed| match committed {
+                CommittedView::Changed(metadata) => Some(Arc::new(Loaded::of_view(*metadata))),
+                CommittedView::Unchanged => None,
+            })
+        };
+        let memory = &api.files.memory;
+        let committed = memory.run(base.memory_bytes() + self.req.body.len(), apply).await?;
         let committed = committed.map_err(|error| match error {
             lakeport_iceberg_format::Error::NotFound => self.name.is_missing(),
             error => error.into(),
         })?;
-        let CommittedView::Changed(metadata) = committed else {
+        let Some(loaded) = committed else {
             return Ok(Plan {
                 files: Vec::new(),
                 changes: Vec::new(),
                 validated: (file_of(&row).to_owned(), base),
             });
         };
+        memory.check_metadata(loaded.parsed_bytes, base.parsed_bytes)?;
         // A view can move freely, because its only files are its metadata.
-        let location = Location::parse(metadata.location())?;
+        let location = Location::parse(loaded.metadata.location())?;
         location.check_warehouse(warehouse.name())?;
-        let loaded = Arc::new(Loaded::of_view(*metadata));
         let properties = loaded.metadata.properties();
         let text = loaded.json.clone();
         let uuid = api.new_uuid();

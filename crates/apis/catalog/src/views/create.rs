@@ -5,6 +5,7 @@ use crate::change::{Plan, Request};
 use crate::error::Error;
 use crate::files::Loaded;
 use crate::location::Location;
+use crate::memory::offload;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
 use crate::tables::check_free;
@@ -20,8 +21,9 @@ use uuid::Uuid;
 /// `POST …/views`
 pub(crate) async fn create_view(req: CatalogRequest) -> Result<Response, Error> {
     let (_, warehouse, levels) = req.namespace().await?;
-    let wanted = req.parsed(CreateView::parse).await?;
-    let name = Name::view(&levels, &wanted.name);
+    let mut wanted = req.parsed(CreateView::parse).await?;
+    let view_name = std::mem::take(&mut wanted.name);
+    let name = Name::view(&levels, &view_name);
     req.may(A::CreateView, On::New(warehouse.name(), &name)).await?;
     let uuid = req.api.new_uuid();
     let location = match &wanted.location {
@@ -29,15 +31,11 @@ pub(crate) async fn create_view(req: CatalogRequest) -> Result<Response, Error> 
         None => warehouse.default_location(uuid)?,
     };
     location.check_warehouse(warehouse.name())?;
-    let metadata = wanted.metadata(uuid, &location.url(), req.api.now())?;
-    let creation = Creation {
-        req: &req,
-        warehouse: &warehouse,
-        name,
-        uuid,
-        location,
-        loaded: Arc::new(Loaded::of_view(metadata)),
-    };
+    let url = location.url();
+    let now = req.api.now();
+    let build = move || wanted.metadata(uuid, &url, now).map(Loaded::of_view);
+    let loaded = Arc::new(offload(req.body.len(), build).await??);
+    let creation = Creation { req: &req, warehouse: &warehouse, name, uuid, location, loaded };
     execute(&req, &warehouse, &creation).await
 }
 

@@ -21,8 +21,15 @@ pub(crate) async fn load_view(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::view(&levels, req.param("view"));
     let row = req.entry(&view, &warehouse, &name, A::GetView).await?;
-    let loaded = req.api.view_of(&warehouse, &row).await?;
-    Ok(view_response(file_of(&row), &loaded))
+    let file = file_of(&row);
+    let key = format!("{} view {file}", row.revision);
+    let render =
+        Box::pin(async { Ok((req.api.view_of(&warehouse, &row).await?.json.clone(), ())) });
+    req.api
+        .files
+        .memory
+        .respond_with_shared(key, render, |json, ()| view_response(file, json))
+        .await
 }
 
 /// `HEAD …/views/{view}`
@@ -73,14 +80,14 @@ pub(super) async fn execute<R: Request<Validated = Validated>>(
             if let Some(row) = rows.first() {
                 api.files.keep_view(&file, row.revision, Arc::clone(&loaded));
             }
-            Ok(view_response(&file, &loaded))
+            Ok(view_response(&file, &loaded.json))
         }
-        Changed::Unchanged((file, loaded)) => Ok(view_response(&file, &loaded)),
+        Changed::Unchanged((file, loaded)) => Ok(view_response(&file, &loaded.json)),
         Changed::Before(rows) => {
             let unknown = || Error::new(Kind::Unknown, UNKNOWN);
             let row = rows.first().ok_or_else(unknown)?;
             let loaded = api.view_of(warehouse, row).await.map_err(|_| unknown())?;
-            Ok(view_response(file_of(row), &loaded))
+            Ok(view_response(file_of(row), &loaded.json))
         }
     }
 }

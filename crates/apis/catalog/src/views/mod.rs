@@ -11,16 +11,16 @@ pub(crate) use create::create_view;
 pub(crate) use load::{drop_view, list_views, load_view, view_exists};
 pub(crate) use register::{check_view, register_view};
 
-use crate::files::Loaded;
 use crate::location::Location;
 use crate::tables::answer;
 use axum::response::Response;
+use bytes::Bytes;
 use lakeport_iceberg_format::ViewMetadata;
 use lakeport_proto::control::EntryFacts;
 use serde_json::json;
 
-fn view_response(file: &str, loaded: &Loaded<ViewMetadata>) -> Response {
-    answer::object(Some(file), &loaded.json, &[("config", json!({}))])
+fn view_response(file: &str, json: &Bytes) -> Response {
+    answer::object(Some(file), json, &[("config", json!({}))])
 }
 
 /// Extracts the fields of a view's metadata that control state stores. A view has no snapshots.

@@ -4,7 +4,7 @@ use crate::api::Warehouse;
 use crate::body::Body;
 use crate::change::{Plan, Request};
 use crate::error::Error;
-use crate::files::Loaded;
+use crate::files::{Loaded, Origin};
 use crate::location::Location;
 use crate::request::CatalogRequest;
 use crate::rights::{Name, On};
@@ -29,7 +29,7 @@ pub(crate) async fn check_view(req: CatalogRequest) -> Result<Response, Error> {
 
 async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Error> {
     let (_, warehouse, levels) = req.namespace().await?;
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let name = Name::view(&levels, body.text("name")?);
     let file = Location::parse(body.text("metadata-location")?)?;
     let url = file.url();
@@ -39,7 +39,8 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
     file.check_warehouse(warehouse.name())?;
     req.refuse_if_denied(A::GetObject, On::File(&file)).await?;
     let bucket = req.api.bucket(&warehouse).await?;
-    let loaded = req.api.files.read(&bucket, &url, ViewMetadata::parse_foreign).await?;
+    let loaded =
+        req.api.files.read(&bucket, &url, Origin::Foreign, ViewMetadata::parse_foreign).await?;
     let location = Location::parse(loaded.metadata.location())?;
     location.check_warehouse(warehouse.name())?;
     location.inside(&url)?;

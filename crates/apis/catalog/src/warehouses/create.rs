@@ -20,7 +20,7 @@ const RESERVED: [&str; 3] = ["config", "oauth", "warehouses"];
 
 /// `POST /warehouses`
 pub(crate) async fn create_warehouse(req: CatalogRequest) -> Result<Response, Error> {
-    let body = Body::parse(&req.body)?;
+    let body = req.parsed(Body::parse).await?;
     let name = checked_name(body.text("name")?)?;
     let upgrades = body.flag("upgrade-existing")?;
     let properties = body.properties("properties")?;

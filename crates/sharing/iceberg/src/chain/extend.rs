@@ -52,18 +52,23 @@ fn keeps_values(earlier: &TableSnapshot, later: &TableSnapshot) -> Result<bool, 
 impl SnapshotChain {
     /// Records that the recipient loads this metadata. Returns false if a concurrent load has
     /// changed the chain, so that this one must be repeated.
-    pub(crate) fn extend<'a>(
-        &'a mut self,
-        metadata: &'a Value,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
+    pub(crate) fn extend<'a>(&'a mut self, json: &'a [u8]) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            if self.view.is_read_only() || self.lineage.is_none() && !is_append(metadata) {
+            if self.view.is_read_only() {
                 return Ok(true);
+            }
+            let mut can_begin = false;
+            if self.lineage.is_none() {
+                let metadata: Value = serde_json::from_slice(json).map_err(internal)?;
+                if !is_append(&metadata) {
+                    return Ok(true);
+                }
+                can_begin = metadata["snapshots"][1].is_null();
             }
             let extend = async {
                 let links = match &self.lineage {
                     Some(lineage) => lineage.next_links(self).await?,
-                    None => self.next_links(metadata["snapshots"][1].is_null()).await?,
+                    None => self.next_links(can_begin).await?,
                 };
                 Ok::<_, Error>((links.is_empty(), self.replace(links).await?))
             };

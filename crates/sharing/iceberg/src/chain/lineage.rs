@@ -7,6 +7,7 @@
 //! **Invariant:** one of the table's appends always adds the files that its writer gave it.
 
 use super::ancestors::{Commit, Lineage, ancestors_of, is_compaction};
+use super::raw_metadata::{RawMetadata, RawSnapshot};
 use super::state::{PREFIX, SnapshotChain};
 use crate::listings::{KEPT, Listing};
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use lakeport_sharing_history::from_version;
 use lakeport_table_read::low_level::split_uri;
 use lakeport_table_read::{At, Error, StoreError};
 use lakeport_table_store::CatalogTable;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -136,9 +137,10 @@ impl Lineage {
     }
 
     /// Puts the served ancestors into metadata that was rendered with its history.
-    pub(super) fn add_to(&self, chain: &SnapshotChain, table: &mut Value) {
+    pub(super) fn add_to(&self, chain: &SnapshotChain, json: &[u8]) -> serde_json::Result<Bytes> {
+        let mut table = RawMetadata::parse(json)?;
         let served = self.served(chain.links(), chain.table.has_all_versions());
-        let mut line = Vec::<Value>::new();
+        let mut line = Vec::<RawSnapshot<'_>>::new();
         let ids: HashSet<i64> = served.iter().map(|one| one.snapshot.id).collect();
         let mut last_ms = 0;
         for ancestor in served {
@@ -152,33 +154,34 @@ impl Lineage {
                     None | Some("0") => format!("{PREFIX}{}-list-0.avro", base.id),
                     Some(_) => format!("{}{}.avro", SnapshotChain::REFUSAL, base.id),
                 };
-                line.push(SnapshotChain::base_of(&snapshot, base.id, chain.uri(base, &name)));
+                let base = SnapshotChain::base_of(&snapshot, base.id, chain.uri(base, &name));
+                line.push(RawSnapshot::of(&base)?);
                 if ancestor.snapshot.operation() != Some("append") {
                     // The base has its rows already.
                     snapshot["summary"]["operation"] = "replace".into();
                 }
             }
             if let Some(parent) = line.last() {
-                snapshot["parent-snapshot-id"] = parent["snapshot-id"].clone();
+                snapshot["parent-snapshot-id"] = parent.keys.snapshot_id.into();
             }
-            line.push(snapshot);
+            line.push(RawSnapshot::of(&snapshot)?);
         }
         // Clients refuse a snapshot beyond the last sequence number, as an undone compaction can be.
-        let numbers = line.iter().filter_map(|one| one["sequence-number"].as_i64());
-        if let Some(last) = table.get_mut("last-sequence-number") {
-            *last = last.as_i64().max(numbers.max()).into();
+        let numbers = line.iter().filter_map(|one| one.keys.sequence_number);
+        if let Some(last) = table.integer("last-sequence-number") {
+            table.set_integer("last-sequence-number", numbers.fold(last, i64::max))?;
         }
         let has_all = chain.table.has_all_versions();
         let is_other = |id: i64| has_all && self.live.contains(&id) && !ids.contains(&id);
-        let mut all = table["snapshots"].as_array_mut().map(std::mem::take).unwrap_or_default();
-        all.retain(|one| one["snapshot-id"].as_i64().is_some_and(is_other));
+        let all = &mut table.snapshots;
+        all.retain(|one| is_other(one.keys.snapshot_id));
         all.extend(line);
-        all.sort_by_key(|one| (one["sequence-number"].as_i64(), one["timestamp-ms"].as_i64()));
-        table["snapshots"] = all.into();
-        if let Some(fields) = table.as_object_mut().filter(|_| !has_all) {
-            fields
-                .retain(|name, _| !matches!(name.as_str(), "statistics" | "partition-statistics"));
+        all.sort_by_key(|one| (one.keys.sequence_number, one.keys.timestamp_ms));
+        if !has_all {
+            table.remove("statistics");
+            table.remove("partition-statistics");
         }
+        table.to_json()
     }
 
     /// Generates the manifest list of the base, or one of its manifests.

@@ -12,6 +12,7 @@ mod erased;
 mod extend;
 mod lineage;
 mod links;
+pub(crate) mod raw_metadata;
 mod serve;
 mod state;
 

@@ -73,24 +73,20 @@ impl SnapshotChain {
     }
 
     /// Adds the chain to the metadata of its version.
-    pub(crate) fn add_to(&self, metadata: &mut Value) {
+    pub(crate) fn add_to_file(&self, json: &[u8]) -> Result<Bytes, Error> {
         if let Some(lineage) = &self.lineage {
-            lineage.add_to(self, metadata);
-        } else if let Some(first) =
-            self.links().first().filter(|_| self.has_head() && is_append(metadata))
+            return lineage.add_to(self, json).map_err(internal);
+        }
+        let mut metadata: Value = serde_json::from_slice(json).map_err(internal)?;
+        if let Some(first) =
+            self.links().first().filter(|_| self.has_head() && is_append(&metadata))
         {
             // Clients cache lists by their names, and a list changes when old links are dropped.
             let name = |id| format!("{}{}.avro", self.list_prefix(id), first.version);
             let list_of = |append: Append| self.uri(append, &name(append.id));
-            links::add_snapshots(metadata, self.seed(), self.links(), list_of);
-            self.add_sizes(metadata);
+            links::add_snapshots(&mut metadata, self.seed(), self.links(), list_of);
+            self.add_sizes(&mut metadata);
         }
-    }
-
-    /// Adds the chain to the text of a metadata file.
-    pub(crate) fn add_to_file(&self, json: &[u8]) -> Result<Bytes, Error> {
-        let mut metadata = serde_json::from_slice(json).map_err(internal)?;
-        self.add_to(&mut metadata);
         Ok(metadata.to_string().into())
     }
 

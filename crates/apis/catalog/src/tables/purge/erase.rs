@@ -8,7 +8,7 @@ use super::delay::Blockers;
 use super::{Purge, PurgedLocation};
 use crate::api::{CatalogApi, Warehouse};
 use crate::error::Error;
-use crate::files::Eraser;
+use crate::files::{Eraser, Origin};
 use crate::location::{Location, key_in};
 use crate::table_files::{
     Borrowed, FILES_MAX, Folders, OtherTables, Site, fingerprint, if_readable,
@@ -79,9 +79,9 @@ pub(super) async fn erase(
     let site =
         Site { engine: &api.engine, bucket, location: &locations[0], owner: &warehouse.row.owner };
     let loaded = match &purge.metadata {
-        Some(file) => {
-            if_readable(api.files.read(bucket, file, TableMetadata::parse_foreign).await)?
-        }
+        Some(file) => if_readable(
+            api.files.read(bucket, file, Origin::Committed, TableMetadata::parse_foreign).await,
+        )?,
         None => None,
     };
     let table = loaded.as_ref().map(|loaded| &loaded.metadata);

@@ -284,7 +284,7 @@ pub(crate) async fn undrop_table(req: CatalogRequest) -> Result<Response, Error>
         if req.body.is_empty() || serde_json::from_slice(&req.body).is_ok_and(is_empty) {
             None
         } else {
-            Some(Body::parse(&req.body)?.identifier("destination")?)
+            Some(req.parsed(Body::parse).await?.identifier("destination")?)
         };
     let request = Undrop { req: &req, warehouse: &warehouse, destination };
     let principal = req.principal();
