@@ -54,8 +54,9 @@ def test_only_tables_with_an_interval_are_maintained(make_store):
     assert set(status) == {"on", "broken"}
     assert [status["on"][field] for field in ("state", "removedFiles", "addedFiles", "checkpoint")] == ["succeeded", 4, 1, 4]
     assert status["broken"]["state"] == "failed" and lost.split("/")[-1] in status["broken"]["message"]
-    assert [len(table(store, name).file_uris()) for name in ("on", "off", "broken")] == [1, 4, 4]
-    assert metric(store, "lakeport_delta_files_compacted_total") == 4
+    # The missing file does not keep the other three from becoming one.
+    assert [len(table(store, name).file_uris()) for name in ("on", "off", "broken")] == [1, 4, 2]
+    assert metric(store, "lakeport_delta_files_compacted_total") == 4 + 3
     # The checkpoint alone holds the table, and an engine's vacuum leaves the status.
     for version in range(4):
         store.s3().delete_object(Bucket="lake", Key=f"on/_delta_log/{version:020}.json")

@@ -16,7 +16,6 @@ from harness.store import Store, wait_for
 from harness.written_files import Lake
 from pyiceberg.transforms import IdentityTransform
 
-DEATHS = 'lakeport_worker_failures_total{cause="memory"}'
 SCHEMA = pa.schema({"id": pa.int64(), "text": pa.string()})
 
 
@@ -31,6 +30,11 @@ def small(tmp_path_factory):
 def usual(tmp_path_factory):
     with closing(Store(tmp_path_factory.mktemp("usual"), n_drives=1, args=["--memory", "1GiB"])) as store:
         yield store.start()
+
+
+def deaths(store):
+    """An allocation that fails outright counts as a crash."""
+    return sum(counted(store, f'lakeport_worker_failures_total{{cause="{cause}"}}') for cause in ("memory", "crash"))
 
 
 def parquet(rows, **options):
@@ -137,14 +141,14 @@ FORMATS = pytest.mark.parametrize("form", [Delta, Iceberg])
 @pytest.mark.parametrize("position", [pytest.param(0, marks=pytest.mark.ci), 1, 3])
 def test_a_file_that_ends_a_worker_is_named_and_not_decoded_again(small, huge, form, position):
     table = form(small, around(huge, position))
-    n_deaths = counted(small, DEATHS)
+    n_deaths = deaths(small)
     for ids in [0, 1, 2], [0, 1, 2, 3]:
         if len(ids) > 3:
             table.add({"4-good.parquet": good(3)})
         warning, error = table.maintain()
         assert f"{position}-bad.parquet" in warning and "--worker-memory" in warning and not error
         assert ids_beside_the_bad_file(table) == ids
-        assert counted(small, DEATHS) == n_deaths + 1
+        assert deaths(small) == n_deaths + 1
 
 
 @FORMATS
@@ -165,11 +169,11 @@ def test_optimize_names_a_damaged_file_and_compacts_the_others(small):
 def test_a_file_that_ends_a_worker_keeps_its_equality_deletes(small, huge):
     table = Iceberg(small, around(huge, 1) | {"4-good.parquet": parquet(pa.table({"id": [9], "text": ["gone"]}, schema=SCHEMA))})
     by_hand.commit_deletes(table.table.refresh(), [by_hand.equality(table.table, "texts", {2: ("text", pa.string())}, [{"text": "gone"}])])
-    n_deaths = counted(small, DEATHS)
+    n_deaths = deaths(small)
     warning, error = table.maintain()
     assert "1-bad.parquet" in warning and "1 equality delete files" in warning and not error
     assert ids_beside_the_bad_file(table) == [0, 1, 2]
-    assert counted(small, DEATHS) == n_deaths + 1
+    assert deaths(small) == n_deaths + 1
 
 
 def wide(first):
@@ -202,4 +206,4 @@ def test_large_valid_files_are_compacted(usual, form, is_sorted, shape):
     [merged] = table.files()
     ids = pq.read_table(io.BytesIO(table.lake.get(merged)), columns=["id"])["id"].to_pylist()
     assert (ids if is_sorted else sorted(ids)) == parts[1]["id"].to_pylist() + parts[0]["id"].to_pylist()
-    assert counted(usual, DEATHS) == 0
+    assert deaths(usual) == 0
