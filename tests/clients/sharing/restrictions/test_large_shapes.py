@@ -6,6 +6,7 @@ A worker that exceeded its memory would fail the query. The files come from pyar
 import functools
 import io
 import json
+import string
 import uuid
 
 import numpy as np
@@ -19,6 +20,7 @@ from harness.store import Store
 from pyiceberg.catalog import load_catalog
 
 MB = 1_000_000
+REDACTED = str.maketrans(string.ascii_lowercase + string.digits, "x" * 26 + "n" * 10)
 TYPES = {pa.int64(): "long", pa.string(): "string"}
 
 
@@ -175,7 +177,7 @@ def shared_files(store, table, *options):
 
 
 def digest(files, change=lambda rows: rows):
-    """Each row's id with a hash of its text, and the sums of all other columns. Holds only a few rows at a time."""
+    """The number of rows, a hash of their ids and texts, and a hash of the other columns' sums. Holds only a few rows at a time."""
     texts, sums = [], {}
     for file in files:
         for batch in pq.ParquetFile(io.BytesIO(file)).iter_batches(batch_size=500):
@@ -184,7 +186,7 @@ def digest(files, change=lambda rows: rows):
             for name, column in zip(rows.column_names[2:], rows.columns[2:], strict=True):
                 numbers = pc.list_value_length(column) if pa.types.is_list(column.type) else column
                 sums[name] = sums.get(name, 0) + (pc.sum(numbers).as_py() or 0)
-    return sorted(texts), sums
+    return len(texts), hash(tuple(sorted(texts))), hash(tuple(sums.items()))
 
 
 each_shape = pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.__name__)
@@ -203,7 +205,7 @@ def test_a_row_filter(store, kind, shape):
 @each_shape
 def test_a_mask(store, kind, shape):
     def masked(rows):
-        return rows.set_column(1, "text", pa.array([text[-2:].rjust(len(text), "*") for text in rows["text"].to_pylist()]))
+        return rows.set_column(1, "text", pa.array([text[:-2].translate(REDACTED) + text[-2:] for text in rows["text"].to_pylist()]))
 
     file = file_of(shape)
     assert digest(shared_files(store, kind(store, [file]), "--mask", "text=last:2")) == digest([file], masked)

@@ -4,7 +4,7 @@
 //! dictionary, eight bytes for each index in its open page, and a compression context, none of which that size includes.
 
 use super::properties::MIB;
-use super::spec::{ROW_GROUP_BYTES, WriteSpec};
+use super::spec::WriteSpec;
 use bytes::Bytes;
 use parquet::arrow::arrow_writer::{
     InMemoryPageStore, PageKey, PageStore, PageStoreArgs, PageStoreFactory,
@@ -19,6 +19,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(super) const ROW_GROUP_MEMORY_MAX: usize = 160 * MIB;
 /// A file with more leaf columns is wide: the fixed costs of its columns would leave no memory for rows.
 const NARROW_COLUMNS_MAX: usize = 1_024;
+/// The size of a wide file's row groups. Thousands of growing buffers take up to three times their contents, and smaller row
+/// groups would add too much to the footer, which stays in memory too.
+const WIDE_ROW_GROUP_BYTES: usize = 48 * MIB;
 
 /// The properties for a file with so many leaf columns.
 pub(super) fn properties(spec: &WriteSpec, n_columns: usize) -> WriterProperties {
@@ -31,9 +34,9 @@ pub(super) fn properties(spec: &WriteSpec, n_columns: usize) -> WriterProperties
         wide = wide
             .set_data_page_row_count_limit(spec.parquet.max_row_group_row_count().unwrap_or(MIB));
     }
-    // Each row group adds megabytes to the footer, which stays in memory too.
-    if spec.row_group_bytes.is_none() && spec.parquet.max_row_group_bytes().is_some() {
-        wide = wide.set_max_row_group_bytes(Some(ROW_GROUP_BYTES));
+    if spec.parquet.max_row_group_bytes().is_some() {
+        let bytes = spec.row_group_bytes.unwrap_or(usize::MAX).min(WIDE_ROW_GROUP_BYTES);
+        wide = wide.set_max_row_group_bytes(Some(bytes));
     }
     wide.build()
 }
