@@ -222,10 +222,12 @@ impl Api {
             is_repeatable: true,
             body: Vec::<u8>::new().into(),
         };
-        let answer = self.store.send(ask).await?;
-        match self.store.json(answer).await {
-            // A node that starts says so in plain words.
-            Err(ClientError::Foreign { status: 503, cause, .. }) => Ok(HealthResponse::Starting {
+        match async { self.store.json(self.store.send(ask).await?).await }.await {
+            // A proxy without a ready node responds in plain text.
+            Err(
+                ClientError::Refused { status: 503, message: cause, .. }
+                | ClientError::Foreign { status: 503, cause, .. },
+            ) => Ok(HealthResponse::Starting {
                 ready: false,
                 cluster_ok: false,
                 reasons: vec![cause.trim().to_owned()],

@@ -7,6 +7,7 @@
 use crate::alias_file::Alias;
 use crate::error::ClientError;
 use bytes::Bytes;
+use lakeport_admin_api::{STARTING_CODE, STARTING_HEADER, STARTING_MESSAGE, STARTING_REMEDY};
 use lakeport_env::{Clock, SystemClock};
 use lakeport_http::{ClientBuilder, Destination};
 use lakeport_types::{TimestampMs, causes, error_chain};
@@ -158,7 +159,7 @@ impl Store {
         self.clock.wall()
     }
 
-    /// Sends a request and returns the answer, whatever its status.
+    /// Sends a request and returns the response, whatever its status. Only a starting node's is an error.
     pub(crate) async fn send(&self, ask: Ask<'_>) -> Result<Response, ClientError> {
         self.send_with(ask, HeaderMap::new()).await
     }
@@ -177,7 +178,13 @@ impl Store {
             request = request.header(*name, value.as_bytes());
         }
         let sent = request.body(ask.body).send().await;
-        sent.map_err(|e| self.unanswered(&e, ask.is_repeatable))
+        let response = sent.map_err(|e| self.unanswered(&e, ask.is_repeatable))?;
+        if response.headers().contains_key(STARTING_HEADER) {
+            let status = response.status().as_u16();
+            let starting = ClientError::refused(status, STARTING_CODE, STARTING_MESSAGE);
+            return Err(starting.with_remedy(STARTING_REMEDY));
+        }
+        Ok(response)
     }
 
     fn url_of(&self, ask: &Ask<'_>) -> Result<Url, ClientError> {

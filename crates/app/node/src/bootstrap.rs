@@ -7,7 +7,7 @@
 //! nothing is formatted. Both hold for a process that is killed at any point. See
 //! `docs/internals/formats/bootstrap-marker.md`.
 
-use crate::layout::{Layout, make_dir};
+use crate::layout::{Layout, belongs_to_mount, make_dir};
 use anyhow::{Context, Result, bail};
 use lakeport_env::{DEFAULT_MODE, replace_file};
 use lakeport_types::ClusterId;
@@ -99,7 +99,7 @@ impl Bootstrap {
             clear(&layout.home(), |name| name == FILE)?;
         }
         for dir in meta_dirs.iter().filter(|dir| dir.exists()) {
-            clear(dir, |_| false)?;
+            clear(dir, belongs_to_mount)?;
         }
         Ok(())
     }

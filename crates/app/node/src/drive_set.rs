@@ -8,7 +8,7 @@
 use crate::layout::{Layout, Occupancy};
 use crate::store::Opener;
 use anyhow::{Context, Result, bail};
-use lakeport_drive::Drive;
+use lakeport_drive::{Drive, DriveState};
 use lakeport_env::{DriveCall, wait_for_drives};
 use lakeport_shard::LocalShards;
 use lakeport_types::{ClusterId, DriveId};
@@ -37,6 +37,8 @@ struct State {
     last_paths: BTreeMap<DriveId, Layout>,
     /// Folders that are not opened again, because they hold another node's drive or a copy of one of ours.
     unwanted: BTreeMap<PathBuf, FolderId>,
+    /// Why the drive at a path is there and not open.
+    problems: BTreeMap<PathBuf, String>,
     /// Paths that a look has not returned from.
     looking: BTreeSet<PathBuf>,
 }
@@ -192,6 +194,7 @@ impl DriveSet {
         }
         state.open.insert(id, Location { layout: layout.clone(), folder });
         state.last_paths.insert(id, layout.clone());
+        state.problems.remove(&layout.mount);
         drop(state);
         opened.runtime = None;
         opened.drive.set_hardware(crate::hardware::of_device(folder.device));
@@ -204,12 +207,11 @@ impl DriveSet {
         let path = layout.mount.display();
         let folder = FolderId::of(&layout.data()).with_context(|| format!("drive {path}"))?;
         crate::private::restrict(&layout.home())?;
-        Ok(Unserved {
-            drive: self.opener.drive(layout, self.cluster).await?,
-            layout: layout.clone(),
-            folder,
-            runtime: Some(Handle::current()),
-        })
+        let drive = self.opener.drive(layout, self.cluster).await.inspect_err(|error| {
+            let problem = format!("can't be opened: {}", error.root_cause());
+            self.state.lock().problems.insert(layout.mount.clone(), problem);
+        })?;
+        Ok(Unserved { drive, layout: layout.clone(), folder, runtime: Some(Handle::current()) })
     }
 
     /// Opens and serves a drive that `is_ours`; any other is closed and left alone.
@@ -245,13 +247,19 @@ impl DriveSet {
 
     /// Lets go of drives that had no space for their start, or must rebuild their extent map:
     /// the next look finds them, and they are opened again.
-    pub(crate) fn let_go_of_full_ones(&self) {
-        let open: Vec<DriveId> = self.state.lock().open.keys().copied().collect();
-        for id in open {
-            if self.shards.drive(id).is_some_and(|drive| drive.should_reopen()) {
+    pub(crate) fn let_go_to_reopen(&self) {
+        for (id, layout) in self.open_drives() {
+            if let Some(drive) = self.shards.drive(id).filter(|drive| drive.should_reopen()) {
+                self.state.lock().problems.insert(layout.mount, describe(&drive.state()));
                 self.let_go(id);
             }
         }
+    }
+
+    /// Says why no drive is open at a path.
+    pub(crate) fn why_closed(&self, mount: &Path) -> String {
+        let problem = self.state.lock().problems.get(mount).cloned();
+        problem.unwrap_or_else(|| "not found at its path".to_owned())
     }
 
     pub(crate) fn at(&self, layout: &Layout) -> Option<DriveId> {
@@ -287,6 +295,9 @@ impl DriveSet {
                 Ok(Occupancy::Ours) => FolderId::of(&layout.data()).ok(),
                 _ => None,
             });
+            if folder == Some(None) {
+                self.state.lock().problems.remove(&layout.mount);
+            }
             let folder = folder.flatten();
             // The same drive may be open by another path.
             let is_elsewhere = open.iter().any(|(_, _, known)| Some(*known) == folder);
@@ -306,6 +317,14 @@ impl DriveSet {
         let found = look();
         self.state.lock().looking.remove(&layout.mount);
         Some(found)
+    }
+}
+
+/// A drive's state for operators, with the cause of a failure.
+pub(crate) fn describe(state: &DriveState) -> String {
+    match state {
+        DriveState::Failed { reason } => format!("failed: {reason}"),
+        state => state.as_str().to_owned(),
     }
 }
 

@@ -5,13 +5,14 @@
 //! go on without it. One that failed is down too; only an operator gives bytes up.
 
 use crate::cluster::Links;
-use crate::drive_set::{DriveSet, Looked, Unserved};
+use crate::drive_set::{DriveSet, Looked, Unserved, describe};
 use crate::health::NodeHealth;
 use lakeport_drive::DriveState;
 use lakeport_env::DriveCall;
 use lakeport_heal::Healer;
 use lakeport_jobs::{Job, JobSet};
 use lakeport_kv::MirroredKv;
+use lakeport_metadata::control::limits::LABEL_BYTES_MAX;
 use lakeport_metadata::control::{ClusterMap, Drive, basis_revision};
 use lakeport_metadata::{Freshness, MetadataClient};
 use lakeport_proto::control::{self, SetDriveState, command};
@@ -37,7 +38,7 @@ const OPEN_POLL: Duration = Duration::from_millis(20);
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 /// Rounds between two attempts to open what could not be opened.
 const ROUNDS_PER_ATTEMPT: u64 = 4;
-/// A drive that was full when it was opened has something removed from it by people, or not at all.
+/// Rounds between two starts of a drive that must rebuild its extent map, which reads much of the drive.
 const ROUNDS_PER_START: u64 = 40;
 
 /// Drives that came back.
@@ -103,7 +104,7 @@ impl Watch {
                         self.healer.drive_came_back();
                     }
                     if round.is_multiple_of(ROUNDS_PER_START) {
-                        self.drives.let_go_of_full_ones();
+                        self.drives.let_go_to_reopen();
                     }
                     if round.is_multiple_of(ROUNDS_PER_ATTEMPT) {
                         self.look_at_all(&map);
@@ -240,9 +241,11 @@ impl Watch {
         let here = self.drives.shards().drives();
         for drive in map.drives.values().filter(|d| d.node == self.node) {
             let found = here.iter().find(|s| s.drive == drive.id).map(|s| &s.state);
-            let Some((state, reason)) = wanted(drive, found) else {
+            let why_closed = || self.drives.why_closed(Path::new(&drive.label));
+            let Some((state, mut reason)) = wanted(drive, found, why_closed) else {
                 continue;
             };
+            reason.truncate(reason.floor_char_boundary(LABEL_BYTES_MAX));
             tracing::warn!(drive = %drive.id, path = %drive.label, ?state, %reason, "drive state changed");
             let change = command::Kind::SetDriveState(SetDriveState {
                 drive_id: bytes::Bytes::copy_from_slice(drive.id.0.as_bytes()),
@@ -280,7 +283,11 @@ fn is_served(id: DriveId, node: NodeId, map: &ClusterMap) -> bool {
 }
 
 /// The state the map should show, when it shows another.
-fn wanted(drive: &Drive, found: Option<&DriveState>) -> Option<(control::DriveState, String)> {
+fn wanted(
+    drive: &Drive,
+    found: Option<&DriveState>,
+    why_closed: impl FnOnce() -> String,
+) -> Option<(control::DriveState, String)> {
     use control::DriveState as DriveStateRow;
     // What an operator decided stays.
     if !matches!(drive.state, DriveStateRow::DriveOk | DriveStateRow::DriveDown) {
@@ -290,8 +297,8 @@ fn wanted(drive: &Drive, found: Option<&DriveState>) -> Option<(control::DriveSt
         Some(DriveState::Ok | DriveState::Full) => (DriveStateRow::DriveOk, String::new()),
         Some(DriveState::Starting) => return None,
         Some(DriveState::Slow { waiting }) if *waiting < HANGS_AFTER => return None,
-        Some(other) => (DriveStateRow::DriveDown, other.as_str().to_owned()),
-        None => (DriveStateRow::DriveDown, "not found at its path".to_owned()),
+        Some(other) => (DriveStateRow::DriveDown, describe(other)),
+        None => (DriveStateRow::DriveDown, why_closed()),
     };
     (state != drive.state).then_some((state, reason))
 }

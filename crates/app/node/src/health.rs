@@ -2,6 +2,7 @@
 //! asked of the others too.
 
 use crate::cluster::{Leaders, not_ready};
+use crate::drive_set::describe;
 use crate::health_cache::{HealthCache, Known};
 use crate::held::Held;
 use crate::job_health::JobHealth;
@@ -476,7 +477,7 @@ impl Health for NodeHealth {
         }
         for drive in &drives {
             if !matches!(drive.state, DriveState::Ok) {
-                reasons.push(format!("drive {} is {}", drive.drive, drive.state.as_str()));
+                reasons.push(format!("drive {} is {}", drive.drive, describe(&drive.state)));
             }
         }
         reasons.extend(map.iter().flat_map(|map| silent_nodes(map)));

@@ -128,9 +128,7 @@ impl Layout {
                             Occupancy::Empty => {}
                             ours => return Ok(ours),
                         },
-                        // Made by mkfs; by tools that mark a mount point.
-                        Some("lost+found") => {}
-                        Some(hidden) if hidden.starts_with('.') => {}
+                        Some(name) if belongs_to_mount(name) => {}
                         _ => occupancy = Occupancy::Foreign,
                     }
                 }
@@ -138,6 +136,11 @@ impl Layout {
             }
         }
     }
+}
+
+/// Whether an empty file system may have an entry of this name: one from mkfs, or from a tool that marks a mount point.
+pub(crate) fn belongs_to_mount(name: &str) -> bool {
+    name == "lost+found" || name.starts_with('.')
 }
 
 /// What a drive's directory holds before it is opened.

@@ -9,6 +9,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
+use lakeport_admin_api::{STARTING_CODE, STARTING_HEADER, STARTING_MESSAGE, STARTING_REMEDY};
 use lakeport_env::{Clock, Randomness};
 use lakeport_gateway::{
     Dispatch, Listener, ListenerKind, ListenerSettings, Shutdown, TlsFiles, TlsReloader,
@@ -121,9 +122,9 @@ pub(crate) fn load_tls(
 /// What a starting node answers to the command line, in the form of the operators' API.
 fn admin_error_body() -> serde_json::Value {
     serde_json::json!({ "error": {
-        "code": "NodeStarting",
-        "message": "this node is starting",
-        "remedy": "check its log to see what it is waiting for, or use another node",
+        "code": STARTING_CODE,
+        "message": STARTING_MESSAGE,
+        "remedy": STARTING_REMEDY,
     } })
 }
 
@@ -139,11 +140,12 @@ fn starting(cluster_address: Option<String>) -> Dispatch {
                 let body = if path.starts_with(ADMIN) {
                     Json(admin_error_body()).into_response()
                 } else {
-                    "this node is starting\n".into_response()
+                    format!("{STARTING_MESSAGE}\n").into_response()
                 };
                 let mut answer = (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
                 let soon = HeaderValue::from_static("1");
                 answer.headers_mut().insert(header::RETRY_AFTER, soon);
+                answer.headers_mut().insert(STARTING_HEADER, HeaderValue::from_static("true"));
                 answer
             }
         };

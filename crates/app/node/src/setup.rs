@@ -9,7 +9,7 @@ use crate::bootstrapped::BootstrapRecord;
 use crate::budgets::Budgets;
 use crate::cluster::{Keyring, Links, Member, Others, Package, RollbackCheck};
 use crate::drive_set::DriveSet;
-use crate::layout::{Layout, on_drives};
+use crate::layout::{Layout, belongs_to_mount, on_drives};
 use crate::meta::{MetaStore, MetadataLost};
 use crate::new_store::{self, NewNode};
 use crate::sealing::{SealingKeys, read_sealing_key, write_sealing_key};
@@ -248,7 +248,10 @@ impl Setup<'_> {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
                 entries => entries.with_context(|| dir.display().to_string())?,
             };
-            if entries.next().is_some() {
+            let is_blank = entries.all(|entry| {
+                entry.is_ok_and(|entry| entry.file_name().to_str().is_some_and(belongs_to_mount))
+            });
+            if !is_blank {
                 bail!(
                     "{} is not empty\n  fix: pass an empty directory as --meta-dir for a new store",
                     dir.display()

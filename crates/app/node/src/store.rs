@@ -161,28 +161,23 @@ impl Opener {
         Ok(Parts { io: opened.io, map: self.map(layout)? })
     }
 
-    /// The extent map of a drive. It is a cache: one that can't be opened is made again, from the
-    /// extents.
+    /// Opens the extent map of a drive, read-only if the drive is full. The map is a cache: one that
+    /// can't be opened is rebuilt from the extents.
     fn map(&self, layout: &Layout) -> Result<Arc<dyn Kv>> {
         let dir = layout.map();
         make_dir(&dir)?;
-        match RocksKv::open(&dir, &lakeport_drive::FAMILIES, self.map_options.clone()) {
-            Ok(kv) => Ok(Arc::new(kv)),
-            Err(error) => {
-                tracing::warn!(
-                    dir = %dir.display(),
-                    %error,
-                    "the extent map can't be opened; rebuilding it from the segments"
-                );
-                std::fs::remove_dir_all(&dir)?;
-                make_dir(&dir)?;
-                Ok(Arc::new(RocksKv::open(
-                    &dir,
-                    &lakeport_drive::FAMILIES,
-                    self.map_options.clone(),
-                )?))
-            }
-        }
+        let open =
+            || RocksKv::open_or_defer(&dir, &lakeport_drive::FAMILIES, self.map_options.clone());
+        open().or_else(|error| {
+            tracing::warn!(
+                dir = %dir.display(),
+                %error,
+                "the extent map can't be opened; rebuilding it from the segments"
+            );
+            std::fs::remove_dir_all(&dir)?;
+            make_dir(&dir)?;
+            Ok(open()?)
+        })
     }
 }
 

@@ -35,5 +35,15 @@ pub struct ErrorBody {
 /// The code of the 409 for a change that lacks its confirmation. The message says what the change would do.
 pub const CONFIRMATION_REQUIRED: &str = "ConfirmationRequired";
 
+/// The header that marks the 503 of a node that is starting, whatever API was asked.
+pub const STARTING_HEADER: &str = "x-lakeport-starting";
+/// The code of that 503.
+pub const STARTING_CODE: &str = "NodeStarting";
+/// Its message.
+pub const STARTING_MESSAGE: &str = "this node is starting";
+/// Its remedy.
+pub const STARTING_REMEDY: &str =
+    "check its log to see what it is waiting for, or use another node";
+
 /// The request header that, with the value `true`, confirms a change.
 pub const CONFIRM_HEADER: &str = "lakeport-confirm";

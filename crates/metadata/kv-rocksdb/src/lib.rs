@@ -12,6 +12,7 @@ mod columns;
 mod errors;
 mod file_swap;
 mod file_system;
+mod full_start;
 mod home;
 mod manifest_seal;
 mod mirror;

@@ -3,7 +3,7 @@ use crate::home::{Home, Occupancy};
 use crate::options::RocksOptions;
 use crate::reclaim::table_bytes;
 use crate::rows::{LiveRows, SnapshotRows};
-use crate::store::{Store, family_names};
+use crate::store::{Mode, Store, family_names};
 use lakeport_kv::{Durability, Error, Family, Headroom, Kv, Rows, WriteBatch};
 use metrics::histogram;
 use rocksdb::Range;
@@ -44,16 +44,23 @@ impl RocksKv {
                 reason: error.to_string(),
             })?;
         }
-        let home = Arc::new(Home::open(dir)?);
+        Self::open_in(&Arc::new(Home::open(dir)?), families, &options)
+    }
+
+    pub(crate) fn open_in(
+        home: &Arc<Home>,
+        families: &[Family],
+        options: &RocksOptions,
+    ) -> Result<Self, Error> {
         if home.occupancy() == Occupancy::Store {
-            let mut kv = Self::open_active(&home, families, &options)?;
+            let mut kv = Self::open_active(home, families, options)?;
             kv.refuses = true;
             return Ok(kv);
         }
         if !options.create_if_missing {
-            return Err(no_store(&home));
+            return Err(no_store(home));
         }
-        let mut kv = Self::build(&home, families, &options)?;
+        let mut kv = Self::build(home, families, options)?;
         home.activate()?;
         kv.seal()?;
         kv.created = true;
@@ -94,9 +101,20 @@ impl RocksKv {
         options: &RocksOptions,
     ) -> Result<Self, Error> {
         let site = home.active().ok_or_else(|| no_store(home))?;
-        let store = Store::open(home.clone(), site, families, options, false)?;
+        let store = Store::open(home.clone(), site, families, options, Mode::Write)?;
         let store = Arc::new(store);
         Ok(Self { store, created: false, refuses: false })
+    }
+
+    /// Opens the store in use of a home without writing a byte.
+    pub(crate) fn open_read_only(
+        home: &Arc<Home>,
+        families: &[Family],
+        options: &RocksOptions,
+    ) -> Result<Self, Error> {
+        let site = home.active().ok_or_else(|| no_store(home))?;
+        let store = Store::open(home.clone(), site, families, options, Mode::Read)?;
+        Ok(Self { store: Arc::new(store), created: false, refuses: true })
     }
 
     /// Makes an empty store beside the one in use, as a copy; [`Home::activate`] puts it in use.
@@ -106,7 +124,7 @@ impl RocksKv {
         options: &RocksOptions,
     ) -> Result<Self, Error> {
         let site = home.begin_building(&*options.random)?;
-        let store = Store::open(home.clone(), site, families, options, true)?;
+        let store = Store::open(home.clone(), site, families, options, Mode::Create)?;
         let store = Arc::new(store);
         Ok(Self { store, created: false, refuses: false })
     }

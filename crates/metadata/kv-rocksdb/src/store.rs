@@ -24,11 +24,20 @@ use std::time::{Duration, Instant};
 /// How often a write also looks at what background work did, and the store at its free space.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Create,
+    Write,
+    /// Writes nothing, so it needs no free space.
+    Read,
+}
+
 /// An open database and what is known about it. Views hold it alive.
 pub(crate) struct Store {
     pub(crate) db: Arc<DB>,
     pub(crate) name: String,
     home: Arc<Home>,
+    mode: Mode,
     number: u64,
     database: PathBuf,
     mark_key: MarkKey,
@@ -84,21 +93,25 @@ struct Background {
 }
 
 impl Store {
-    /// Opens the store at a site, or makes it when `create`. Fails with [`Error::Corrupt`] if less
+    /// Opens or creates the store at a site. Fails with [`Error::Corrupt`] if less
     /// was recovered than was flushed, and so do later opens.
     pub(crate) fn open(
         home: Arc<Home>,
         site: Site,
         families: &[Family],
         options: &RocksOptions,
-        create: bool,
+        mode: Mode,
     ) -> Result<Self, Error> {
         let name = home.name();
         // First, because everything below needs space.
         let space = SpaceWatch::new(site.database.parent().unwrap_or(&site.database), options);
-        let reach = if create { 0 } else { find_reach(&home, &site)? };
+        let reach = if mode == Mode::Create { 0 } else { find_reach(&home, &site)? };
+        if mode == Mode::Write {
+            // Opening consumes the log that shows it.
+            home.record(site.number, Evidence { reach, ..site.evidence })?;
+        }
         let open = OpenDatabase::count_in();
-        let db = open_database(&name, &site, families, options, create)?;
+        let db = open_database(&name, &site, families, options, mode)?;
         let recovered = db.latest_sequence_number();
         if recovered < reach {
             return Err(Error::Corrupt {
@@ -125,6 +138,7 @@ impl Store {
             tickers: Vec::new(),
             name,
             home,
+            mode,
             number: site.number,
             database: site.database,
             mark_key: site.mark_key,
@@ -133,8 +147,10 @@ impl Store {
             background: Mutex::new(Background { looked: Instant::now(), sealed: (0, 0) }),
             _open: open,
         };
-        store.seal(&mut store.background.lock())?;
-        store.start_tickers().map_err(|e| io_error(&store.home, &e))?;
+        if mode != Mode::Read {
+            store.seal(&mut store.background.lock())?;
+            store.start_tickers().map_err(|e| io_error(&store.home, &e))?;
+        }
         Ok(store)
     }
 
@@ -205,7 +221,7 @@ impl Store {
 
     fn check_writable(&self) -> Result<(), Error> {
         self.check()?;
-        if self.condition.suspension.is_on() {
+        if self.mode == Mode::Read || self.condition.suspension.is_on() {
             Err(self.condition.space.shortage(Headroom::Reserve))
         } else {
             Ok(())
@@ -306,8 +322,7 @@ impl Drop for Store {
     }
 }
 
-/// Checks the MANIFEST against its seal, finds how far the log was flushed, and records that: the
-/// open that follows consumes the log.
+/// Checks the MANIFEST against its seal, and finds how far the log was flushed.
 fn find_reach(home: &Home, site: &Site) -> Result<u64, Error> {
     let Evidence { reach, manifest } = site.evidence;
     let contradiction = manifest.contradiction(&site.database);
@@ -315,9 +330,7 @@ fn find_reach(home: &Home, site: &Site) -> Result<u64, Error> {
         return Err(Error::Corrupt { store: home.name(), reason });
     }
     let marked = highest_mark(&site.database, &site.mark_key).map_err(|e| io_error(home, &e))?;
-    let reach = marked.unwrap_or(0).max(reach);
-    home.record(site.number, Evidence { reach, manifest })?;
-    Ok(reach)
+    Ok(marked.unwrap_or(0).max(reach))
 }
 
 /// A file that is missing or not what it should be is damage; everything else may pass.
@@ -345,8 +358,9 @@ fn open_database(
     site: &Site,
     families: &[Family],
     options: &RocksOptions,
-    create: bool,
+    mode: Mode,
 ) -> Result<DB, Error> {
+    let create = mode == Mode::Create;
     let refused = |error: rocksdb::Error| open_error(name, &error);
     let sizes = options.sizes(&site.database);
     let database = options.database(create, sizes).map_err(refused)?;
@@ -367,7 +381,13 @@ fn open_database(
     let columns =
         families.iter().map(|family| ColumnFamilyDescriptor::new(family.0, options.family(sizes)));
     let default = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.family(sizes));
-    DB::open_cf_descriptors(&database, &site.database, columns.chain([default])).map_err(refused)
+    let columns = columns.chain([default]);
+    let opened = if mode == Mode::Read {
+        DB::open_cf_descriptors_read_only(&database, &site.database, columns, false)
+    } else {
+        DB::open_cf_descriptors(&database, &site.database, columns)
+    };
+    opened.map_err(refused)
 }
 
 #[cfg(test)]
@@ -384,7 +404,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let home = Arc::new(Home::open(dir.path()).unwrap());
         let site = home.begin_building(&SystemRandom).unwrap();
-        let store = Store::open(home, site, &[F], &RocksOptions::default(), true).unwrap();
+        let store = Store::open(home, site, &[F], &RocksOptions::default(), Mode::Create).unwrap();
         let store = Arc::new(store);
         let long_ago = Instant::now().checked_sub(2 * LOOK_EVERY).unwrap();
         store.background.lock().looked = long_ago;

@@ -89,6 +89,12 @@ pub trait Kv: Send + Sync + 'static {
     /// Makes every batch written before this call durable.
     fn flush(&self) -> Result<(), Error>;
 
+    /// Makes a [`crate::DeferredKv`] writable, and its writes so far durable. Fails with [`Error::OutOfSpace`] while there is no
+    /// room for that. Other stores defer nothing.
+    fn write_deferred(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Removes from the store's files all values that were deleted or overwritten before this call. It may rewrite the
     /// whole store. The error says why some remain.
     ///

@@ -10,15 +10,18 @@
 //! failed refuses every later one.
 
 mod batch;
+mod deferred;
 mod error;
 mod floor;
 mod kv;
 mod mem;
 mod mirror;
+mod owned_scan;
 mod range;
 pub mod suite;
 
 pub use batch::{MAX_BATCH_BYTES, Op, WriteBatch};
+pub use deferred::{DeferredKv, OpenWritable};
 pub use error::Error;
 pub use floor::{Headroom, default_free_floor};
 pub use kv::{Direction, Durability, Family, Kv, LogPosition, RowIter, Rows};

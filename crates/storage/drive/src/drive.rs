@@ -117,8 +117,9 @@ impl Drive {
     /// refused. [`Drive::ready`] waits for it.
     ///
     /// `kv` holds the extent map and is opened with [`crate::FAMILIES`]. It may be empty, older
-    /// than the drive, or of another drive: the map is then made again. No other process may have
-    /// the drive open. Needs a tokio runtime. Fails with [`Error::Unformatted`] only for an empty
+    /// than the drive, or of another drive: the map is then made again. With a
+    /// [`lakeport_kv::DeferredKv`] the drive only serves reads, until maintenance finds room for
+    /// the map. No other process may have the drive open. Needs a tokio runtime. Fails with [`Error::Unformatted`] only for an empty
     /// drive, never for one that can't be read.
     pub fn open(
         io: Arc<dyn DriveIo>,

@@ -4,6 +4,7 @@ use crate::reclaim::ReclaimState;
 use crate::segment::Phase;
 use futures::future::BoxFuture;
 use lakeport_jobs::{Job, catch_panic};
+use lakeport_types::{ErrorClass, HasClass};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -44,6 +45,9 @@ impl Drive {
             self.look_after_failed_read().await?;
             self.space.refresh(&self.device).await?;
             self.publish_space();
+            if !self.has_durable_map().await? {
+                return Ok(MaintenanceRound::default());
+            }
             self.take_up(&mut state).await?;
             for segment in self.segments.unsealed() {
                 if segment.phase() == Phase::Closed && segment.is_settled() {
@@ -61,6 +65,21 @@ impl Drive {
             self.space.set_reclaiming(round.as_ref().is_ok_and(|round| round.is_unfinished));
             audited.and(round)
         })
+    }
+
+    /// Whether the result of the start is on disk. A drive that was full then only serves reads until there is room for it.
+    async fn has_durable_map(&self) -> Result<bool, Error> {
+        if self.map.check_space().is_ok() {
+            return Ok(true);
+        }
+        match self.map.change(|map| map.write_deferred()).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.class() == ErrorClass::OutOfSpace => Ok(false),
+            Err(error) => {
+                self.fail_until_reopened(error.to_string());
+                Err(error)
+            }
+        }
     }
 
     /// After a read that failed: a bad sector, or a drive that gives nothing any more? Reads alone

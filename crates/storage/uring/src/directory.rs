@@ -6,8 +6,8 @@ use crate::sync_health::SyncHealth;
 use lakeport_env::{ALIGN, AlignedBuf, Space};
 use parking_lot::Mutex;
 use rustix::fs::{
-    AtFlags, CWD, Dir, FallocateFlags, FileType, Mode, OFlags, RenameFlags, fallocate, fstatvfs,
-    fsync, openat, renameat_with, statat, unlinkat,
+    AtFlags, CWD, Dir, FallocateFlags, FileType, Mode, OFlags, fallocate, fstatvfs, fsync, openat,
+    renameat, statat, unlinkat,
 };
 use rustix::io::{Errno, retry_on_intr};
 use std::ffi::CStr;
@@ -40,7 +40,7 @@ pub(crate) struct Directory {
     fd: OwnedFd,
     direct: bool,
     health: Arc<SyncHealth>,
-    /// Held while [`NEW_FILE`] is in use.
+    /// Held from the check that a name is free until [`NEW_FILE`] has taken it.
     creating: Mutex<()>,
 }
 
@@ -77,6 +77,7 @@ impl Directory {
             return Err(invalid("a file's length is a multiple of 4 KiB"));
         }
         self.health.check()?;
+        let _creating = self.creating.lock();
         match statat(&self.fd, name.as_str(), AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => return Err(io::ErrorKind::AlreadyExists.into()),
             Err(Errno::NOENT) => {}
@@ -89,7 +90,6 @@ impl Directory {
         if space.total > 0 && len > space.free {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let _creating = self.creating.lock();
         let created = self.create_as(NEW_FILE, name, len);
         if created.is_err() {
             self.discard(NEW_FILE);
@@ -105,8 +105,8 @@ impl Directory {
             Err(errno) if is_out_of_space(errno) => return Err(io::ErrorKind::StorageFull.into()),
             result => self.health.record("fsync of a new file", result.map_err(Into::into))?,
         }
-        let flags = RenameFlags::NOREPLACE;
-        retry_on_intr(|| renameat_with(&self.fd, new_name, &self.fd, name.as_str(), flags))?;
+        // The drive's lock and `creating` keep the name free. OpenZFS before 2.2 refuses `RENAME_NOREPLACE`.
+        retry_on_intr(|| renameat(&self.fd, new_name, &self.fd, name.as_str()))?;
         self.flush_names()?;
         Ok(fd)
     }
@@ -210,6 +210,10 @@ impl Directory {
                 self.discard(PROBE_FILE);
                 return Ok(false);
             }
+            // A full XFS has no room even for an empty file.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                return self.allows_direct_read();
+            }
             Err(error) => return Err(error),
         };
         let page = AlignedBuf::zeroed(ALIGN);
@@ -217,6 +221,15 @@ impl Directory {
         self.discard(PROBE_FILE);
         // Anything else, a full drive for one, says nothing about direct I/O.
         Ok(written != Err(Errno::INVAL))
+    }
+
+    /// Tries direct I/O on a file that exists.
+    fn allows_direct_read(&self) -> io::Result<bool> {
+        let Some(name) = self.names()?.pop() else { return Ok(false) };
+        let mut page = AlignedBuf::zeroed(ALIGN);
+        let read = openat(&self.fd, name, open_flags(true), Mode::empty())
+            .and_then(|fd| rustix::io::pread(&fd, &mut page[..], 0));
+        Ok(read.is_ok())
     }
 }
 

@@ -181,6 +181,25 @@ fn writes_are_refused_under_the_floor_and_go_on_above_it() {
     write(&kv, 0, Durability::Synced);
 }
 
+#[test]
+fn a_store_without_room_is_read_and_left_as_it_was() {
+    let dir = tempfile::tempdir().unwrap();
+    let kv = open(dir.path()).unwrap();
+    write(&kv, 0, Durability::Synced);
+    drop(kv);
+    let no_room = RocksOptions { free_floor_bytes: Some(u64::MAX), ..options() };
+    let kv = RocksKv::open_or_defer(dir.path(), &[F, G], no_room).unwrap();
+    let n_rows = || kv.rows(F).scan(Bound::Unbounded, Bound::Unbounded, Direction::Forward).count();
+    assert!(n_rows() > 0);
+    let mut batch = WriteBatch::new();
+    batch.delete_range(F, [], [0xff]);
+    kv.write(batch, Durability::Synced).unwrap();
+    assert_eq!(n_rows(), 0);
+    assert!(matches!(kv.write_deferred(), Err(Error::OutOfSpace { .. })));
+    drop(kv);
+    assert_eq!(batches_found(&open(dir.path()).unwrap()), Ok(1));
+}
+
 /// The directory goes away under the open store, so that the next log can't be made. Writes after
 /// the first error are refused for ever, and what was acknowledged is still read.
 #[test]

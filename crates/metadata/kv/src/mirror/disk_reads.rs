@@ -6,10 +6,10 @@
 //! that lags behind the others.
 
 use super::shared::Shared;
+use crate::owned_scan::OwnedScan;
 use crate::{Direction, Durability, Error, RowIter, Rows, WriteBatch};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use self_cell::self_cell;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -210,21 +210,4 @@ fn read_page(
         }
     }
     Ok((page, true))
-}
-
-self_cell!(
-    /// A scan that owns the view that it reads.
-    pub(super) struct OwnedScan {
-        owner: Arc<dyn Rows>,
-        #[not_covariant]
-        dependent: RowIter,
-    }
-);
-
-impl Iterator for OwnedScan {
-    type Item = Result<Row, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.with_dependent_mut(|_, scan| scan.next())
-    }
 }

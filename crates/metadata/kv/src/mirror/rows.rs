@@ -1,9 +1,10 @@
 //! Reads from one copy, and fails over to another.
 
 use super::copies::Reader;
-use super::disk_reads::{CopyRef, OwnedScan};
+use super::disk_reads::CopyRef;
 use super::errors::is_copys_fault;
 use super::shared::Shared;
+use crate::owned_scan::OwnedScan;
 use crate::{Direction, Error, Family, RowIter, Rows};
 use bytes::Bytes;
 use metrics::counter;

@@ -138,6 +138,11 @@ impl ExtentMap {
         self.kv.check_space().map_err(|error| self.record_error(error))
     }
 
+    /// Makes durable what a start on a full drive has kept in memory. Until then [`Self::check_space`] fails.
+    pub(crate) fn write_deferred(&self) -> Result<(), Error> {
+        Ok(self.kv.write_deferred()?)
+    }
+
     /// Makes a shard readable, all of whose extents are durable. After an error the attempt stays
     /// open, because on the drive it is complete: its space must not be given away.
     pub(crate) fn finish(&self, shard: ShardId, instance: u64) -> Result<Finished, Error> {
