@@ -11,6 +11,7 @@ import pyarrow as pa
 import pytest
 import requests
 from harness.rule_owner import counted
+from harness.store import wait_for
 from pyiceberg.catalog import load_catalog
 from pyiceberg.exceptions import BadRequestError
 
@@ -58,7 +59,9 @@ class Lake:
         metadata["snapshots"] = [current | {"snapshot-id": id_, "parent-snapshot-id": id_ - 1, "summary": SUMMARY} for id_ in earlier] + [current]
         metadata["snapshot-log"] = [logged | {"snapshot-id": id_} for id_ in earlier] + [logged]
         response = self.call("register", {"name": name, "metadata-location": self.put(metadata, is_compressed)})
-        assert response.ok, response.text
+        # On a slow machine the registration outlasts its request.
+        assert response.status_code in (200, 504), response.text
+        wait_for(lambda: self.catalog.table_exists(f"n.{name}"), "the registration", within=200)
 
     def share(self, name, *options):
         self.store.cli("table", "share", "create", "it/large", "s", f"{name}:iceberg:lake:n:{name}", *options)
