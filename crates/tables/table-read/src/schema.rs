@@ -7,7 +7,7 @@ use crate::snapshot::TableMetadata;
 use serde_json::Value;
 
 /// The column mapping mode of a Delta table: how its columns are found in data files.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ColumnMapping {
     /// By logical name.
     #[default]

@@ -23,7 +23,7 @@ pub struct TableProtocol {
 }
 
 /// The metadata action of a table, as its log has it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TableMetadata {
     /// The table's id, given by who made it.
     pub id: String,
