@@ -131,7 +131,8 @@ class DeltaTable:
         actions = [{"protocol": {"minReaderVersion": 1, "minWriterVersion": 2}}, {"metaData": metadata}]
         for n, file in enumerate(files):
             self.s3.put_object(Bucket=self.bucket, Key=f"t/{n}.parquet", Body=file)
-            actions.append({"add": {"path": f"{n}.parquet", "size": len(file), "partitionValues": {}, "modificationTime": 1, "dataChange": True}})
+            added = {"path": f"{n}.parquet", "size": len(file), "partitionValues": {}, "modificationTime": 1, "dataChange": True}
+            actions.append({"add": added})
         put_commit(self.s3, self.bucket, "t", 0, actions)
 
     def get(self, key):
@@ -146,7 +147,8 @@ class IcebergTable:
     def __init__(self, store, files):
         self.s3, name = store.s3(), f"t{uuid.uuid4().hex}"
         self.source, self.target = f"iceberg:lake:n:{name}", f"it/lake/n/{name}"
-        catalog = load_catalog("lake", type="rest", uri=f"{store.endpoint}/_iceberg", warehouse="lake", credential=f"{store.user}:{store.password}")
+        credential = f"{store.user}:{store.password}"
+        catalog = load_catalog("lake", type="rest", uri=f"{store.endpoint}/_iceberg", warehouse="lake", credential=credential)
         self.table = catalog.create_table(f"n.{name}", schema_of(files[0]))
         uris = [f"{self.table.location()}/data/{n}.parquet" for n in range(len(files))]
         for uri, file in zip(uris, files, strict=True):
