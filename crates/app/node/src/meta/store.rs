@@ -28,6 +28,9 @@ struct Superseded {
     sets: BTreeSet<String>,
 }
 
+/// With less free space than this, opening a metadata store may fail for that alone.
+const FREE_BYTES_MIN: u64 = 1024 * 1024;
+
 /// The folder of the vote guard in a `--meta-dir`.
 const GUARD: &str = "guard";
 
@@ -56,8 +59,15 @@ impl MetaStore<'_> {
         if copies.is_empty() {
             bail!(MetadataLost("none of its drives holds one".to_owned()));
         }
-        let opened = self.opener.metadata(copies, witness_dirs(&drives), false);
-        let (kv, report) = opened.map_err(explain)?;
+        let opened = self.opener.metadata(copies.clone(), witness_dirs(&drives), false);
+        let (kv, report) = opened.map_err(|error| match error {
+            // Not `MetadataLost`: the copies may be intact, and a rejoin would delete them.
+            Error::CurrentCopyMissing { .. } if are_full(&copies) => anyhow!(
+                "the metadata store can't be opened: every drive that holds it is full, such as that of {}\n  fix: free some space there, and start again",
+                copies[0].display()
+            ),
+            error => explain(error),
+        })?;
         for copy in report.copies.iter().filter(|copy| !copy.state.is_live()) {
             tracing::warn!(place = %copy.location, state = ?copy.state, "a metadata copy is not current");
         }
@@ -201,6 +211,17 @@ pub(crate) fn clear_metadata(layout: &Layout) -> Result<()> {
     }
     remove(layout.meta())?;
     remove(layout.witness())
+}
+
+/// Whether the file systems of all these directories are known to be full. Blocks.
+fn are_full(dirs: &[PathBuf]) -> bool {
+    let calls = dirs.iter().cloned().map(|dir| {
+        DriveCall::start(dir.clone(), move || {
+            let space = rustix::fs::statvfs(&dir);
+            space.is_ok_and(|space| space.f_bavail.saturating_mul(space.f_frsize) < FREE_BYTES_MIN)
+        })
+    });
+    wait_for_drives(calls).into_iter().all(|is_full| is_full.unwrap_or(false))
 }
 
 /// Every drive that can keeps a witness file.
