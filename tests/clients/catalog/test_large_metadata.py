@@ -49,14 +49,16 @@ class Lake:
     def put(self, metadata, is_compressed=False):
         url = f"{metadata['location']}/metadata/00002-{uuid.uuid4()}{'.gz' * is_compressed}.metadata.json"
         text = json.dumps(metadata, separators=(",", ":")).encode()
-        self.store.s3().put_object(Bucket="lake", Key=url.removeprefix("s3://lake/"), Body=gzip.compress(text, 1) if is_compressed else text)
+        content = gzip.compress(text, 1) if is_compressed else text
+        self.store.s3().put_object(Bucket="lake", Key=url.removeprefix("s3://lake/"), Body=content)
         return url
 
     def add_table(self, name, n_snapshots, is_compressed=False):
         metadata = self.unregistered(name)
         [current], [logged] = metadata["snapshots"], metadata["snapshot-log"]
         earlier = [10**18 + n for n in range(n_snapshots - 1)]
-        metadata["snapshots"] = [current | {"snapshot-id": id_, "parent-snapshot-id": id_ - 1, "summary": SUMMARY} for id_ in earlier] + [current]
+        snapshots = [current | {"snapshot-id": id_, "parent-snapshot-id": id_ - 1, "summary": SUMMARY} for id_ in earlier]
+        metadata["snapshots"] = [*snapshots, current]
         metadata["snapshot-log"] = [logged | {"snapshot-id": id_} for id_ in earlier] + [logged]
         response = self.call("register", {"name": name, "metadata-location": self.put(metadata, is_compressed)})
         # On a slow machine the registration outlasts its request.
