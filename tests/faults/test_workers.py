@@ -3,7 +3,6 @@
 import os
 import re
 import signal
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import pyarrow as pa
 import pytest
 import requests
 from deltalake import write_deltalake
+from harness import processes
 from harness.rule_owner import counted
 from harness.store import wait_for
 
@@ -18,8 +18,7 @@ FAILURES = "lakeport_worker_failures_total"
 
 
 def workers(store):
-    found = subprocess.run(["pgrep", "--parent", str(store.process.pid)], capture_output=True, text=True, check=False)
-    return [int(pid) for pid in found.stdout.split()]
+    return processes.workers(store.process.pid)
 
 
 def state(pid):

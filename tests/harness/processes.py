@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 import time
 from pathlib import Path
 
@@ -16,6 +17,12 @@ def workers(pid: int) -> list[int]:
         with contextlib.suppress(*ENDED):
             found += map(int, (task / "children").read_text().split())
     return found
+
+
+def kill_workers(pid: int) -> None:
+    for worker in workers(pid):
+        with contextlib.suppress(*ENDED):
+            os.kill(worker, signal.SIGKILL)
 
 
 def cpu_seconds(pid: int) -> float:

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from typing import Any
 
+from harness.processes import kill_workers
 from harness.upserts import equality_deletes, row_delta
 
 from ..data import DATA, DELTA, ICEBERG, PREFIX, VAULT, WAREHOUSE, Bucket, Table
@@ -194,13 +195,19 @@ def convert_deletes(world: World) -> None:
 def kill_during_compaction(world: World) -> None:
     """How far the job gets is a matter of timing. The table's rows are the same in any case."""
     table, pause_ms = with_small_files(world, world.live(ICEBERG)), world.rng.randrange(60)
-    with world.step(f"kill the server {pause_ms} ms after starting compaction of {table}, and start it"), ThreadPoolExecutor(1) as thread:
+    spares_node = pause_ms % 2 == 1
+    victim = "the server's workers" if spares_node else "and restart the server"
+    with world.step(f"kill {victim} {pause_ms} ms after starting compaction of {table}"), ThreadPoolExecutor(1) as thread:
         request = thread.submit(run_job, world, table, "icebergCompaction", rewriteAll="true")
         wait([request], pause_ms / 1000)
-        world.server.kill()
+        if spares_node:
+            kill_workers(world.server.process.pid)
+        else:
+            world.server.kill()
         wait([request])
         table.changed()
-        start(world)
+        if not spares_node:
+            start(world)
 
 
 @action(2)
