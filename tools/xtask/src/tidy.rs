@@ -52,9 +52,10 @@ const SPAWNS: &[(&str, usize)] = &[
     ("rpc", 11),
     ("shard", 1),
     ("table-import", 1),
-    ("table-read", 4),
+    ("table-read", 5),
     ("table-write", 1),
     ("uring", 2),
+    ("worker", 1),
 ];
 /// The code that serves recipients. A semaphore is first come, first served, so one recipient could block all others.
 const FAIR: [&str; 5] = [

@@ -125,10 +125,8 @@ impl Supervisor {
                 self.has_work.wait_for(&mut state, IDLE_MAX);
                 continue;
             }
-            MutexGuard::unlocked(&mut state, || {
-                std::thread::sleep(INTERVAL);
-                self.check_all();
-            });
+            self.has_work.wait_for(&mut state, INTERVAL);
+            MutexGuard::unlocked(&mut state, || self.check_all());
         }
     }
 
@@ -196,7 +194,7 @@ mod tests {
             let began = Instant::now();
             while !has_state() {
                 assert!(began.elapsed() < Duration::from_secs(60));
-                std::thread::sleep(INTERVAL);
+                std::thread::yield_now();
             }
         }
     }

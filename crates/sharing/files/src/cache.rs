@@ -290,6 +290,14 @@ impl Cache {
     }
 }
 
+/// Converts the failure of a rewrite into that of a body, which no recipient is told.
+pub fn store_error(error: Error) -> StoreError {
+    match error {
+        Error::Store(error) => error,
+        other => StoreError::Unavailable { what: other.to_string() },
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,9 +1,10 @@
 //! One shared table under one set of rules, and the lookup of its files.
 
-use crate::located::CheckPlain;
+use crate::footer_checks::CheckPlain;
 use crate::plan::Plan;
 use crate::resources::Resources;
 use crate::source_file::{SourceFile, Vector};
+use crate::tasks::{Operation, Work};
 use futures::TryStreamExt;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_metadata::control::TableSource;
@@ -169,6 +170,28 @@ impl Context {
         let is_plain = self.examine(plan, file, &found, FOOTER_DEADLINE, CheckPlain).await?;
         self.resources.checks.plain_files.insert(name, is_plain);
         Ok(is_plain.then_some(found))
+    }
+
+    /// Runs an operation that reads little of a file, with a permit for a footer. It sees deleted rows too.
+    pub(crate) async fn examine<O: Operation>(
+        &self,
+        plan: &Arc<Plan>,
+        file: &SourceFile,
+        found: &Found,
+        deadline: Duration,
+        operation: O,
+    ) -> Result<O::Output, Error> {
+        let _permit = self.resources.permits.footer().await;
+        let work = Work {
+            reader: Arc::clone(&self.reader),
+            files: self.files_of(&found.bucket, found.identity),
+            plan: Arc::clone(plan),
+            file: file.clone(),
+            object: found.object.clone(),
+            selection: Arc::default(),
+            operation,
+        };
+        work.run(deadline).await
     }
 
     async fn record(&self, location: &VirtualVector, is_iceberg: bool) -> Result<Vec<u8>, Error> {

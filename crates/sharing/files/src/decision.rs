@@ -7,8 +7,8 @@
 use crate::columns::Columns;
 use crate::context::{Context, Found};
 use crate::located::Located;
-use crate::output::Selection;
 use crate::plan::Plan;
+use crate::selection::Selection;
 use crate::source_file::{Decision, SourceFile};
 use crate::tasks::Operation;
 use arrow::array::RecordBatch;

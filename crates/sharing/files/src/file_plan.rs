@@ -4,8 +4,8 @@
 
 use crate::context::{Context, FOOTER_DEADLINE, Found};
 use crate::located::Located;
-use crate::output::Selection;
 use crate::plan::Plan;
+use crate::selection::Selection;
 use crate::source_file::SourceFile;
 use crate::tasks::Operation;
 use lakeport_table_read::Error;

@@ -4,7 +4,7 @@
 //! the units that a range needs again: a whole copy, or some row groups of a patch. Small units stay in its memory, since clients
 //! read them in several ranges, and large ones are [streamed](crate::streamed). Nothing goes to a temporary file.
 
-use crate::cache::gone;
+use crate::cache::{gone, store_error};
 use crate::entry::{Entry, Written};
 use crate::job::{Job, counted};
 use crate::resources::Resources;
@@ -233,13 +233,5 @@ impl KeptReader {
             stream_unit(job, self.unit.clone(), std::mem::take(&mut self.range))
         };
         Ok(Some((body, self)))
-    }
-}
-
-/// Converts the failure of a rewrite into that of a body, which no recipient is told.
-pub fn store_error(error: Error) -> StoreError {
-    match error {
-        Error::Store(error) => error,
-        other => StoreError::Unavailable { what: other.to_string() },
     }
 }

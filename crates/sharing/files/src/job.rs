@@ -3,10 +3,11 @@
 use crate::cache::{ENTRIES, ENTRY_REFRESH, FILES, name_of, unavailable};
 use crate::context::{Context, Found};
 use crate::entry::{Entry, FORMAT, SourceObject, Written};
-use crate::output::Selection;
 use crate::plan::Plan;
 use crate::rewrite::Rewrite;
+use crate::selection::Selection;
 use crate::source_file::SourceFile;
+use crate::tasks::{Operation, Work};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
@@ -111,6 +112,19 @@ impl Job {
             bucket,
             selection: Arc::new(selection),
         }))
+    }
+
+    /// Prepares an operation on the job's source.
+    pub(crate) fn on_file<O: Operation>(&self, operation: O) -> Work<O> {
+        Work {
+            reader: Arc::clone(&self.context.reader),
+            files: self.context.files_of(&self.bucket, self.identity),
+            plan: Arc::clone(&self.plan),
+            file: self.file.clone(),
+            object: self.object.clone(),
+            selection: Arc::clone(&self.selection),
+            operation,
+        }
     }
 
     pub(crate) async fn entry_of(&self, written: Written) -> Result<Entry, Error> {

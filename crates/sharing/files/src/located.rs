@@ -1,17 +1,13 @@
 //! Reads the rows and the footer of one source file, in a worker process.
 
-use crate::output::Selection;
 use crate::plan::Plan;
 use crate::source_file::{CHANGE_TYPE, SourceFile};
-use crate::tasks::Operation;
 use arrow::datatypes::Fields;
 use lakeport_sharing_policy::convert;
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::low_level::Files;
-use lakeport_table_read::worker::Host;
 use lakeport_table_write::{EachBatch, ParquetReader, RowFilter, StoredFile};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::HashSet;
 use std::ops::Range;
@@ -39,19 +35,6 @@ fn has_pandas_index(file: &ParquetReader<'_>) -> bool {
     frame["index_columns"].as_array().is_some_and(|all| all.iter().any(Value::is_string))
 }
 
-/// Finds out whether recipients can read a file as it is.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct CheckPlain;
-
-impl Operation for CheckPlain {
-    const NAME: &'static str = "layout check";
-    type Output = bool;
-
-    fn run(self, source: &Located<'_>, _: &Selection, _: &Host) -> Result<bool, Error> {
-        source.is_plain()
-    }
-}
-
 impl Located<'_> {
     /// The columns that it stores, with their field ids. `None` if it lacks a value that only Iceberg's metadata has. Blocks.
     pub(crate) fn stored_columns(
@@ -75,7 +58,7 @@ impl Located<'_> {
     }
 
     /// Whether recipients can read the file as it is, and find no other column in it. Reads its footer, and blocks.
-    fn is_plain(&self) -> Result<bool, Error> {
+    pub(crate) fn is_plain(&self) -> Result<bool, Error> {
         let reader = ParquetReader::open(&self.files, &self.object)?;
         let stored = self.stored_columns(Some(&reader))?.filter(|_| !has_pandas_index(&reader));
         if !self.plan.checks_layout {

@@ -3,6 +3,7 @@
 use crate::columns::Columns;
 use crate::located::Located;
 use crate::plan::Plan;
+use crate::selection::Selection;
 use crate::source_file::CHANGE_TYPE;
 use arrow::array::{
     Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, UInt64Array,
@@ -10,7 +11,6 @@ use arrow::array::{
 use arrow::compute::{FilterBuilder, cast, take};
 use arrow::datatypes::{DataType, Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
-use lakeport_iceberg_format::DeletedRows;
 use lakeport_sharing_policy::filter::Condition;
 use lakeport_sharing_policy::{convert, internal};
 use lakeport_table_read::Error;
@@ -21,19 +21,6 @@ use std::sync::Arc;
 
 /// A smaller file is always encoded again, which costs little and gives it a page index.
 pub(crate) const COPIED_BYTES_MIN: u64 = 1 << 20;
-
-/// The rows of a file that count, by their positions.
-#[derive(Default)]
-pub struct Selection {
-    pub deleted: DeletedRows,
-    pub(crate) only: Option<DeletedRows>,
-}
-
-impl Selection {
-    pub(crate) fn contains(&self, row: u64) -> bool {
-        !self.deleted.contains(row) && self.only.as_ref().is_none_or(|only| only.contains(row))
-    }
-}
 
 type EachRows<'a> = &'a mut dyn FnMut(RecordBatch) -> Result<(), Error>;
 

@@ -6,11 +6,13 @@
 
 use crate::entry::{Patched, Written};
 use crate::located::Located;
+use crate::note::pipe;
 use crate::output;
-use crate::output::{COPIED_BYTES_MIN, Selection};
+use crate::output::COPIED_BYTES_MIN;
 use crate::row_groups::{Recorder, WithoutMagic};
+use crate::selection::Selection;
 use crate::splice::has_mask;
-use crate::tasks::{Operation, pipe};
+use crate::tasks::Operation;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::row_group_rows;

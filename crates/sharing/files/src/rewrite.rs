@@ -2,10 +2,12 @@
 
 use crate::entry::Written;
 use crate::located::Located;
+use crate::note::pipe;
 use crate::output;
-use crate::output::{COPIED_BYTES_MIN, Selection, begin, encode, listed_stats, schema_of};
+use crate::output::{COPIED_BYTES_MIN, begin, encode, listed_stats, schema_of};
 use crate::plan::Plan;
-use crate::tasks::{Operation, pipe};
+use crate::selection::Selection;
+use crate::tasks::Operation;
 use lakeport_sharing_policy::convert;
 use lakeport_table_read::Error;
 use lakeport_table_read::worker::Host;

@@ -3,7 +3,7 @@
 use crate::job::Job;
 use crate::located::Located;
 use crate::output;
-use crate::output::Selection;
+use crate::selection::Selection;
 use crate::tasks::Operation;
 use arrow::array::{Array, RecordBatch, UInt64Array};
 use arrow::compute::take_record_batch;

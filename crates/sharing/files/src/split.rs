@@ -5,10 +5,11 @@
 
 use crate::job::Job;
 use crate::located::Located;
+use crate::note::{Note, pipe};
 use crate::output;
 use crate::output::Output;
 use crate::plan::Plan;
-use crate::tasks::{Input, Note, pipe, receive};
+use crate::tasks::{Input, receive};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use lakeport_checksum::s3::Md5;

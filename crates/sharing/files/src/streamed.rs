@@ -6,8 +6,7 @@
 //! **Invariant:** the last byte is sent only after the hash of the whole unit has matched, so a body with other bytes than those
 //! that were listed never completes.
 
-use crate::cache::unavailable;
-use crate::in_memory::store_error;
+use crate::cache::{store_error, unavailable};
 use crate::job::Job;
 use crate::unit::{Digest, Unit};
 use crate::unstored::part_of;

@@ -2,22 +2,11 @@
 //!
 //! An [`Operation`] is blocking code on a [`Located`] file. Its task carries the file and names the plan (`plan/recipe`).
 
-use crate::context::{Context, Found};
-use crate::decision::{ConfirmCondition, ConfirmPartition};
-use crate::file_plan::FindAbsentColumns;
-use crate::flaws::FindFlaws;
-use crate::job::Job;
-use crate::located::{CheckPlain, Located};
-use crate::output::Selection;
-use crate::patched::WriteRowGroups;
+use crate::located::Located;
+use crate::note::Note;
 use crate::plan::{Plan, PlanId};
-use crate::rewrite::Rewrite;
-use crate::sample::{ReadRows, Sample};
-use crate::screen::{FindLocalTimes, FindTrim};
+use crate::selection::Selection;
 use crate::source_file::SourceFile;
-use crate::spliced::{CheckSplice, LayOutSplice};
-use crate::split::Pass;
-use crate::unchanged::DigestRows;
 use bytes::Bytes;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_sharing_policy::internal;
@@ -27,38 +16,15 @@ use lakeport_table_read::{Error, TableReader};
 use lakeport_table_write::StoredFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::io::{BufWriter, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The tasks that a worker process runs for shares.
-pub const TASKS: &[Handler] = &[
-    handler::<CheckPlain>(),
-    handler::<CheckSplice>(),
-    handler::<ConfirmCondition>(),
-    handler::<ConfirmPartition>(),
-    handler::<DigestRows>(),
-    handler::<FindAbsentColumns>(),
-    handler::<FindLocalTimes>(),
-    handler::<FindTrim>(),
-    handler::<LayOutSplice>(),
-    handler::<ReadRows>(),
-    handler::<Rewrite>(),
-    handler::<Sample>(),
-    handler::<WriteRowGroups>(),
-    Handler::of::<FindFlaws>(),
-    Handler::of::<Pass>(),
-];
-
-/// Bytes of a generated file that are sent to the node at a time.
-const PIECE_BYTES: usize = 1 << 20;
-
-const fn handler<O: Operation>() -> Handler {
+pub(crate) const fn handler<O: Operation>() -> Handler {
     Handler::of::<OnFile<O>>()
 }
 
-/// Work on one source file under a plan. Each operation must be in [`TASKS`].
+/// Work on one source file under a plan. Each operation must be in [`crate::TASKS`].
 pub(crate) trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The [`Task::NAME`].
     const NAME: &'static str;
@@ -73,24 +39,6 @@ pub(crate) trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static
         selection: &Selection,
         host: &Host,
     ) -> Result<Self::Output, Error>;
-}
-
-/// The head of a message from a worker.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Note {
-    /// Asks for the recipe of the plan at this position among the task's.
-    Recipe(usize),
-    /// The body has the next bytes of a generated file.
-    Piece,
-    /// Asks for more memory for a pass. The reply is the number of bytes granted.
-    Memory,
-    /// Ends a copy of a pass. The reply is the number of its bytes.
-    CopyEnd { stats: String },
-}
-
-/// Returns the writer through which a worker sends a generated file to the node.
-pub(crate) fn pipe(host: &Host) -> impl Write + Send {
-    BufWriter::with_capacity(PIECE_BYTES, host.writer(Note::Piece))
 }
 
 /// A source file with its plan, as a task carries it.
@@ -200,14 +148,14 @@ pub(crate) fn receive<T: Task>(
 
 /// An operation that the node is about to start. The caller holds the permit for it.
 pub(crate) struct Work<O> {
-    reader: Arc<TableReader>,
+    pub(crate) reader: Arc<TableReader>,
     /// Reads only the object that was looked up, and never one that has replaced it.
-    files: Files,
-    plan: Arc<Plan>,
-    file: SourceFile,
-    object: StoredFile,
-    selection: Arc<Selection>,
-    operation: O,
+    pub(crate) files: Files,
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) file: SourceFile,
+    pub(crate) object: StoredFile,
+    pub(crate) selection: Arc<Selection>,
+    pub(crate) operation: O,
 }
 
 impl<O: Operation> Work<O> {
@@ -218,7 +166,7 @@ impl<O: Operation> Work<O> {
         reader.run_blocking(deadline, move |cancel: &Cancel| self.serve(cancel, refuse)).await
     }
 
-    /// Runs an operation that writes to a [`pipe`], and passes its bytes to `sink`. Fails with [`Error::Cancelled`] if that is closed.
+    /// Runs an operation that writes to a [`crate::note::pipe`], and passes its bytes to `sink`. Fails with [`Error::Cancelled`] if that is closed.
     pub(crate) async fn stream(
         self,
         deadline: Duration,
@@ -243,44 +191,5 @@ impl<O: Operation> Work<O> {
             each(message)?;
         }
         task.finish()
-    }
-}
-
-impl Job {
-    /// Prepares an operation on the job's source.
-    pub(crate) fn on_file<O: Operation>(&self, operation: O) -> Work<O> {
-        Work {
-            reader: Arc::clone(&self.context.reader),
-            files: self.context.files_of(&self.bucket, self.identity),
-            plan: Arc::clone(&self.plan),
-            file: self.file.clone(),
-            object: self.object.clone(),
-            selection: Arc::clone(&self.selection),
-            operation,
-        }
-    }
-}
-
-impl Context {
-    /// Runs an operation that reads little of a file, with a permit for a footer. It sees deleted rows too.
-    pub(crate) async fn examine<O: Operation>(
-        &self,
-        plan: &Arc<Plan>,
-        file: &SourceFile,
-        found: &Found,
-        deadline: Duration,
-        operation: O,
-    ) -> Result<O::Output, Error> {
-        let _permit = self.resources.permits.footer().await;
-        let work = Work {
-            reader: Arc::clone(&self.reader),
-            files: self.files_of(&found.bucket, found.identity),
-            plan: Arc::clone(plan),
-            file: file.clone(),
-            object: found.object.clone(),
-            selection: Arc::default(),
-            operation,
-        };
-        work.run(deadline).await
     }
 }

@@ -22,8 +22,8 @@ type Key = (String, u64);
 struct ByMemory;
 
 impl<T> Weighter<Key, Arc<Loaded<T>>> for ByMemory {
-    fn weight(&self, (file, _): &Key, loaded: &Arc<Loaded<T>>) -> u64 {
-        (file.len() + size_of::<Loaded<T>>() + loaded.memory_bytes()) as u64
+    fn weight(&self, key: &Key, loaded: &Arc<Loaded<T>>) -> u64 {
+        (key.0.len() + size_of::<Loaded<T>>() + loaded.memory_bytes()) as u64
     }
 }
 

@@ -66,7 +66,8 @@ impl Rows for Layered {
             return Box::new(std::iter::empty());
         }
         let stored = self.base.scan(from, to, dir);
-        let stored = stored.filter(|row| !row.as_ref().is_ok_and(|(key, _)| self.changes.replace(key)));
+        let stored =
+            stored.filter(|row| !row.as_ref().is_ok_and(|(key, _)| self.changes.replace(key)));
         let changed = self.changes.rows.range::<[u8], _>((from, to));
         let changed = changed.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         match dir {

@@ -3,9 +3,10 @@
 use super::{Mapped, Mapping};
 use crate::context::{FOOTER_DEADLINE, Found};
 use crate::flaws::Flaws;
+use crate::footer_checks::{FindLocalTimes, FindTrim};
 use crate::job::Job;
 use crate::plan::Plan;
-use crate::screen::{FindLocalTimes, Findings, has_only_local_times};
+use crate::screen::{Findings, has_only_local_times};
 use crate::source_file::SourceFile;
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::delta_schema::{Field, Kind};
@@ -162,7 +163,7 @@ impl Mapping {
         if findings.dropped != Dropped::None || findings.may_lack_columns {
             let name = context.hash(&[&plan.screen.key, found.name().as_bytes()]);
             let read = async {
-                let find = plan.screen.find_trim();
+                let find = FindTrim::of(&plan.screen);
                 Box::pin(context.examine(plan, file, found, FOOTER_DEADLINE, find))
                     .await
                     .map(Arc::new)

@@ -3,8 +3,8 @@
 //! A task names its plan by a [`PlanId`]. A worker asks the node for the recipe only if it does not have that plan, and refuses a
 //! result that differs from the node's.
 
+use crate::note::Note;
 use crate::plan::Plan;
-use crate::tasks::Note;
 use lakeport_sharing_policy::{PortableRules, Rules, internal};
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_read::low_level::IcebergFacts;
