@@ -84,7 +84,7 @@ def test_an_import_has_the_users_permissions_and_its_limits(console_store):
 
 
 def test_an_import_beyond_the_limit_of_a_worker_names_it_and_stores_nothing(console_store):
-    store = console_store(n_drives=1, args=["--worker-memory", "128MiB"])
+    store = console_store(n_drives=1, env={"LAKEPORT_WORKER_MEMORY": "128MiB"})
     store.s3().create_bucket(Bucket="data")
     ann = user(store, "ann", {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]})
 

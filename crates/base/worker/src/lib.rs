@@ -8,11 +8,13 @@
 
 mod link;
 mod load;
+mod priority;
 mod process;
 mod supervisor;
 mod watch;
 
 pub use link::{Frame, Link};
+pub use priority::{demote, is_demoted};
 pub use process::{Death, Worker, command, connect_to_node, enter};
 pub use supervisor::{Limits, Supervisor};
 pub use watch::Watch;

@@ -93,6 +93,8 @@ fn lower(resource: Resource, limit: u64) -> io::Result<()> {
 /// A worker process that takes tasks over its link. Dropping it ends the process.
 pub struct Worker {
     pub link: Link,
+    /// Whether its task should run at a low priority from the start.
+    pub is_background: bool,
     /// Present while it has a task.
     pub(crate) watch: Option<Watch>,
     pub(crate) child: Child,
@@ -108,7 +110,7 @@ impl Worker {
             .current_dir("/")
             .spawn()?;
         metrics::counter!("lakeport_workers_started_total").increment(1);
-        Ok(Self { link, watch: None, child })
+        Ok(Self { link, is_background: false, watch: None, child })
     }
 
     /// Returns the cause of its end, after its link has broken.

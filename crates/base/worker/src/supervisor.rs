@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The time between two measurements of a busy worker. It can touch some tens of MiB meanwhile.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// An idle worker ends after this time, unless it is the last one with the normal priority.
+/// An idle worker ends after this time, unless it is the last one.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 static INSTALLED: OnceLock<Supervisor> = OnceLock::new();
@@ -43,9 +43,8 @@ pub struct Supervisor {
 #[derive(Default)]
 struct State {
     watched: Vec<Weak<Mutex<Watched>>>,
-    /// The idle workers with the normal priority, and the demoted ones: raising a priority needs a privilege. In each, the
-    /// worker that has been idle longest comes first.
-    idle: [VecDeque<(Instant, Worker)>; 2],
+    /// The worker that has been idle longest comes first.
+    idle: VecDeque<(Instant, Worker)>,
     loads: Loads,
 }
 
@@ -73,7 +72,7 @@ impl Supervisor {
     pub fn take(&self) -> io::Result<Worker> {
         let is_heavy = self.state.lock().loads.is_heavy(&Party::current(), Instant::now());
         let mut worker = loop {
-            let idle = self.state.lock().idle[usize::from(is_heavy)].pop_back();
+            let idle = self.state.lock().idle.pop_back();
             let Some((_, mut worker)) = idle else {
                 break Worker::start(self.limits.limit_bytes)?;
             };
@@ -81,19 +80,15 @@ impl Supervisor {
                 break worker;
             }
         };
-        let watch = self.watch(worker.child.id())?;
-        if is_heavy {
-            watch.demote();
-        }
-        worker.watch = Some(watch);
+        worker.watch = Some(self.watch(worker.child.id())?);
+        worker.is_background = is_heavy;
         Ok(worker)
     }
 
-    /// Takes back a worker whose task has ended. One that has needed a slot ends, which returns its memory.
+    /// Takes back a worker whose task has ended. A large one ends, which returns its memory at once.
     pub fn put_back(&self, mut worker: Worker) {
-        if let Some(watch) = worker.watch.take_if(|watch| watch.release_if_small()) {
-            let is_demoted = watch.is_demoted();
-            self.state.lock().idle[usize::from(is_demoted)].push_back((Instant::now(), worker));
+        if worker.watch.take_if(|watch| watch.release_if_small(&self.limits)).is_some() {
+            self.state.lock().idle.push_back((Instant::now(), worker));
         }
     }
 
@@ -112,12 +107,10 @@ impl Supervisor {
         let mut state = self.state.lock();
         loop {
             let is_expired = |(since, _): &mut (Instant, Worker)| since.elapsed() >= IDLE_MAX;
-            for (at, n_kept) in [(0, 1), (1, 0)] {
-                while state.idle[at].len() > n_kept
-                    && let Some(expired) = state.idle[at].pop_front_if(is_expired)
-                {
-                    MutexGuard::unlocked(&mut state, || drop(expired));
-                }
+            while state.idle.len() > 1
+                && let Some(expired) = state.idle.pop_front_if(is_expired)
+            {
+                MutexGuard::unlocked(&mut state, || drop(expired));
             }
             state.watched.retain(|watched| watched.strong_count() > 0);
             metrics::gauge!("lakeport_workers_busy").set(state.watched.len() as f64);

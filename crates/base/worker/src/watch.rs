@@ -1,18 +1,16 @@
 //! Holds one busy worker to its memory limits.
 
+use crate::priority;
 use crate::supervisor::Limits;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use lakeport_fair_queue::{FairQueue, Party, Permit};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, getpriority_process, kill_process, setpriority_pgrp};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
-
-/// What a demoted worker adds to the node's nice value. Beside a busy thread of the node it then gets a tenth of a CPU.
-const NICENESS: i32 = 10;
 
 /// The supervisor watches a process for as long as this exists.
 pub struct Watch(Arc<Mutex<Watched>>);
@@ -59,19 +57,17 @@ impl Watch {
         matches!(self.0.lock().state, State::Exceeded { .. })
     }
 
-    /// Lowers the priority of the process for good.
-    pub fn demote(&self) {
-        self.0.lock().demote();
-    }
-
-    pub(crate) fn is_demoted(&self) -> bool {
-        self.0.lock().is_demoted
-    }
-
-    /// Leaves the process alone from now on if it runs without a slot, and returns whether it does.
-    pub(crate) fn release_if_small(&self) -> bool {
+    /// Leaves the process alone from now on, and returns whether it can stay: not if it is stopped, or has more than the shared
+    /// memory. Its allocator returns the rest within a second.
+    pub(crate) fn release_if_small(&self, limits: &Limits) -> bool {
         let mut watched = self.0.lock();
-        let is_small = matches!(watched.state, State::Running);
+        let is_small = match watched.state {
+            State::Running => true,
+            State::Large { .. } => watched
+                .resident_bytes()
+                .is_some_and(|bytes| bytes <= limits.allowance_bytes + limits.shared_bytes),
+            _ => false,
+        };
         if is_small {
             watched.state = State::Released;
         }
@@ -96,9 +92,7 @@ impl Watched {
     pub(crate) fn demote(&mut self) {
         if !self.is_demoted && !matches!(self.state, State::Released) {
             self.is_demoted = true;
-            // A worker leads its own process group, so this reaches all of its threads. A container may forbid it.
-            let _ = getpriority_process(None)
-                .and_then(|own| setpriority_pgrp(Some(self.pid), own + NICENESS));
+            priority::demote_threads_of(self.pid);
         }
     }
 

@@ -73,7 +73,7 @@ impl Process {
         let own = rustix::process::getrlimit(Resource::Fsize).maximum;
         let limit = Some(own.unwrap_or(u64::MAX).min(TEMPORARY_FILE_BYTES_MAX));
         prlimit(Some(pid), Resource::Fsize, Rlimit { current: limit, maximum: limit })?;
-        watch.demote();
+        lakeport_worker::demote(Some(pid));
         let input = child.stdin.take();
         Ok((Self { child, input, watch, limit_bytes, _folder: folder }, socket))
     }

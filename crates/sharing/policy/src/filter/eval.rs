@@ -1,22 +1,25 @@
 //! Evaluates conditions on columns of rows.
 
-use super::literal::Cell;
+use super::literal::{Cell, Literal};
 use super::{Condition, Expr};
 use crate::error::internal;
-use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, StringArray, StringViewArray};
-use arrow::buffer::NullBuffer;
+use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, BooleanArray};
+use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::compute::kernels::cmp;
+use arrow::compute::{and_kleene, not, or_kleene};
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
     Int64Type, TimeUnit, TimestampMicrosecondType,
 };
+use arrow::error::ArrowError;
 use lakeport_env::Mutant;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::Comparison;
 use std::cmp::Ordering;
 
 /// The result of each row: true, false or NULL.
-type Truths = Vec<Option<bool>>;
+type Truths = BooleanArray;
+type Join = fn(&Truths, &Truths) -> Result<Truths, ArrowError>;
 type Cells<'a> = Box<dyn Fn(usize) -> Cell<'a> + 'a>;
 
 impl Condition {
@@ -27,23 +30,13 @@ impl Condition {
             return Ok(());
         }
         let rows = Rows { columns, len: passes.len() };
-        // The usual filter of a tenant, by Arrow's kernel.
-        if let Expr::Compare(path, Comparison::Equal, literal) = &self.expr
-            && let Some(text) = literal.exact_text()
-        {
-            let column = rows.column(path)?;
-            let equal = match column.values.data_type() {
-                DataType::Utf8View => cmp::eq(column.values, &StringViewArray::new_scalar(text)),
-                _ => cmp::eq(column.values, &StringArray::new_scalar(text)),
-            };
-            let equal = equal.map_err(internal)?;
-            for (row, (passes, is_equal)) in passes.iter_mut().zip(equal.values()).enumerate() {
-                *passes &= is_equal & !column.is_null(row);
-            }
-            return Ok(());
-        }
-        for (passes, truth) in passes.iter_mut().zip(rows.evaluate(&self.expr)?) {
-            *passes &= truth == Some(true);
+        let truths = rows.evaluate(&self.expr)?;
+        let are_true = match truths.nulls() {
+            Some(nulls) => truths.values() & nulls.inner(),
+            None => truths.values().clone(),
+        };
+        for (passes, is_true) in passes.iter_mut().zip(&are_true) {
+            *passes &= is_true;
         }
         Ok(())
     }
@@ -90,19 +83,15 @@ struct Column<'a> {
 impl<'a> Rows<'a> {
     fn evaluate(&self, expr: &Expr) -> Result<Truths, Error> {
         match expr {
-            Expr::And(all) => self.combine(all, false),
-            Expr::Or(all) => self.combine(all, true),
-            Expr::Not(inner) => {
-                let inner = self.evaluate(inner)?.into_iter();
-                Ok(inner.map(|truth| truth.map(|truth| !truth)).collect())
-            }
-            Expr::Constant(truth) => Ok(vec![*truth; self.len]),
+            Expr::And(all) => self.combine(all, true, and_kleene),
+            Expr::Or(all) => self.combine(all, false, or_kleene),
+            Expr::Not(inner) => not(&self.evaluate(inner)?).map_err(internal),
+            Expr::Constant(truth) => Ok(self.constant(*truth)),
             Expr::IsNull(path) => {
                 let column = self.column(path)?;
                 Ok((0..self.len).map(|row| Some(column.is_null(row))).collect())
             }
-            Expr::Compare(path, operator, literal) => self
-                .each(path, |_, cell| literal.order_of(cell).map(|order| holds(*operator, order))),
+            Expr::Compare(path, operator, literal) => self.compare(path, *operator, literal),
             Expr::Columns(left, operator, right) => {
                 let right = self.column(right)?;
                 let cells = right.cells()?;
@@ -124,17 +113,44 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// `decisive` is the value of one operand that settles the result: false for AND, true for OR.
-    fn combine(&self, all: &[Expr], decisive: bool) -> Result<Truths, Error> {
-        let mut truths = vec![Some(!decisive); self.len];
-        for expr in all {
-            for (truth, other) in truths.iter_mut().zip(self.evaluate(expr)?) {
-                if *truth != Some(decisive) && other != Some(!decisive) {
-                    *truth = other;
-                }
-            }
+    /// Joins conditions by AND or OR. `neutral` is the result if there are none.
+    fn combine(&self, all: &[Expr], neutral: bool, join: Join) -> Result<Truths, Error> {
+        all.iter().try_fold(self.constant(Some(neutral)), |truths, expr| {
+            join(&truths, &self.evaluate(expr)?).map_err(internal)
+        })
+    }
+
+    fn constant(&self, truth: Option<bool>) -> Truths {
+        match truth {
+            Some(true) => BooleanBuffer::new_set(self.len).into(),
+            Some(false) => BooleanBuffer::new_unset(self.len).into(),
+            None => BooleanArray::new_null(self.len),
         }
-        Ok(truths)
+    }
+
+    /// Compares by Arrow's kernels where the literal is a value of the column's type, and otherwise row by row.
+    fn compare(
+        &self,
+        path: &[usize],
+        comparison: Comparison,
+        literal: &Literal,
+    ) -> Result<Truths, Error> {
+        let column = self.column(path)?;
+        let Some(scalar) = literal.scalar(column.values.data_type()) else {
+            return self.each(path, |_, cell| {
+                literal.order_of(cell).map(|order| holds(comparison, order))
+            });
+        };
+        let kernel = match comparison {
+            Comparison::Equal => cmp::eq,
+            Comparison::NotEqual => cmp::neq,
+            Comparison::Less => cmp::lt,
+            Comparison::LessOrEqual => cmp::lt_eq,
+            Comparison::Greater => cmp::gt,
+            Comparison::GreaterOrEqual => cmp::gt_eq,
+        };
+        let (values, _) = kernel(column.values, &scalar).map_err(internal)?.into_parts();
+        Ok(BooleanArray::new(values, column.nulls).slice(0, self.len))
     }
 
     /// NULL where the column is.

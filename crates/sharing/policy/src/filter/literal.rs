@@ -1,10 +1,13 @@
 //! The value of a literal in a comparison with a column.
 
 use super::source_type::SourceType;
-use arrow::datatypes::DataType;
+use arrow::array::{Array, ArrayRef, Int64Array, Scalar, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, TimeUnit};
 use lakeport_table_read::delta_schema::{Field, Kind, LocalTimes, arrow_type};
 use lakeport_table_read::low_level::{Literal as Written, LiteralType, ParsedValue, ValueKind};
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// Digits of a second that timestamps have.
@@ -74,12 +77,22 @@ pub(super) fn comparable(field: &Field) -> Result<DataType, String> {
 }
 
 impl Literal {
-    /// The only string that equals it, if there is just one.
-    pub(super) fn exact_text(&self) -> Option<&str> {
-        match &self.value {
-            Value::Text(text) if !self.has_remainder => Some(text),
-            _ => None,
-        }
+    /// Returns it as a value of a column's type, if Arrow's kernels compare that as [`Self::order_of`] does.
+    pub(super) fn scalar(&self, kind: &DataType) -> Option<Scalar<ArrayRef>> {
+        let is_whole = kind.is_signed_integer()
+            || matches!(kind, DataType::Date32 | DataType::Timestamp(TimeUnit::Microsecond, _));
+        let value: ArrayRef = match &self.value {
+            _ if self.has_remainder => return None,
+            Value::Text(text) if matches!(kind, DataType::Utf8 | DataType::Utf8View) => {
+                Arc::new(StringArray::from(vec![text.as_str()]))
+            }
+            Value::Whole(value) if is_whole => {
+                Arc::new(Int64Array::from(vec![i64::try_from(*value).ok()?]))
+            }
+            _ => return None,
+        };
+        // A number outside of the type's range becomes null.
+        cast(&value, kind).ok().filter(|value| value.is_valid(0)).map(Scalar::new)
     }
 
     /// The only value that can equal it, if there is at most one.

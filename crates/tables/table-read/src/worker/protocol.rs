@@ -43,6 +43,8 @@ pub(super) struct Start {
     pub(super) name: String,
     pub(super) table: TableRef,
     pub(super) memory_bytes: u64,
+    /// Whether the task runs at a low priority.
+    pub(super) is_background: bool,
 }
 
 /// The head of `READ` and `HEAD`.

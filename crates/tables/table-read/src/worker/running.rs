@@ -1,7 +1,7 @@
 //! The node's side of a task: it starts the task, serves its reads, and explains a worker's death.
 
 use super::protocol::{Found, Message, READ_BYTES_MAX, Read, Start, broken, decode, encode, kind};
-use super::serve::{Handler, serve_on_thread};
+use super::serve::{Handler, Server};
 use super::verdicts::{self, Scope};
 use super::{Host, Task, counters};
 use crate::error::Error;
@@ -84,7 +84,7 @@ impl Peer {
             return Ok(Self::Process(supervisor, supervisor.take()?));
         }
         let (link, socket) = Link::pair()?;
-        serve_on_thread(Link::new(socket), vec![handler])?;
+        Server::new(Link::new(socket), vec![handler]).spawn(None)?;
         Ok(Self::Thread(link))
     }
 
@@ -127,11 +127,12 @@ impl Session {
         }
         let limits = Supervisor::installed().map(|supervisor| supervisor.limits);
         let memory_bytes = limits.map_or(THREAD_MEMORY_BYTES, |limits| limits.limit_bytes);
-        let start = Start { name: name.to_owned(), table: files.table.clone(), memory_bytes };
-        let start = encode(&start)?;
         let peer = Peer::new(handler).map_err(|error| {
             StoreError::unavailable(format!("a worker process can't be started: {error}"))
         })?;
+        let is_background = matches!(&peer, Peer::Process(_, worker) if worker.is_background);
+        let table = files.table.clone();
+        let start = encode(&Start { name: name.to_owned(), table, memory_bytes, is_background })?;
         metrics::counter!("lakeport_worker_tasks_total", "task" => name).increment(1);
         let mut session = Self {
             files: files.clone(),

@@ -8,7 +8,8 @@ use crate::error::Error;
 use crate::iceberg::files::Files;
 use crate::kernel::Cancel;
 use crate::store::ReadOnlyStore;
-use lakeport_worker::{Frame, Link};
+use bytes::Bytes;
+use lakeport_worker::Link;
 use parking_lot::Mutex;
 use std::any::Any;
 use std::io;
@@ -40,35 +41,70 @@ impl Handler {
 /// Runs the tasks that the node sends to this worker process, until the node closes the link.
 pub fn serve(handlers: Vec<Handler>) -> io::Result<()> {
     metrics::set_global_recorder(counters::Collector).map_err(io::Error::other)?;
-    let thread = serve_on_thread(lakeport_worker::connect_to_node()?, handlers)?;
-    thread.join().map_err(|_| io::Error::other("the worker panicked"))?
+    let server = Server::new(lakeport_worker::connect_to_node()?, handlers);
+    let mut first = None;
+    loop {
+        let thread = server.clone().spawn(first)?;
+        first = thread.join().map_err(|_| io::Error::other("the worker panicked"))??;
+        if first.is_none() {
+            return Ok(());
+        }
+    }
 }
 
-pub(super) fn serve_on_thread(
-    link: Link,
-    handlers: Vec<Handler>,
-) -> io::Result<JoinHandle<io::Result<()>>> {
-    let thread = std::thread::Builder::new().name("task".to_owned()).stack_size(STACK_BYTES);
-    thread.spawn(move || {
-        // It only polls futures that block, so it needs neither threads nor drivers.
-        let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-        let link = Arc::new(Mutex::new(link));
-        loop {
-            let Ok(start) = link.lock().receive(u64::MAX, &|| false) else {
-                return Ok(());
-            };
-            serve_task(&link, &start, &handlers, runtime.handle())?;
-        }
-    })
+/// The worker's end of the link, and the tasks that it knows.
+#[derive(Clone)]
+pub(super) struct Server {
+    link: Arc<Mutex<Link>>,
+    handlers: Arc<[Handler]>,
+}
+
+/// A task that has arrived.
+pub(super) struct Order {
+    start: Start,
+    task: Bytes,
+}
+
+impl Server {
+    pub(super) fn new(link: Link, handlers: Vec<Handler>) -> Self {
+        Self { link: Arc::new(Mutex::new(link)), handlers: handlers.into() }
+    }
+
+    /// Starts a thread that runs `first` and the tasks that follow. It ends with the link, or with a task that needs a higher
+    /// priority than the thread has by then.
+    pub(super) fn spawn(
+        self,
+        first: Option<Order>,
+    ) -> io::Result<JoinHandle<io::Result<Option<Order>>>> {
+        let thread = std::thread::Builder::new().name("task".to_owned()).stack_size(STACK_BYTES);
+        thread.spawn(move || {
+            // It only polls futures that block, so it needs neither threads nor drivers.
+            let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+            let run = |order| serve_task(&self.link, order, &self.handlers, runtime.handle());
+            first.map(run).transpose()?;
+            loop {
+                let Ok(frame) = self.link.lock().receive(u64::MAX, &|| false) else {
+                    return Ok(None);
+                };
+                let order = Order { start: serde_json::from_slice(&frame.head)?, task: frame.body };
+                match (order.start.is_background, lakeport_worker::is_demoted()) {
+                    (false, true) => return Ok(Some(order)),
+                    (true, false) => lakeport_worker::demote(None),
+                    _ => {}
+                }
+                run(order)?;
+            }
+        })
+    }
 }
 
 fn serve_task(
     link: &Arc<Mutex<Link>>,
-    frame: &Frame,
+    order: Order,
     handlers: &[Handler],
     runtime: &Handle,
 ) -> io::Result<()> {
-    let Start { name, table, memory_bytes } = serde_json::from_slice(&frame.head)?;
+    let Start { name, table, memory_bytes, .. } = order.start;
     let cancel = Cancel::default();
     let node = Arc::new(NodeLink {
         link: Arc::clone(link),
@@ -81,7 +117,7 @@ fn serve_task(
     let files = Files { store, handle: runtime.clone(), table, cancel: cancel.clone() };
     let host = Host { files, node };
     let run = || match handlers.iter().find(|handler| handler.name == name) {
-        Some(handler) => (handler.run)(&frame.body, &host),
+        Some(handler) => (handler.run)(&order.task, &host),
         None => Err(broken(format!("there is no task '{name}'"))),
     };
     let (kind, head) = match catch_unwind(AssertUnwindSafe(run)) {

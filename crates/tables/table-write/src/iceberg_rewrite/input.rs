@@ -29,8 +29,11 @@ mod tests;
 /// Files up to this size are read in one piece.
 pub(crate) const WHOLE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Bytes that are read ahead of all columns of a larger one together, and twice as many are kept.
-const AHEAD_BYTES: u64 = 32 * 1024 * 1024;
+/// Bytes that are read ahead of all columns of a larger one together. A worker pays for each page of memory that it touches.
+const AHEAD_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Most bytes that are kept of what was read ahead.
+const KEPT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Bytes that are read ahead of a column, at least: each read costs as much as so many.
 const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
@@ -314,7 +317,7 @@ pub(crate) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows
 
 /// Two windows of this size for each column, as far as they fit.
 pub(super) fn column_windows(bytes: u64, n_columns: usize) -> Windows {
-    let fitting = usize::try_from(2 * AHEAD_BYTES / bytes).unwrap_or(usize::MAX);
+    let fitting = usize::try_from(KEPT_BYTES_MAX / bytes).unwrap_or(usize::MAX);
     Windows { bytes, number: fitting.min(2 * n_columns) }
 }
 
