@@ -10,6 +10,11 @@ use lakeport_table_read::worker::{Handler, Verdicts, install_verdicts, serve};
 use lakeport_worker::Supervisor;
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Nodes look up verdicts in control state that may be 800 ms old. The failed query waits this long, so that its retry finds the
+/// verdict on every node.
+const SEEN_EVERYWHERE_AFTER: Duration = Duration::from_millis(800);
 
 fn tasks() -> Vec<Handler> {
     [
@@ -51,8 +56,9 @@ impl Verdicts for ControlVerdicts {
             return;
         }
         let row = VerdictRow { id: id.to_vec().into(), why, revision: 0 };
-        if let Err(error) = metadata.propose_control(Kind::PutVerdict(row)).await {
-            tracing::warn!(%error, "failed to record that a file has ended a worker");
+        match metadata.propose_control(Kind::PutVerdict(row)).await {
+            Ok(_) => tokio::time::sleep(SEEN_EVERYWHERE_AFTER).await,
+            Err(error) => tracing::warn!(%error, "failed to record that a file has ended a worker"),
         }
     }
 }

@@ -338,11 +338,15 @@ mod tests {
     #[test]
     fn a_lost_race_for_a_name_keeps_the_winner() {
         let dir = tempfile::tempdir().unwrap();
-        let directory = open(dir.path());
-        fs::write(dir.path().join("a"), "the winner's").unwrap();
-        let refused = directory.create_as(".new-0-a", &name("a"), 4096).unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(fs::read(dir.path().join("a")).unwrap(), b"the winner's".to_vec());
+        let directory = &open(dir.path());
+        let created = std::thread::scope(|scope| {
+            let create = |len| scope.spawn(move || directory.create(&name("a"), len).map(|_| len));
+            [4096, 8192, 12288, 16384].map(create).map(|thread| thread.join().unwrap())
+        });
+        let winners: Vec<u64> = created.iter().flatten().copied().collect();
+        assert_eq!(winners, [fs::metadata(dir.path().join("a")).unwrap().len()]);
+        let mut refusals = created.iter().filter_map(|created| created.as_ref().err());
+        assert!(refusals.all(|refusal| refusal.kind() == io::ErrorKind::AlreadyExists));
     }
 
     /// `/proc` refuses every create, and a file system without direct I/O refuses the flag; the
