@@ -1,4 +1,4 @@
-"""The cache of rewritten files on a cluster: each file is written once, the size holds, and URLs outlive an eviction."""
+"""The cache of rewritten files on a cluster: each large file is written once, the size holds, and URLs outlive an eviction."""
 
 import io
 import json
@@ -34,7 +34,9 @@ def test_files_are_written_once_and_come_back_after_an_eviction(cluster):
     first = cluster.nodes[0]
     first.s3().create_bucket(Bucket="lake")
     for n in range(N_FILES):
-        rows = pa.table({"id": range(n * ROWS, (n + 1) * ROWS), "text": [body_of(f"{n}/{i}", 24).hex() for i in range(ROWS)]})
+        # The row that is withheld makes the source large enough for a lease.
+        texts = [body_of(f"{n}/{i}", 1 << 20 if i == 5 else 24).hex() for i in range(ROWS)]
+        rows = pa.table({"id": range(n * ROWS, (n + 1) * ROWS), "text": texts})
         write_deltalake("s3://lake/t", rows, mode="append", storage_options=first.storage_options())
     # One row of each file, because a file that loses no row is not rewritten.
     headers, withheld = {}, tuple(range(5, N_FILES * ROWS, ROWS))

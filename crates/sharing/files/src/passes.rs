@@ -1,7 +1,7 @@
 //! Queues the missing copies of each source file, so that one pass over it serves all that are waiting.
 //!
-//! A queue has one task, which goes on when a client gives up, whose next attempt then finds the file. In a cluster it takes the
-//! lease of its first copy. At worst another node writes the same bytes for one of the others.
+//! A queue has one task, which goes on when a client gives up, whose next attempt then finds the file. In a cluster the queue of a large
+//! file takes the lease of its first copy. At worst another node writes the same bytes for one of the others.
 //!
 //! A queue asks for its permits in the names of all parties that wait in it, and takes the first that it gets. So a recipient
 //! with little work never waits behind the other files of a busy one that wants the same source.
@@ -42,6 +42,9 @@ const OWN_BYTES: usize = 32 << 20;
 
 /// How long the first copy under a filter on the recipient waits for those of other recipients.
 const LINGER: Duration = Duration::from_millis(20);
+
+/// The smallest source that gets a lease. Rewriting a smaller one on two nodes costs less than the two commits of a lease.
+const LEASED_BYTES_MIN: u64 = 1 << 20;
 
 /// How often the node that rewrites a file renews its lease.
 const LEASE_RENEWAL: Duration = Duration::from_secs(3);
@@ -241,7 +244,7 @@ impl Queue {
         let resources = &self.passes.resources;
         let cache = &self.passes.resources.cache;
         cache.check_space().await?;
-        if resources.cluster.get().is_none() {
+        if resources.cluster.get().is_none() || first.object.size < LEASED_BYTES_MIN {
             if let Some(_permit) = self.acquire(&resources.permits.leases).boxed().await {
                 self.pass().boxed().await;
             }
