@@ -7,12 +7,7 @@ if [ ! -x "$to/lakeport" ]; then
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
   git archive "$commit" | tar --extract --touch --directory "$work"
-  # With its own target directory, so that it does not replace the present binary. That starts with the compiled dependencies.
-  built=${CARGO_TARGET_DIR:-}/release
-  if [ -d "$built/deps" ]; then
-    mkdir -p "$work/target/release"
-    tar --create --format=posix --directory "$built" --exclude='*lakeport*' .fingerprint build deps | tar --extract --directory "$work/target/release"
-  fi
+  # The build has its own target directory, so that it does not replace the present binary.
   env -u MAKEFLAGS CARGO_TARGET_DIR="$work/target" make -C "$work" build
   install -D "$work/target/release/lakeport" "$to/lakeport.new"
   mv "$to/lakeport.new" "$to/lakeport"
