@@ -53,7 +53,7 @@ class Trial:
         self.site.revive(name)
 
     def invalid(self, name: str, step: Callable[[], object]) -> None:
-        """It may succeed or be refused, but must not hang."""
+        """Runs a step on an invalid file. It may succeed or be refused, but must not hang."""
         began = time.monotonic()
         try:
             step()
@@ -84,7 +84,7 @@ class Trial:
     def figures(self) -> Iterator[Figure]:
         yield from self.site.figures()
         yield Figure("valid files without their rows, and requests without a response", [len(self.wrong)], at_most=0, raw=self.wrong)
-        yield from (Figure(f"reads of invalid files that were {outcome}", [n]) for outcome, n in sorted(self.outcomes.items()))
+        yield from (Figure(f"steps on invalid files (uploads, commits and reads) that were {outcome}", [n]) for outcome, n in sorted(self.outcomes.items()))
 
 
 def read(recipient: Recipient, table: str, at: str = "") -> list[bytes]:

@@ -3,18 +3,13 @@
 use crate::budgets::Budgets;
 use async_trait::async_trait;
 use lakeport_metadata::control::VERDICTS;
-use lakeport_metadata::{Freshness, MetadataClient};
+use lakeport_metadata::{CONFIRMED_MAX, Freshness, MetadataClient};
 use lakeport_proto::control::VerdictRow;
 use lakeport_proto::control::command::Kind;
 use lakeport_table_read::worker::{Handler, Verdicts, install_verdicts, serve};
 use lakeport_worker::Supervisor;
 use std::io;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-/// Nodes look up verdicts in control state that may be 800 ms old. The failed query waits this long, so that its retry finds the
-/// verdict on every node.
-const SEEN_EVERYWHERE_AFTER: Duration = Duration::from_millis(800);
 
 fn tasks() -> Vec<Handler> {
     [
@@ -31,10 +26,10 @@ pub fn run_worker() -> io::Result<()> {
     serve(tasks())
 }
 
-/// From now on, this process decodes writers' files only in workers.
+/// Makes this process decode writers' files only in workers.
 pub(crate) fn install(budgets: &Budgets, metadata: &Arc<dyn MetadataClient>) -> io::Result<()> {
     install_verdicts(ControlVerdicts(Arc::downgrade(metadata)));
-    Supervisor::install(budgets.of_workers())
+    Supervisor::install(budgets.of_workers(), budgets.cpus)
 }
 
 /// Keeps verdicts in the control state. It lasts as long as the process, so it must not keep the metadata stores open.
@@ -57,7 +52,8 @@ impl Verdicts for ControlVerdicts {
         }
         let row = VerdictRow { id: id.to_vec().into(), why, revision: 0 };
         match metadata.propose_control(Kind::PutVerdict(row)).await {
-            Ok(_) => tokio::time::sleep(SEEN_EVERYWHERE_AFTER).await,
+            // The failed query waits, so that its retry finds the verdict on every node.
+            Ok(_) => tokio::time::sleep(CONFIRMED_MAX).await,
             Err(error) => tracing::warn!(%error, "failed to record that a file has ended a worker"),
         }
     }

@@ -1,5 +1,5 @@
-//! Tells which parties keep workers busy. Their workers run at a low priority, so that requests, Raft and the short tasks of
-//! other parties don't wait for a CPU behind them.
+//! Tells which parties keep workers busy. Their workers run at a low priority and may be paused, so that requests, Raft and
+//! the short tasks of other parties don't wait for a CPU behind them.
 
 use lakeport_fair_queue::Party;
 use std::collections::HashMap;

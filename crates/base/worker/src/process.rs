@@ -27,11 +27,11 @@ const FAULTS: [Signal; 6] =
 /// Why a worker ended during its task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Death {
-    /// It exceeded its memory limit.
+    /// The worker exceeded its memory limit.
     Memory,
-    /// It overflowed its stack, or the kernel refused an allocation.
+    /// The worker overflowed its stack, or the kernel refused an allocation.
     Crash(ExitStatus),
-    /// Somebody else ended it, such as the kernel when the machine was out of memory. That says nothing about its task.
+    /// Somebody else ended the worker, such as the kernel when the machine was out of memory. That says nothing about its task.
     Interrupted(ExitStatus),
 }
 
@@ -93,9 +93,9 @@ fn lower(resource: Resource, limit: u64) -> io::Result<()> {
 /// A worker process that takes tasks over its link. Dropping it ends the process.
 pub struct Worker {
     pub link: Link,
-    /// Whether its task should run at a low priority from the start.
+    /// Whether the worker's task should run at a low priority from the start.
     pub is_background: bool,
-    /// Present while it has a task.
+    /// The watch exists while the worker has a task.
     pub(crate) watch: Option<Watch>,
     pub(crate) child: Child,
 }
@@ -113,7 +113,7 @@ impl Worker {
         Ok(Self { link, is_background: false, watch: None, child })
     }
 
-    /// Returns the cause of its end, after its link has broken.
+    /// Returns why the worker has ended, after its link has broken.
     pub fn death(mut self) -> io::Result<Death> {
         let has_exceeded_limit = self.watch.take().is_some_and(|watch| watch.has_exceeded_limit());
         // A process that is already ending keeps its own status.

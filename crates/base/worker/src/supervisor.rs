@@ -1,6 +1,7 @@
-//! Keeps a node's workers: the idle ones for the next tasks, and the busy ones within their memory.
+//! Keeps a node's workers: the idle ones for the next tasks, and the busy ones within their memory and CPU time.
 
 use crate::load::Loads;
+use crate::pacing::Pacing;
 use crate::process::Worker;
 use crate::watch::{Watch, Watched};
 use lakeport_fair_queue::{FairQueue, Party};
@@ -40,18 +41,27 @@ pub struct Supervisor {
     has_work: Condvar,
 }
 
-#[derive(Default)]
 struct State {
     watched: Vec<Weak<Mutex<Watched>>>,
     /// The worker that has been idle longest comes first.
     idle: VecDeque<(Instant, Worker)>,
     loads: Loads,
+    pacing: Pacing,
+}
+
+impl State {
+    /// Charges the CPU time that a heavy party's worker has used since the last call.
+    fn charge(&mut self, watched: &mut Watched, now: Instant) {
+        if self.loads.is_heavy(&watched.party, now) {
+            self.pacing.charge(watched.take_cpu_time());
+        }
+    }
 }
 
 impl Supervisor {
     /// Starts the supervisor of this process. A further call changes nothing.
-    pub fn install(limits: Limits) -> io::Result<()> {
-        if INSTALLED.set(Self::new(limits)).is_ok() {
+    pub fn install(limits: Limits, n_cpus: usize) -> io::Result<()> {
+        if INSTALLED.set(Self::new(limits, n_cpus)).is_ok() {
             let thread = std::thread::Builder::new().name("workers".to_owned());
             thread.spawn(|| INSTALLED.wait().run())?;
         }
@@ -62,9 +72,20 @@ impl Supervisor {
         INSTALLED.get()
     }
 
-    fn new(limits: Limits) -> Self {
+    fn new(limits: Limits, n_cpus: usize) -> Self {
         let slots = FairQueue::with_reserve("large_workers", limits.n_large, 0);
-        Self { limits, slots, state: Mutex::default(), has_work: Condvar::new() }
+        let state = State {
+            watched: Vec::new(),
+            idle: VecDeque::new(),
+            loads: Loads::default(),
+            pacing: Pacing::new(n_cpus, Instant::now()),
+        };
+        Self { limits, slots, state: Mutex::new(state), has_work: Condvar::new() }
+    }
+
+    /// Records that a recipient has sent its only query. For a while the workers of heavy parties then leave it a CPU.
+    pub fn give_way_to(&self, recipient: Party) {
+        self.state.lock().pacing.record_query(recipient, Instant::now());
     }
 
     /// Returns an idle worker or a new one, for a task of the current party. Their number is bounded by that of the
@@ -87,6 +108,9 @@ impl Supervisor {
 
     /// Takes back a worker whose task has ended. A large one ends, which returns its memory at once.
     pub fn put_back(&self, mut worker: Worker) {
+        if let Some(watch) = &worker.watch {
+            self.state.lock().charge(&mut watch.0.lock(), Instant::now());
+        }
         if worker.watch.take_if(|watch| watch.release_if_small(&self.limits)).is_some() {
             self.state.lock().idle.push_back((Instant::now(), worker));
         }
@@ -96,6 +120,7 @@ impl Supervisor {
     pub fn watch(&self, id: u32) -> io::Result<Watch> {
         let watch = Watch::new(id, Party::current())?;
         let mut state = self.state.lock();
+        state.charge(&mut watch.0.lock(), Instant::now());
         if state.watched.is_empty() {
             self.has_work.notify_one();
         }
@@ -118,26 +143,42 @@ impl Supervisor {
                 self.has_work.wait_for(&mut state, IDLE_MAX);
                 continue;
             }
-            self.has_work.wait_for(&mut state, INTERVAL);
-            MutexGuard::unlocked(&mut state, || self.check_all());
+            MutexGuard::unlocked(&mut state, || {
+                let due = Instant::now() + INTERVAL;
+                std::thread::park_timeout(INTERVAL);
+                self.check_all(due.elapsed());
+            });
         }
     }
 
-    fn demote_heavy(&self, busy: &[Arc<Mutex<Watched>>]) {
+    fn restrain_heavy(&self, busy: &[Arc<Mutex<Watched>>], delay: Duration) {
         let now = Instant::now();
-        let loads = &mut self.state.lock().loads;
+        let state = &mut *self.state.lock();
+        for watched in busy {
+            let watched = &mut *watched.lock();
+            state.loads.add(&watched.party, INTERVAL, now);
+            state.charge(watched, now);
+        }
+        state.pacing.update(delay, now);
+        let is_heavy = |party: &Party| state.loads.is_heavy(party, now);
+        let must_pause = state.pacing.must_pause(is_heavy, now);
         for watched in busy {
             let mut watched = watched.lock();
-            loads.add(&watched.party, INTERVAL, now);
-            if loads.is_heavy(&watched.party, now) {
+            let is_heavy = is_heavy(&watched.party);
+            if is_heavy {
                 watched.demote();
+            }
+            watched.set_paused(is_heavy && must_pause);
+            if is_heavy && must_pause {
+                metrics::counter!("lakeport_worker_pauses_total").increment(1);
             }
         }
     }
 
-    fn check_all(&self) {
+    /// Applies the limits to all busy workers. The calling thread has woken `delay` late.
+    fn check_all(&self, delay: Duration) {
         let all: Vec<_> = self.state.lock().watched.iter().filter_map(Weak::upgrade).collect();
-        self.demote_heavy(&all);
+        self.restrain_heavy(&all, delay);
         let mut all: Vec<_> =
             all.iter().map(|watched| (watched, watched.lock().measure(&self.limits))).collect();
         let mut shared: u64 = all.iter().map(|(_, excess)| excess).sum();
@@ -200,29 +241,45 @@ mod tests {
             n_large: 1,
             limit_bytes: 32 << 20,
         };
-        let supervisor = Supervisor::new(limits);
+        let supervisor = Supervisor::new(limits, 1);
         let [mut first, mut second, mut small] = [(); 3].map(|()| Hoarder::start(&supervisor));
         first.grow(16 * MIB);
         second.grow(8 * MIB);
-        supervisor.check_all();
+        supervisor.check_all(Duration::ZERO);
         // The first has taken the slot, so the shared memory has room for the second.
         second.grow(8 * MIB);
         small.grow(MIB);
-        supervisor.check_all();
+        supervisor.check_all(Duration::ZERO);
         second.await_state(true);
         small.grow(MIB);
 
         first.grow(32 * MIB);
-        supervisor.check_all();
+        supervisor.check_all(Duration::ZERO);
         let status = first.child.wait().unwrap();
         assert_eq!(Death::of(status, first.watch.has_exceeded_limit()), Death::Memory);
         drop(first);
-        supervisor.check_all();
+        supervisor.check_all(Duration::ZERO);
         second.await_state(false);
         assert!(second.child.wait().unwrap().success());
 
         small.child.kill().unwrap();
         let status = small.child.wait().unwrap();
         assert_eq!(Death::of(status, small.watch.has_exceeded_limit()), Death::Interrupted(status));
+    }
+
+    #[test]
+    fn a_paused_worker_stays_stopped_when_it_gets_memory_and_runs_again_when_it_is_released() {
+        let limits =
+            Limits { allowance_bytes: 1 << 30, shared_bytes: 0, n_large: 1, limit_bytes: 1 << 30 };
+        let supervisor = Supervisor::new(limits, 1);
+        let mut worker = Hoarder::start(&supervisor);
+        worker.watch.0.lock().set_paused(true);
+        worker.await_state(true);
+        assert!(worker.watch.0.lock().require_slot(&supervisor.slots));
+        worker.await_state(true);
+        assert!(worker.watch.release_if_small(&limits));
+        worker.watch.0.lock().set_paused(true);
+        worker.grow(MIB);
+        assert!(worker.child.wait().unwrap().success());
     }
 }

@@ -1,4 +1,4 @@
-//! Holds one busy worker to its memory limits.
+//! Holds one busy worker to its limits.
 
 use crate::priority;
 use crate::supervisor::Limits;
@@ -7,13 +7,14 @@ use futures::future::BoxFuture;
 use lakeport_fair_queue::{FairQueue, Party, Permit};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The supervisor watches a process for as long as this exists.
-pub struct Watch(Arc<Mutex<Watched>>);
+pub struct Watch(pub(crate) Arc<Mutex<Watched>>);
 
 pub(crate) struct Watched {
     pid: Pid,
@@ -21,6 +22,9 @@ pub(crate) struct Watched {
     statm: File,
     pub(crate) party: Party,
     is_demoted: bool,
+    is_paused: bool,
+    /// The CPU time of the process when it was last charged.
+    cpu_time: Option<Duration>,
     state: State,
 }
 
@@ -44,7 +48,15 @@ impl Watch {
     pub(crate) fn new(id: u32, party: Party) -> io::Result<Self> {
         let pid = id.try_into().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
         let statm = File::open(format!("/proc/{id}/statm"))?;
-        let watched = Watched { pid, statm, party, is_demoted: false, state: State::Running };
+        let watched = Watched {
+            pid,
+            statm,
+            party,
+            is_demoted: false,
+            is_paused: false,
+            cpu_time: None,
+            state: State::Running,
+        };
         Ok(Self(Arc::new(Mutex::new(watched))))
     }
 
@@ -57,7 +69,7 @@ impl Watch {
         matches!(self.0.lock().state, State::Exceeded { .. })
     }
 
-    /// Leaves the process alone from now on, and returns whether it can stay: not if it is stopped, or has more than the shared
+    /// Leaves the process alone from now on, and returns whether it can stay: not if it waits for memory, or has more than the shared
     /// memory. Its allocator returns the rest within a second.
     pub(crate) fn release_if_small(&self, limits: &Limits) -> bool {
         let mut watched = self.0.lock();
@@ -69,6 +81,7 @@ impl Watch {
             _ => false,
         };
         if is_small {
+            watched.set_paused(false);
             watched.state = State::Released;
         }
         is_small
@@ -96,11 +109,26 @@ impl Watched {
         }
     }
 
+    /// Stops the process, or lets it go on unless it waits for memory.
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        if self.is_paused != is_paused && !matches!(self.state, State::Released) {
+            self.is_paused = is_paused;
+            self.stop_or_continue();
+        }
+    }
+
+    /// Returns the CPU time that the process has used since the last call, and none at the first.
+    pub(crate) fn take_cpu_time(&mut self) -> Duration {
+        let now = self.read_cpu_time();
+        let before = std::mem::replace(&mut self.cpu_time, now);
+        now.zip(before).map_or(Duration::ZERO, |(now, before)| now.saturating_sub(before))
+    }
+
     /// Lets the process run without a slot.
     pub(crate) fn let_run(&mut self) {
         if matches!(self.state, State::Waiting(_)) {
-            self.signal(Signal::CONT);
             self.state = State::Running;
+            self.stop_or_continue();
         }
     }
 
@@ -109,16 +137,21 @@ impl Watched {
         if matches!(self.state, State::Running) {
             let slots = slots.clone();
             let party = self.party.clone();
-            self.signal(Signal::STOP);
             self.state = State::Waiting(async move { slots.acquire(&party, 1).await }.boxed());
+            self.stop_or_continue();
         }
         if let State::Waiting(request) = &mut self.state
             && let Some(slot) = request.now_or_never()
         {
-            self.signal(Signal::CONT);
             self.state = State::Large { _slot: slot };
+            self.stop_or_continue();
         }
         matches!(self.state, State::Large { .. })
+    }
+
+    fn stop_or_continue(&self) {
+        let must_stop = self.is_paused || matches!(self.state, State::Waiting(_));
+        self.signal(if must_stop { Signal::STOP } else { Signal::CONT });
     }
 
     fn kill(&self, slot: Option<Permit>) -> State {
@@ -133,7 +166,18 @@ impl Watched {
         }
     }
 
-    /// Returns its resident memory without the pages of the binary, which it shares with the node.
+    fn read_cpu_time(&self) -> Option<Duration> {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
+        // `utime` and `stime` are the 12th and 13th field after the name, which may have spaces.
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+        let user: u64 = fields.next()?.parse().ok()?;
+        let system: u64 = fields.next()?.parse().ok()?;
+        Some(Duration::from_millis(
+            (user + system) * 1_000 / rustix::param::clock_ticks_per_second(),
+        ))
+    }
+
+    /// Returns the resident memory of the process without the pages of the binary, which it shares with the node.
     fn resident_bytes(&self) -> Option<u64> {
         let mut text = [0; 160];
         let len = self.statm.read_at(&mut text, 0).ok()?;

@@ -58,10 +58,14 @@ pub trait MetadataClient: Send + Sync + 'static {
     fn clock(&self) -> &ClockGuard;
 }
 
+/// The maximum age of a confirmation on which a request may be allowed (ARCHITECTURE.md §5). With
+/// the request's round trip added, a revocation takes effect everywhere within a second.
+pub const CONFIRMED_MAX: std::time::Duration = std::time::Duration::from_millis(800);
+
 /// How fresh a view of the control plane must be (ARCHITECTURE.md §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Freshness {
-    /// Confirmed less than 800 ms ago. Enough for a yes.
+    /// Confirmed less than [`CONFIRMED_MAX`] ago. Enough for a yes.
     Confirmed,
     /// Holds everything acknowledged before the call began. Needed for every no, and for answers
     /// that are control state.

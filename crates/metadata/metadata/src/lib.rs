@@ -17,7 +17,7 @@ mod memory;
 pub mod ranges;
 mod write_ids;
 
-pub use client::{Freshness, MetadataClient, MetadataError, Plane};
+pub use client::{CONFIRMED_MAX, Freshness, MetadataClient, MetadataError, Plane};
 pub use clock::{
     ClockGuard, ClockPaused, ClockStatus, STEP_MAX, StampBounds, is_future, next_stamp,
 };

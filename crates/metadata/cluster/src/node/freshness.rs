@@ -5,7 +5,7 @@ use crate::network::PeerTransport;
 use lakeport_env::{Clock, Mutant};
 use lakeport_jobs::Job;
 use lakeport_metadata::control::{ControlCache, ControlView, ReadError};
-use lakeport_metadata::{ClockGuard, MetadataError, Plane};
+use lakeport_metadata::{CONFIRMED_MAX, ClockGuard, MetadataError, Plane};
 use lakeport_proto::control::NodeState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,10 +15,6 @@ use tokio::time::timeout;
 
 /// The interval between confirmations (ARCHITECTURE.md §5).
 const ROUND: Duration = Duration::from_millis(200);
-
-/// The maximum age of a confirmation on which a request may be allowed (ARCHITECTURE.md §5). With
-/// the request's round trip added, a revocation takes effect everywhere within a second.
-const CONFIRMED_MAX: Duration = Duration::from_millis(800);
 
 /// A round waits for the leader's regular heartbeat for at most this long, and only if the last
 /// confirmation is younger than this. Twice this time leaves a round trip before [`CONFIRMED_MAX`].

@@ -84,7 +84,7 @@ impl Peer {
             return Ok(Self::Process(supervisor, supervisor.take()?));
         }
         let (link, socket) = Link::pair()?;
-        Server::new(Link::new(socket), vec![handler]).spawn(None)?;
+        Server::new(Link::new(socket), vec![handler]).start_thread(None)?;
         Ok(Self::Thread(link))
     }
 

@@ -44,7 +44,7 @@ pub fn serve(handlers: Vec<Handler>) -> io::Result<()> {
     let server = Server::new(lakeport_worker::connect_to_node()?, handlers);
     let mut first = None;
     loop {
-        let thread = server.clone().spawn(first)?;
+        let thread = server.clone().start_thread(first)?;
         first = thread.join().map_err(|_| io::Error::other("the worker panicked"))??;
         if first.is_none() {
             return Ok(());
@@ -72,7 +72,7 @@ impl Server {
 
     /// Starts a thread that runs `first` and the tasks that follow. It ends with the link, or with a task that needs a higher
     /// priority than the thread has by then.
-    pub(super) fn spawn(
+    pub(super) fn start_thread(
         self,
         first: Option<Order>,
     ) -> io::Result<JoinHandle<io::Result<Option<Order>>>> {

@@ -27,6 +27,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::ControlView;
 use lakeport_object::Engine;
 use lakeport_settings::{ADMISSION_CONCURRENCY, ADMISSION_MAX_DELAY, SHARING_FAIR_SCHEDULING};
+use lakeport_worker::Supervisor;
 use parking_lot::Mutex;
 use precedence::{Precedence, Preceding};
 use std::hash::{BuildHasher, RandomState};
@@ -156,6 +157,7 @@ impl Admission {
             has_waited: false,
             has_response: false,
             is_query: arrival.is_query,
+            is_only_query: false,
             precedence: None,
         };
         if let Some(mut turn) = turn {
@@ -175,7 +177,8 @@ impl Admission {
             metrics::histogram!("lakeport_admission_wait_seconds", "class" => class.label())
                 .record(ticket.began - arrived);
         }
-        if arrival.is_query && ticket.gate.lock().has_one_query(tenant) {
+        ticket.is_only_query = arrival.is_query && ticket.gate.lock().has_one_query(tenant);
+        if ticket.is_only_query {
             ticket.precedence = self.precedence.begin(tenant, ticket.began);
         }
         Some(ticket)
@@ -209,6 +212,8 @@ pub struct Ticket {
     has_waited: bool,
     has_response: bool,
     is_query: bool,
+    /// Whether its recipient had no other query in progress.
+    is_only_query: bool,
     precedence: Option<Preceding>,
 }
 
@@ -302,7 +307,8 @@ impl Gateway {
         body: &'a RequestBody,
     ) -> BoxFuture<'a, Result<Ticket, Response<Body>>> {
         let admission = &self.limiter.admission;
-        let tenant = admission.tenant(&principal.party());
+        let party = principal.party();
+        let tenant = admission.tenant(&party);
         let is_query = class == RequestClass::Table && matches!(principal, Principal::Recipient(_));
         Box::pin(async move {
             let Some(ticket) =
@@ -310,6 +316,11 @@ impl Gateway {
             else {
                 return Err(body.discard(refusal::overloaded(format)).await);
             };
+            if ticket.is_only_query
+                && let Some(workers) = Supervisor::installed()
+            {
+                workers.give_way_to(party);
+            }
             body.report_to(&ticket);
             Ok(ticket)
         })
