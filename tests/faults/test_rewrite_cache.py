@@ -34,7 +34,7 @@ def test_files_are_written_once_and_come_back_after_an_eviction(cluster):
     first = cluster.nodes[0]
     first.s3().create_bucket(Bucket="lake")
     for n in range(N_FILES):
-        # The row that is withheld makes the source large enough for a lease.
+        # The row that is withheld makes the source large enough to be rewritten by its owner.
         texts = [body_of(f"{n}/{i}", 1 << 20 if i == 5 else 24).hex() for i in range(ROWS)]
         rows = pa.table({"id": range(n * ROWS, (n + 1) * ROWS), "text": texts})
         write_deltalake("s3://lake/t", rows, mode="append", storage_options=first.storage_options())

@@ -43,8 +43,9 @@ const OWN_BYTES: usize = 32 << 20;
 /// How long the first copy under a filter on the recipient waits for those of other recipients.
 const LINGER: Duration = Duration::from_millis(20);
 
-/// The smallest source that gets a lease. Rewriting a smaller one on two nodes costs less than the two commits of a lease.
-const LEASED_BYTES_MIN: u64 = 1 << 20;
+/// The smallest source that gets a lease. Queries meet at a file's owner, so two nodes seldom write the same copy, and for a
+/// smaller file that costs less than two more commits for every copy.
+const LEASED_BYTES_MIN: u64 = 16 << 20;
 
 /// How often the node that rewrites a file renews its lease.
 const LEASE_RENEWAL: Duration = Duration::from_secs(3);

@@ -228,7 +228,14 @@ impl Window {
         window
     }
 
-    /// The bytes from `start` on, `len` at least; `None` if it has fewer.
+    /// Returns the pieces from `start` to the window's end, if `start` is within the window.
+    fn tail(&self, start: u64) -> Option<Vec<Bytes>> {
+        let first = self.bytes(start, 0).filter(|_| self.range.contains(&start))?;
+        let later = self.pieces.iter().filter(|(from, _)| *from > start);
+        Some(std::iter::once(first).chain(later.map(|(_, piece)| piece.clone())).collect())
+    }
+
+    /// Returns at least `len` bytes from `start` on, or `None` if the window has fewer.
     fn bytes(&self, start: u64, len: usize) -> Option<Bytes> {
         let at = self.pieces.partition_point(|(from, _)| *from <= start).checked_sub(1)?;
         let (from, piece) = &self.pieces[at];
@@ -306,18 +313,22 @@ impl Windowed {
         bytes.flatten().ok_or(StoreError::Range { size: self.size })
     }
 
-    /// Reads a window that begins where it is asked for; at the end of the file, where readers begin,
-    /// one that reaches back.
+    /// Reads a window that begins at `start`. At the end of the file, where readers begin, it reaches back. Bytes at its start
+    /// that an earlier window has are not read again.
     fn load(&self, start: u64, end: u64) -> Result<Arc<Window>, StoreError> {
+        let tail = |window: &Arc<Window>| window.tail(start).filter(|_| window.range.end < end);
+        let known = self.windows.lock().iter().rev().find_map(tail);
+        let n_known = known.iter().flatten().map(|piece| piece.len() as u64).sum::<u64>();
         let last = self.size.saturating_sub(self.kept.bytes);
-        let from = start.min(last);
+        let from = if known.is_some() { start + n_known } else { start.min(last) };
         let end = end.max(from + self.kept.bytes).min(self.size);
         let read = self.files.store.read(&self.files.table.bucket, &self.key, Some(from..end));
         let read = read.and_then(|(_, _, body)| body.try_collect::<Vec<Bytes>>());
         let pieces = self.files.wait(read).inspect_err(|error| {
             *self.failure.lock() = Some(error.clone());
         })?;
-        let window = Arc::new(Window::new(from, pieces));
+        let window =
+            Arc::new(Window::new(from - n_known, [known.unwrap_or_default(), pieces].concat()));
         let mut windows = self.windows.lock();
         windows.push_back(Arc::clone(&window));
         if windows.len() > self.kept.number {
@@ -380,6 +391,8 @@ mod tests {
                 assert!(bytes.len() >= len && all[start..].starts_with(&bytes), "{start}, {len}");
             }
             assert_eq!(window.bytes(100 + start as u64, 11 - start), None);
+            let tail = window.tail(100 + start as u64).map(|pieces| pieces.concat());
+            assert_eq!(tail, (start < 10).then(|| all[start..].to_vec()));
         }
         assert_eq!(window.bytes(99, 1), None);
     }

@@ -38,6 +38,9 @@ const KEPT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Bytes that are read ahead of a column, at least: each read costs as much as so many.
 const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
 
+/// Most bytes that are read ahead of a column. Larger reads save little, and their buffers are fresh memory.
+const COLUMN_AHEAD_MAX: u64 = 1024 * 1024;
+
 /// For reading a footer alone.
 pub(super) const FOOTER: Windows = Windows { bytes: 64 * 1024, number: 1 };
 
@@ -312,7 +315,8 @@ pub(crate) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows
         return Windows { bytes: size, number: 1 };
     }
     let n_columns = metadata.parquet_schema().num_columns();
-    column_windows((AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN), n_columns)
+    let bytes = AHEAD_BYTES / n_columns.max(1) as u64;
+    column_windows(bytes.clamp(COLUMN_AHEAD_MIN, COLUMN_AHEAD_MAX), n_columns)
 }
 
 /// Two windows of this size for each column, as far as they fit.
