@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 /// A party is heavy while its workers have been busy for this much more than half of the recent time.
 const HEAVY_FROM: Duration = Duration::from_millis(50);
 
-/// A party is light again after at most twice this time.
-const LOAD_MAX: Duration = Duration::from_millis(500);
+/// A party is light again after at most twice this time. That outlasts the gaps in which its query waits for other nodes.
+const LOAD_MAX: Duration = Duration::from_secs(5);
 
 /// A leaky bucket for each party, as the time at which it is empty.
 #[derive(Default)]
@@ -47,6 +47,7 @@ mod tests {
             assert_eq!(loads.is_heavy(&steady, now), n > 8);
             assert!(!loads.is_heavy(&occasional, now));
         }
-        assert!(!loads.is_heavy(&steady, now + Duration::from_secs(1)));
+        assert!(loads.is_heavy(&steady, now + LOAD_MAX));
+        assert!(!loads.is_heavy(&steady, now + 2 * LOAD_MAX));
     }
 }
