@@ -24,8 +24,8 @@ const SAVED_FOR: Duration = Duration::from_millis(20);
 /// The longest pause of a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// A recipient counts as active for this long after a query, since its downloads and next queries follow.
-const ACTIVE_FOR: Duration = Duration::from_secs(1);
+/// A recipient counts as active for this long after a query. Its downloads follow, and a balancer may send its next queries elsewhere.
+const ACTIVE_FOR: Duration = Duration::from_secs(10);
 
 /// The recipients whose last query is remembered.
 const RECIPIENTS_MAX: usize = 16;
