@@ -8,6 +8,7 @@ use crate::source_file::CHANGE_TYPE;
 use arrow::array::{
     Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, StructArray, UInt64Array,
 };
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::{FilterBuilder, cast, take};
 use arrow::datatypes::{DataType, Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
@@ -210,7 +211,8 @@ impl<'a> Output<'a> {
             Some(rows) => self.passes_among(batch, &UInt64Array::from(rows))?,
             None => {
                 let positions = (0..batch.n_rows).map(|row| batch.first + row as u64);
-                BooleanArray::from(self.passes(positions, &batch.columns)?)
+                let passes = self.passes(positions, &batch.columns)?;
+                BooleanBuffer::collect_bool(passes.len(), |row| passes[row]).into()
             }
         };
         let unfit = |error: ArrowError| self.source.file.mismatch(&error);

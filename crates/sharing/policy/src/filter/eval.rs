@@ -35,8 +35,10 @@ impl Condition {
             Some(nulls) => truths.values() & nulls.inner(),
             None => truths.values().clone(),
         };
-        for (passes, is_true) in passes.iter_mut().zip(&are_true) {
-            *passes &= is_true;
+        for (passes, bits) in passes.chunks_mut(64).zip(are_true.bit_chunks().iter_padded()) {
+            for (at, passes) in passes.iter_mut().enumerate() {
+                *passes &= (bits >> (at % 64)) & 1 == 1;
+            }
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use lakeport_iceberg_format::FileError;
 use lakeport_types::MAX_KEY_BYTES;
 use parking_lot::Mutex;
 use parquet::errors::ParquetError;
+use parquet::file::metadata::ParquetMetaData;
 use parquet::file::reader::{ChunkReader, Length};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -123,6 +124,7 @@ impl Files {
             files: self.clone(),
             size,
             kept,
+            chunks: Vec::new(),
             windows: Mutex::default(),
             failure: Mutex::default(),
         })))
@@ -196,6 +198,9 @@ impl io::Read for FileBody {
 #[derive(Clone)]
 pub struct ParquetFile(Arc<Windowed>);
 
+/// The smallest window at the end of a column chunk, so that small chunks share a read.
+const CHUNK_WINDOW_BYTES_MIN: u64 = 256 << 10;
+
 /// How much of a file is read at once, and how many such parts are kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Windows {
@@ -259,7 +264,9 @@ struct Windowed {
     key: String,
     size: u64,
     kept: Windows,
-    /// The last one used is the last.
+    /// The column chunks in the order of the file, if they are known.
+    chunks: Vec<Range<u64>>,
+    /// The window that was used last comes last.
     windows: Mutex<VecDeque<Arc<Window>>>,
     /// Why the store did not answer: readers of Parquet pass on no more than a text.
     failure: Mutex<Option<StoreError>>,
@@ -268,11 +275,27 @@ struct Windowed {
 impl ParquetFile {
     #[must_use]
     pub fn with_windows(&self, kept: Windows) -> Self {
+        self.with_chunks(kept, Vec::new())
+    }
+
+    /// Returns the file for a reader that goes through each column chunk from its start to its end. A window then reaches little
+    /// into the next chunk, and is dropped when its reader has moved on.
+    #[must_use]
+    pub fn with_column_windows(&self, kept: Windows, footer: &ParquetMetaData) -> Self {
+        let chunks = footer.row_groups().iter().flat_map(|group| group.columns());
+        let chunks = chunks.map(|chunk| chunk.byte_range()).map(|(start, len)| start..start + len);
+        let mut chunks = Vec::from_iter(chunks);
+        chunks.sort_unstable_by_key(|chunk| chunk.start);
+        self.with_chunks(kept, chunks)
+    }
+
+    fn with_chunks(&self, kept: Windows, chunks: Vec<Range<u64>>) -> Self {
         Self(Arc::new(Windowed {
             key: self.0.key.clone(),
             files: self.0.files.clone(),
             size: self.0.size,
             kept,
+            chunks,
             windows: Mutex::default(),
             failure: Mutex::default(),
         }))
@@ -313,15 +336,24 @@ impl Windowed {
         bytes.flatten().ok_or(StoreError::Range { size: self.size })
     }
 
+    fn chunk_at(&self, position: u64) -> Option<&Range<u64>> {
+        let at = self.chunks.partition_point(|chunk| chunk.start <= position).checked_sub(1)?;
+        Some(&self.chunks[at]).filter(|chunk| chunk.contains(&position))
+    }
+
     /// Reads a window that begins at `start`. At the end of the file, where readers begin, it reaches back. Bytes at its start
     /// that an earlier window has are not read again.
     fn load(&self, start: u64, end: u64) -> Result<Arc<Window>, StoreError> {
         let tail = |window: &Arc<Window>| window.tail(start).filter(|_| window.range.end < end);
         let known = self.windows.lock().iter().rev().find_map(tail);
         let n_known = known.iter().flatten().map(|piece| piece.len() as u64).sum::<u64>();
+        let chunk = self.chunk_at(start);
         let last = self.size.saturating_sub(self.kept.bytes);
-        let from = if known.is_some() { start + n_known } else { start.min(last) };
-        let end = end.max(from + self.kept.bytes).min(self.size);
+        let from =
+            if known.is_some() || chunk.is_some() { start + n_known } else { start.min(last) };
+        let wanted = chunk.map_or(u64::MAX, |chunk| chunk.end.saturating_sub(from));
+        let ahead = wanted.max(CHUNK_WINDOW_BYTES_MIN).min(self.kept.bytes);
+        let end = end.max(from + ahead).min(self.size);
         let read = self.files.store.read(&self.files.table.bucket, &self.key, Some(from..end));
         let read = read.and_then(|(_, _, body)| body.try_collect::<Vec<Bytes>>());
         let pieces = self.files.wait(read).inspect_err(|error| {
@@ -330,6 +362,9 @@ impl Windowed {
         let window =
             Arc::new(Window::new(from - n_known, [known.unwrap_or_default(), pieces].concat()));
         let mut windows = self.windows.lock();
+        if let Some(chunk) = chunk {
+            windows.retain(|old| old.range.start < chunk.start || from < old.range.end);
+        }
         windows.push_back(Arc::clone(&window));
         if windows.len() > self.kept.number {
             windows.pop_front();

@@ -20,6 +20,7 @@ use lakeport_table_read::low_level::{
 };
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use parquet::file::reader::Length;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -37,9 +38,6 @@ const KEPT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Bytes that are read ahead of a column, at least: each read costs as much as so many.
 const COLUMN_AHEAD_MIN: u64 = 64 * 1024;
-
-/// Most bytes that are read ahead of a column. Larger reads save little, and their buffers are fresh memory.
-const COLUMN_AHEAD_MAX: u64 = 1024 * 1024;
 
 /// For reading a footer alone.
 pub(super) const FOOTER: Windows = Windows { bytes: 64 * 1024, number: 1 };
@@ -286,7 +284,7 @@ impl<'a> Input<'a> {
         if self.file.size <= WHOLE_BYTES {
             self.parquet.clone()
         } else {
-            self.parquet.with_windows(file_windows(self.file.size, &self.metadata))
+            with_row_windows(&self.parquet, &self.metadata)
         }
     }
 
@@ -309,14 +307,14 @@ impl<'a> Input<'a> {
     }
 }
 
-/// A small file is read whole. In a larger one a reader goes through all columns side by side, each in pieces of its own.
-pub(crate) fn file_windows(size: u64, metadata: &ArrowReaderMetadata) -> Windows {
-    if size <= WHOLE_BYTES {
-        return Windows { bytes: size, number: 1 };
+/// Returns a file with windows for a reader of all columns side by side. A small file is read whole.
+pub(crate) fn with_row_windows(file: &ParquetFile, metadata: &ArrowReaderMetadata) -> ParquetFile {
+    if file.len() <= WHOLE_BYTES {
+        return file.with_windows(Windows { bytes: file.len(), number: 1 });
     }
     let n_columns = metadata.parquet_schema().num_columns();
-    let bytes = AHEAD_BYTES / n_columns.max(1) as u64;
-    column_windows(bytes.clamp(COLUMN_AHEAD_MIN, COLUMN_AHEAD_MAX), n_columns)
+    let bytes = (AHEAD_BYTES / n_columns.max(1) as u64).max(COLUMN_AHEAD_MIN);
+    file.with_column_windows(column_windows(bytes, n_columns), metadata.metadata())
 }
 
 /// Two windows of this size for each column, as far as they fit.

@@ -1,6 +1,6 @@
 //! Opens a Parquet file with the read windows that suit its use. Both functions check its footer.
 
-use super::input::{FOOTER, WHOLE_BYTES, file_windows, read_footer};
+use super::input::{FOOTER, WHOLE_BYTES, read_footer, with_row_windows};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{Files, ParquetFile, Windows};
 
@@ -17,5 +17,5 @@ pub(crate) fn open_for_rows(files: &Files, uri: &str, size: u64) -> Result<Parqu
     let windows = if is_small { Windows { bytes: size, number: 1 } } else { FOOTER };
     let file = files.parquet_in(uri, size, windows)?;
     let metadata = read_footer(&file)?;
-    Ok(if is_small { file } else { file.with_windows(file_windows(size, &metadata)) })
+    Ok(if is_small { file } else { with_row_windows(&file, &metadata) })
 }

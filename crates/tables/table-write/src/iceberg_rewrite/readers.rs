@@ -1,7 +1,7 @@
 //! Reads single data files for shared tables. Deleted rows are not left out. All reads block.
 
 use super::input::{
-    FOOTER, Inputs, check_row_count, file_windows, identities, read_footer, reader_options,
+    FOOTER, Inputs, check_row_count, identities, read_footer, reader_options, with_row_windows,
 };
 use super::mode::RewriteMode;
 use super::projection::Projection;
@@ -183,8 +183,7 @@ impl<'a> ParquetReader<'a> {
 
     fn for_rows(&self) -> Result<ParquetFile, Error> {
         let uri = self.file.uri(self.files);
-        let size = self.file.size;
-        self.files.parquet_in(&uri, size, file_windows(size, &self.metadata))
+        Ok(with_row_windows(&self.files.parquet_in(&uri, self.file.size, FOOTER)?, &self.metadata))
     }
 
     /// The top-level columns at these positions, if a [`FileWriter`] with these arguments can take them as they are encoded.

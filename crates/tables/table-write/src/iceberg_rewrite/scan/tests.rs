@@ -110,3 +110,33 @@ fn the_batches_that_are_left_are_those_of_a_full_read() {
         }
     }
 }
+
+#[test]
+fn windows_of_any_size_give_the_same_rows_and_read_a_file_about_once() {
+    use lakeport_table_read::low_level::{Batches, ParquetFile, Windows};
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let store = Arc::new(MemoryTableStore::new());
+    let reader =
+        TableReader::new(store.clone(), Default::default(), runtime.handle().clone()).unwrap();
+    let files = reader.files_in(TableRef::new("lake", ""));
+    let bytes = parquet(20_001, EnabledStatistics::Page);
+    let size = bytes.len() as u64;
+    store.put("lake", "file", bytes, TimestampMs(1));
+    let whole = files.parquet_in("s3://lake/file", size, Windows { bytes: size, number: 1 });
+    let whole = whole.unwrap();
+    let metadata = super::super::input::read_footer(&whole).unwrap();
+    let rows_of = |file: ParquetFile| {
+        let batches = Batches::new(file, &metadata, &super::ProjectionMask::all()).unwrap();
+        batches.collect::<Result<Vec<_>, _>>().unwrap()
+    };
+    let expected = rows_of(whole.clone());
+    let n_chunks = 2 * metadata.metadata().num_row_groups() as u64;
+    for bytes in [1, 700, 4_096, 50_000, 300_000] {
+        let windows = Windows { bytes, number: 4 };
+        assert!(rows_of(whole.with_windows(windows)) == expected, "{bytes}");
+        let before = store.reads();
+        assert!(rows_of(whole.with_column_windows(windows, metadata.metadata())) == expected);
+        assert!(store.reads() - before <= size / bytes + 2 * n_chunks, "{bytes}");
+    }
+}
