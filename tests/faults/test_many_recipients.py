@@ -93,7 +93,7 @@ def test_all_nodes_prepare_copies_and_decode_each_file_once(make_cluster):
     nodes[0].cli(*setting, "off")
     for table in TABLES:
         nodes[0].cli("share", "erase-copies", owner.path, "--table", f"s/{table}")
-    assert names() == prepared, "a query writes the same bytes, whose MD5 is in the name"
+    assert names() == prepared, "a query writes the same bytes, whose hash is in the name"
 
 
 def test_all_nodes_rewrite_the_large_files_of_one_query(make_cluster):

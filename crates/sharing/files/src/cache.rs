@@ -7,8 +7,8 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::TableSource;
 use lakeport_object::{
     BodyStream, BucketHandle, Committed, CreateBucket, DeleteItem, DeleteRequest, Engine,
-    Error as ObjectError, GetRequest, ObjectInfo, Precondition, PutRequest, RangeSpec, Sse,
-    Versioning, body_of,
+    Error as ObjectError, EtagHash, GetRequest, ObjectInfo, Precondition, PutRequest, RangeSpec,
+    Sse, Versioning, body_of,
 };
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::{Body, Error, StoreError};
@@ -224,6 +224,7 @@ impl Cache {
         let bucket = self.bucket().await?;
         let mut request = PutRequest::new(&bucket, key(folder, id)?, OWNER, size);
         (request.precondition, request.meta.encryption) = (precondition, encryption);
+        request.checks.etag_hash = EtagHash::Blake3;
         match self.engine.put(request, body).await {
             Ok(committed) => Ok(Some(committed)),
             Err(ObjectError::PreconditionFailed | ObjectError::NoSuchKey { .. }) => Ok(None),

@@ -12,8 +12,8 @@ use crate::plan::Plan;
 use crate::tasks::{Input, receive};
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use lakeport_checksum::s3::Md5;
 use lakeport_fair_queue::{FairQueue, Party, Permit};
+use lakeport_object::blake3_etag;
 use lakeport_sharing_policy::filter::{Condition, FilterIndex};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::Error;
@@ -130,7 +130,9 @@ pub fn split(
     if encoded.len() > jobs.len() {
         return Err(internal("a pass has written too many copies"));
     }
-    encoded.chunks_mut(Md5::lanes()).for_each(add_etags);
+    for file in encoded.iter_mut().filter(|file| !file.bytes.is_empty()) {
+        file.etag = blake3_etag(&blake3::hash(&file.bytes));
+    }
     Ok(encoded)
 }
 
@@ -217,18 +219,4 @@ fn collect(
         if copies.is_empty() { Err(Error::Cancelled) } else { Ok(()) }
     });
     if copies.is_empty() { Ok(()) } else { decoded }
-}
-
-/// Hashes several files side by side, in about the time of one.
-fn add_etags(files: &mut [Encoded]) {
-    let mut hashers = vec![Md5::new(); files.len()];
-    let mut lanes: Vec<(&mut Md5, &[u8])> =
-        hashers.iter_mut().zip(files.iter().map(|file| &file.bytes[..])).collect();
-    while !lanes.is_empty() {
-        Md5::update_many(&mut lanes);
-        lanes.retain(|(_, rest)| !rest.is_empty());
-    }
-    for (file, hasher) in files.iter_mut().zip(hashers).filter(|(file, _)| !file.bytes.is_empty()) {
-        file.etag = hasher.finish().to_hex();
-    }
 }

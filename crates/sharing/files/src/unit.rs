@@ -6,7 +6,7 @@ use crate::patched::WriteRowGroups;
 use crate::row_groups::RowGroups;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use lakeport_checksum::s3::Md5;
+use lakeport_object::blake3_etag;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use std::ops::Range;
@@ -40,35 +40,25 @@ impl Unit {
 }
 
 /// Hashes the bytes of a rewrite.
-pub(crate) enum Digest {
-    /// Gives the ETag of a whole file.
-    File(Box<Md5>),
-    Run(Box<blake3::Hasher>),
+pub(crate) struct Digest {
+    hasher: Box<blake3::Hasher>,
+    is_whole_file: bool,
 }
 
 impl Digest {
     /// `rows` are those of [`Unit::rows`].
     pub(crate) fn new(rows: Option<&Range<u64>>) -> Self {
-        match rows {
-            None => Self::File(Box::new(Md5::new())),
-            Some(_) => Self::Run(Box::default()),
-        }
+        Self { hasher: Box::default(), is_whole_file: rows.is_none() }
     }
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::File(md5) => md5.update(bytes),
-            Self::Run(hasher) => {
-                hasher.update(bytes);
-            }
-        }
+        self.hasher.update(bytes);
     }
 
+    /// Returns the ETag of a whole file, or the hash of a run.
     pub(crate) fn finish(self) -> String {
-        match self {
-            Self::File(md5) => md5.finish().to_hex(),
-            Self::Run(hasher) => hasher.finalize().to_hex().to_string(),
-        }
+        let hash = self.hasher.finalize();
+        if self.is_whole_file { blake3_etag(&hash) } else { hash.to_hex().to_string() }
     }
 }
 

@@ -1,10 +1,12 @@
 use crate::body::BodyError;
 use crate::error::Error;
+use crate::etag::EtagHash;
 use lakeport_checksum::s3::Algorithm;
 
 #[derive(Default)]
 pub struct BodyChecks {
-    /// `Content-MD5`.
+    pub etag_hash: EtagHash,
+    /// `Content-MD5`, which needs [`EtagHash::Md5`].
     pub md5: Option<[u8; 16]>,
     /// Digests known before the body.
     pub expected: Vec<(Algorithm, Vec<u8>)>,

@@ -1,4 +1,5 @@
 use crate::error::Error;
+use crate::etag::EtagHash;
 use crate::limits::{HASH_BATCH, HASH_IN_PLACE};
 use crate::md5_queue::Md5Queue;
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use tokio::sync::oneshot;
 const BATCH_PIECES: usize = 128;
 
 pub(crate) struct Digests {
-    pub(crate) md5: [u8; 16],
+    /// The [`EtagHash`] of the body.
+    pub(crate) hash: [u8; 16],
     values: Vec<(Algorithm, Vec<u8>)>,
 }
 
@@ -34,6 +36,8 @@ pub(crate) struct Digester {
     /// Its number in the queue, from the first batch on.
     upload: Option<u64>,
     md5: Hashing<Md5>,
+    /// If present, this takes the place of MD5.
+    blake3: Option<Box<blake3::Hasher>>,
     shas: Hashing<Hashers>,
     /// Fast enough to run in place, while the bytes are in the processor's cache.
     crcs: Hashers,
@@ -68,7 +72,11 @@ fn update(hashers: &mut Hashers, batch: &[Bytes]) {
 }
 
 impl Digester {
-    pub(crate) fn new(queue: &Arc<Md5Queue>, algorithms: &[Algorithm]) -> Self {
+    pub(crate) fn new(
+        queue: &Arc<Md5Queue>,
+        etag_hash: EtagHash,
+        algorithms: &[Algorithm],
+    ) -> Self {
         let hashers = algorithms.iter().map(|a| (*a, Hasher::new(*a)));
         let (shas, crcs) =
             hashers.partition(|(a, _)| matches!(a, Algorithm::Sha1 | Algorithm::Sha256));
@@ -76,6 +84,7 @@ impl Digester {
             queue: Arc::clone(queue),
             upload: None,
             md5: Hashing::Idle(Md5::new()),
+            blake3: (etag_hash == EtagHash::Blake3).then(Box::default),
             shas: Hashing::Idle(shas),
             crcs,
             batch: Vec::new(),
@@ -114,7 +123,12 @@ impl Digester {
             });
             Hashing::Busy(result)
         };
-        self.md5 = if is_small {
+        self.md5 = if let Some(hasher) = &mut self.blake3 {
+            for bytes in &batch {
+                hasher.update(bytes);
+            }
+            Hashing::Idle(md5)
+        } else if is_small {
             batch.iter().for_each(|bytes| md5.update(bytes));
             Hashing::Idle(md5)
         } else {
@@ -127,10 +141,12 @@ impl Digester {
         self.flush().await?;
         let (md5, shas) = self.take_states().await?;
         let hashers = self.crcs.into_iter().chain(shas);
-        Ok(Digests {
-            md5: md5.finish().0,
-            values: hashers.map(|(a, hasher)| (a, hasher.finish())).collect(),
-        })
+        let mut hash = [0; 16];
+        match self.blake3 {
+            Some(hasher) => hasher.finalize_xof().fill(&mut hash),
+            None => hash = md5.finish().0,
+        }
+        Ok(Digests { hash, values: hashers.map(|(a, hasher)| (a, hasher.finish())).collect() })
     }
 
     async fn take_states(&mut self) -> Result<(Md5, Hashers), Error> {

@@ -150,7 +150,7 @@ mod tests {
         let data: Bytes = (0..=250).cycle().take(3 << 20).collect();
         let upload = |n: usize| {
             let algorithms = [Algorithm::Crc64Nvme, Algorithm::Sha256];
-            let mut digester = Digester::new(&queue, &algorithms);
+            let mut digester = Digester::new(&queue, crate::EtagHash::Md5, &algorithms);
             let body = data.slice(n * 90_001..);
             let piece = 1_000 + n * 17_003;
             tokio::spawn(async move {
@@ -161,7 +161,7 @@ mod tests {
                     return;
                 }
                 let digests = digester.finish().await.unwrap();
-                assert_eq!(digests.md5, Md5::digest(&body).0, "{n}");
+                assert_eq!(digests.hash, Md5::digest(&body).0, "{n}");
                 for algorithm in algorithms {
                     let expected = Hasher::digest(algorithm, &body);
                     assert_eq!(digests.of(algorithm), Some(&expected[..]), "{n}");

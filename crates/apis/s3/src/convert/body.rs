@@ -135,7 +135,7 @@ pub(crate) fn checks<T>(
         }
         also.push(algorithm);
     }
-    Ok(BodyChecks { md5, expected, also, late })
+    Ok(BodyChecks { md5, expected, also, late, ..BodyChecks::default() })
 }
 
 fn late_checks(headers: &HeaderMap, trailers: Option<Trailers>) -> S3Result<Option<LateChecks>> {

@@ -6,7 +6,6 @@ use super::world::{BUCKET, World};
 use super::{Dice, Received, Restriction};
 use futures::TryStreamExt;
 use futures::future::join_all;
-use lakeport_checksum::s3::Md5;
 use lakeport_fair_queue::FairQueue;
 use lakeport_metadata::control::SharedTable;
 use lakeport_sharing_files::Context;
@@ -66,7 +65,7 @@ impl Tenants {
         let file = world.pipeline.downloads.download(granted, &name).await.unwrap();
         let body = file.read(ByteRange { start: 0, end: 1 << 30 }).await.unwrap();
         let bytes = body.try_collect::<Vec<_>>().await.unwrap().concat();
-        assert_eq!(Md5::digest(&bytes).to_hex(), entry.etag);
+        assert_eq!(format!("{}-1", &blake3::hash(&bytes).to_hex()[..32]), entry.etag);
     }
 }
 

@@ -81,7 +81,7 @@ impl Engine {
         number: u32,
         received: Received,
     ) -> Result<PartDone, Error> {
-        let etag = hex::encode(received.md5);
+        let etag = hex::encode(received.hash);
         let (body, hold) = match received.bytes {
             StoredBytes::Inline(bytes) => (part::Body::Inline(bytes), None),
             StoredBytes::Striped(mut stripes, hold) => {

@@ -115,6 +115,7 @@ impl Engine {
             let wanted = wanted.await?;
             let key = self.write_key(request.bucket, wanted.as_ref()).await?;
             let (encryption, key) = key.map(|key| (key.record, key.key)).unzip();
+            let etag_hash = request.checks.etag_hash;
             let spec = BodySpec {
                 home: self.group_of(request.bucket, request.key.as_str()),
                 size: request.size,
@@ -133,7 +134,7 @@ impl Engine {
             let mut object = index::ObjectVersion {
                 nonce: new_nonce(self.random()),
                 size: received.size,
-                etag: hex::encode(received.md5),
+                etag: etag_hash.etag(&received.hash),
                 checksums: received.checksums,
                 crc64nvme: received.crc64nvme,
                 has_crc64nvme: true,
@@ -173,7 +174,7 @@ impl Engine {
 /// What makes two bodies the same for the recognition of a retry.
 fn digest_of(received: &Received) -> Bytes {
     let mut digest = Vec::with_capacity(32);
-    digest.extend_from_slice(&received.md5);
+    digest.extend_from_slice(&received.hash);
     digest.extend_from_slice(&received.crc64nvme.to_be_bytes());
     digest.extend_from_slice(&received.size.to_be_bytes());
     digest.into()

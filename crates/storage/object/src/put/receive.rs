@@ -48,7 +48,8 @@ pub(crate) struct BodySpec<'a> {
 /// A body that was received whole, checked and made durable, and that nobody can see yet.
 pub(crate) struct Received {
     pub(crate) size: u64,
-    pub(crate) md5: [u8; 16],
+    /// The [`crate::EtagHash`] of the body.
+    pub(crate) hash: [u8; 16],
     pub(crate) crc64nvme: u64,
     /// Those that are stored with the object.
     pub(crate) checksums: Vec<index::Checksum>,
@@ -91,7 +92,8 @@ impl Engine {
                 return Err(Error::TooLarge { limit: spec.limit });
             }
             let stored = spec.checks.stored();
-            let mut digester = Digester::new(self.md5_queue(), &spec.checks.algorithms());
+            let mut digester =
+                Digester::new(self.md5_queue(), spec.checks.etag_hash, &spec.checks.algorithms());
             let mut source = Source::new(body, required, spec.limit, self.settings().body_idle);
             let (head, ended) = read_head(&mut source).await?;
             let salt = spec.key.as_ref().map(|_| self.new_salt()).unwrap_or_default();
@@ -259,7 +261,7 @@ async fn read_head(source: &mut Source) -> Result<(Bytes, bool), Error> {
 }
 
 fn verify(checks: BodyChecks, digests: &Digests) -> Result<(), Error> {
-    checks.verify(&digests.md5, |algorithm| digests.of(algorithm).map(<[u8]>::to_vec))
+    checks.verify(&digests.hash, |algorithm| digests.of(algorithm).map(<[u8]>::to_vec))
 }
 
 fn received(
@@ -278,7 +280,7 @@ fn received(
     });
     Ok(Received {
         size,
-        md5: digests.md5,
+        hash: digests.hash,
         crc64nvme: digests
             .crc64nvme()
             .ok_or_else(|| Error::Internal { what: "CRC64NVME was not computed".to_owned() })?,
