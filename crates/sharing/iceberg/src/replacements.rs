@@ -23,7 +23,7 @@ pub(crate) fn replacement_name(key: &str) -> Option<&str> {
     split_generated(key)?.1.strip_prefix(FOLDER)
 }
 
-/// Whether a download path is that of a splice, whose ETag has the form of a multipart upload's.
+/// Whether a download path is that of a splice, whose ETag ends in `-1`. That of a whole copy does not.
 fn is_splice(path: &str) -> bool {
     path.split('/').next().is_some_and(|name| name.ends_with("-1.parquet"))
 }

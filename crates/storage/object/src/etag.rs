@@ -16,7 +16,8 @@ impl EtagHash {
         match self {
             Self::Md5 => digits,
             // Some clients take an ETag without the suffix of a multipart upload for the MD5 of the bytes.
-            Self::Blake3 => format!("{digits}-1"),
+            // Sharing knows its spliced files by the suffix `-1`.
+            Self::Blake3 => format!("{digits}-2"),
         }
     }
 }

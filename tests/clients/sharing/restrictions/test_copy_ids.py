@@ -66,7 +66,7 @@ def test_urls_and_ids_outlast_rotations_of_the_sealing_key(own_store, kind):
     issued = {file["url"]: download(file["url"]) for table in TABLES for file in reader.lines(table)}
     names, for_iceberg = listed(), [iceberg_files(reader, table) for table in TABLES]
     assert len(issued) == 2 and bool(counted(store, SPLICED)) == (kind == "splice")
-    assert all(path.endswith("-1.parquet") for _, path in names), "no client takes such an ETag for an MD5"
+    assert all(path.endswith("-2.parquet" if kind == "copy" else "-1.parquet") for _, path in names)
     for evicts in False, True:
         store.cli("admin", "cluster", "rotate-sealing-key", "it")
         if evicts and kind != "splice":

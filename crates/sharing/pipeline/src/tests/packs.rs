@@ -65,7 +65,7 @@ impl Tenants {
         let file = world.pipeline.downloads.download(granted, &name).await.unwrap();
         let body = file.read(ByteRange { start: 0, end: 1 << 30 }).await.unwrap();
         let bytes = body.try_collect::<Vec<_>>().await.unwrap().concat();
-        assert_eq!(format!("{}-1", &blake3::hash(&bytes).to_hex()[..32]), entry.etag);
+        assert_eq!(format!("{}-2", &blake3::hash(&bytes).to_hex()[..32]), entry.etag);
     }
 }
 
