@@ -17,7 +17,8 @@ from isolation.site import Recipient, Site, Table, parquet, site
 RATIO_MAX = 1.1
 # The files of a table, and the rows of each.
 SHAPES = (300, 2_000), (40, 100_000), (3, sales.LARGE_ROWS)
-N_CUSTOMERS, N_ROUNDS = 20, 5
+# Single rounds differ by a quarter, so a median needs this many to resolve the target.
+N_CUSTOMERS, N_ROUNDS = 20, 9
 REWRITES = "lakeport_sharing_rewrites_total"
 
 
