@@ -332,6 +332,10 @@ impl Windowed {
             Some(found) => found,
             None => self.load(start, end)?,
         };
+        // The reader has reached the end of its chunk, which no other reader needs.
+        if let Some(chunk) = self.chunk_at(start).filter(|chunk| chunk.end == end && len > 0) {
+            self.windows.lock().retain(|old| old.range.start < chunk.start || end < old.range.end);
+        }
         let bytes = (end <= window.range.end).then(|| window.bytes(start, len));
         bytes.flatten().ok_or(StoreError::Range { size: self.size })
     }
