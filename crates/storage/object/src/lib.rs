@@ -68,7 +68,9 @@ pub use encryption::{CustomerKey, Rewrapped, Sse, check_customer_key};
 pub use engine::{Deps, Engine};
 pub use error::{DeleteMarker, Error, PartsProblem};
 pub use etag::{EtagHash, blake3_etag};
-pub use get::{GetAnswer, GetRequest, HeadAnswer, ObjectBody, PartInfo, RangeSpec, ReadAhead};
+pub use get::{
+    GetAnswer, GetRequest, HeadAnswer, ObjectBody, ObjectRecord, PartInfo, RangeSpec, ReadAhead,
+};
 pub use heal_notes::{Finding, HealNote, HealNotes};
 pub use lakeport_kms::{EncryptionConflict, EncryptionTarget, Error as KmsError, SourceEncryption};
 pub use lakeport_proto::index::{

@@ -2,14 +2,20 @@ use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
 use lakeport_object::{
     BodyError, BucketHandle, DeleteItem, EncryptionConflict, Engine, Error, Exemption, GetRequest,
-    ListObjects, ObjectInfo, PutRequest, RangeSpec, ReadView, ServerWriteError, SourceEncryption,
+    ListObjects, ObjectInfo, ObjectRecord, PutRequest, RangeSpec, ReadView, ServerWriteError,
+    SourceEncryption,
 };
 use lakeport_table_read::{
     Body, KeyContent, ListFrom, ListPage, ObjectFacts, Payload, StoreError, TableStore, WriteMode,
 };
-use lakeport_types::{BucketName, ErrorClass, HasClass, ObjectKey};
+use lakeport_types::{BucketId, BucketName, ErrorClass, HasClass, ObjectKey};
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long the reads of one version share a lookup, which in a cluster costs more than sending a cached MiB.
+const RECORD_REUSED_FOR: Duration = Duration::from_secs(1);
 
 /// The object engine of this node as the store of tables: no HTTP to ourselves.
 #[derive(Clone)]
@@ -18,12 +24,28 @@ pub struct EngineTableStore {
     bucket: Option<BucketHandle>,
     owner: Option<String>,
     view: ReadView,
+    /// Only a view of one version has this. Each such view starts without a record.
+    last_lookup: Arc<Mutex<Option<Lookup>>>,
+}
+
+#[derive(Clone)]
+struct Lookup {
+    bucket: BucketId,
+    key: ObjectKey,
+    began: Instant,
+    record: ObjectRecord,
 }
 
 impl EngineTableStore {
     /// All buckets of an engine. New objects belong to the owner of their bucket.
     pub fn new(engine: Engine) -> Self {
-        Self { engine, bucket: None, owner: None, view: ReadView::Live }
+        Self {
+            engine,
+            bucket: None,
+            owner: None,
+            view: ReadView::Live,
+            last_lookup: Arc::default(),
+        }
     }
 
     /// Reaches only this bucket, and no later one of the same name.
@@ -52,6 +74,26 @@ impl EngineTableStore {
         let bucket = BucketName::new(name).map_err(|_| not_found())?;
         let found = self.engine.bucket(&bucket).await.map_err(|error| explain(error, name))?;
         Ok(BucketHandle { view: self.view, ..found })
+    }
+
+    /// Looks up the object of a read. A version never changes, so its ranges are read as by one download.
+    async fn record_of(&self, request: &GetRequest<'_>) -> Result<ObjectRecord, Error> {
+        if !matches!(self.view, ReadView::CommitOrder(_)) {
+            return self.engine.record_of(request).await;
+        }
+        let bucket = request.bucket.id;
+        let last = self.last_lookup.lock().clone();
+        let is_same = |last: &Lookup| last.bucket == bucket && last.key == request.key;
+        if let Some(last) = last.filter(is_same)
+            && last.began.elapsed() < RECORD_REUSED_FOR
+        {
+            return Ok(last.record);
+        }
+        let began = Instant::now();
+        let record = self.engine.record_of(request).await?;
+        let key = request.key.clone();
+        *self.last_lookup.lock() = Some(Lookup { bucket, key, began, record: record.clone() });
+        Ok(record)
     }
 
     async fn info(&self, bucket: &str, key: &str) -> Result<ObjectInfo, StoreError> {
@@ -101,7 +143,7 @@ fn facts(info: ObjectInfo) -> ObjectFacts {
 #[async_trait]
 impl TableStore for EngineTableStore {
     fn with_view(&self, view: ReadView) -> Option<Arc<dyn TableStore>> {
-        Some(Arc::new(Self { view, ..self.clone() }))
+        Some(Arc::new(Self { view, last_lookup: Arc::default(), ..self.clone() }))
     }
 
     async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {
@@ -154,7 +196,9 @@ impl TableStore for EngineTableStore {
         if let Some(range) = range.filter(|r| r.end > r.start) {
             request = request.with_range(RangeSpec::FromTo(range.start, range.end - 1));
         }
-        let answer = self.engine.get(&request).await.map_err(|error| explain(error, key))?;
+        let record = self.record_of(&request).await.map_err(|error| explain(error, key))?;
+        let answer = self.engine.get_from(&request, &record).await;
+        let answer = answer.map_err(|error| explain(error, key))?;
         let range = answer.range.start..answer.range.end;
         let name = key.to_owned();
         let body = answer.body.map_err(move |error| explain(error, &name)).boxed();

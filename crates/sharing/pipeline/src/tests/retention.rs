@@ -319,3 +319,29 @@ async fn a_released_file_shortens_only_a_chain_from_before_the_grant() {
         assert_eq!(pinned.chain().await, expected, "a grant at {granted_ms}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_reads_of_one_version_share_a_lookup() {
+    use futures::TryStreamExt;
+    use lakeport_object::ReadView;
+
+    let pinned = Pinned::new(false).await;
+    let live: Arc<dyn TableStore> = pinned.store.clone();
+    let read = async |store: &Arc<dyn TableStore>, key: &str, range: std::ops::Range<u64>| {
+        let (_, _, body) = store.read(BUCKET, key, Some(range)).await?;
+        Ok::<_, StoreError>(body.try_collect::<Vec<_>>().await?.concat())
+    };
+    pinned.put("other/a", "first".to_owned()).await;
+    pinned.put("other/b", "other".to_owned()).await;
+    let version = ReadView::CommitOrder(live.head(BUCKET, "other/a").await.unwrap().identity);
+    let one = live.with_view(version).unwrap();
+    assert_eq!(read(&one, "other/a", 0..2).await.unwrap(), b"fi");
+    assert_eq!(read(&one, "other/a", 2..5).await.unwrap(), b"rst");
+    assert!(matches!(read(&one, "other/b", 0..2).await, Err(StoreError::NotFound { .. })));
+
+    assert_eq!(read(&live, "other/a", 0..5).await.unwrap(), b"first");
+    live.write(BUCKET, "other/a", "later".to_owned().into(), WriteMode::Overwrite).await.unwrap();
+    assert_eq!(read(&live, "other/a", 0..5).await.unwrap(), b"later");
+    let again = one.with_view(version).unwrap();
+    assert!(matches!(read(&again, "other/a", 0..2).await, Err(StoreError::NotFound { .. })));
+}

@@ -24,7 +24,7 @@ mod upload;
 pub(crate) use block_cache::BlockCache;
 pub use body::ObjectBody;
 pub(crate) use hedge::HedgeClock;
-pub use object::{GetAnswer, GetRequest, HeadAnswer, PartInfo};
+pub use object::{GetAnswer, GetRequest, HeadAnswer, ObjectRecord, PartInfo};
 pub use range::RangeSpec;
 pub use read_ahead::ReadAhead;
 pub(crate) use rebuild::{CellRange, Reading, bytes_to_rebuild};

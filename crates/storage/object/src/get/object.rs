@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use lakeport_metadata::ranges::set_home;
 use lakeport_proto::index::{self, answer, body, query};
 use lakeport_types::{ByteRange, ObjectKey};
+use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct GetRequest<'a> {
@@ -75,13 +76,39 @@ pub struct GetAnswer {
     pub body: ObjectBody,
 }
 
+/// The record of an object, for reading several of its ranges after one lookup.
+#[derive(Clone)]
+pub struct ObjectRecord(Arc<index::ObjectVersion>);
+
 impl Engine {
     /// Looks an object up without reading its bytes. Linearizable.
     pub fn head<'a>(
         &'a self,
         request: &'a GetRequest<'a>,
     ) -> BoxFuture<'a, Result<HeadAnswer, Error>> {
-        Box::pin(async move { self.find(request).await.map(|(_, head)| head) })
+        Box::pin(async move { self.describe(request, &self.find(request).await?).await })
+    }
+
+    /// Looks an object up for [`Self::get_from`]. Linearizable.
+    pub fn record_of<'a>(
+        &'a self,
+        request: &'a GetRequest<'a>,
+    ) -> BoxFuture<'a, Result<ObjectRecord, Error>> {
+        Box::pin(async move { Ok(ObjectRecord(Arc::new(self.find(request).await?))) })
+    }
+
+    /// Works like a [`Self::get`] that began when the request's object had this record.
+    pub fn get_from<'a>(
+        &'a self,
+        request: &'a GetRequest<'a>,
+        record: &'a ObjectRecord,
+    ) -> BoxFuture<'a, Result<GetAnswer, Error>> {
+        Box::pin(async move {
+            match self.try_get(request, &record.0).await? {
+                Some(answer) => Ok(answer),
+                None => self.get(request).await,
+            }
+        })
     }
 
     /// Reads an object. The record is read linearizably, conditions are evaluated against it, and
@@ -97,21 +124,26 @@ impl Engine {
         request: &'a GetRequest<'a>,
     ) -> BoxFuture<'a, Result<GetAnswer, Error>> {
         Box::pin(async move {
-            for _ in 1..LOOKUP_ATTEMPTS {
-                if let Some(answer) = self.try_get(request).await? {
+            for _ in 0..LOOKUP_ATTEMPTS {
+                let record = self.find(request).await?;
+                if let Some(answer) = self.try_get(request, &record).await? {
                     return Ok(answer);
                 }
             }
-            self.try_get(request).await?.ok_or_else(|| Error::Unavailable {
+            Err(Error::Unavailable {
                 what: "the object was overwritten repeatedly during the read; retry".to_owned(),
             })
         })
     }
 
-    /// `None` when the object was replaced between its record and its parts.
-    async fn try_get(&self, request: &GetRequest<'_>) -> Result<Option<GetAnswer>, Error> {
-        let (record, head) = self.find(request).await?;
-        let Some(plan) = self.plan(request.bucket, &record, head.range).await? else {
+    /// Returns `None` if the object was replaced between the lookup of its record and that of its parts.
+    async fn try_get(
+        &self,
+        request: &GetRequest<'_>,
+        record: &index::ObjectVersion,
+    ) -> Result<Option<GetAnswer>, Error> {
+        let head = self.describe(request, record).await?;
+        let Some(plan) = self.plan(request.bucket, record, head.range).await? else {
             return Ok(None);
         };
         let is_whole = head.range == ByteRange::all(record.size);
@@ -135,12 +167,16 @@ impl Engine {
         }))
     }
 
-    async fn find(
+    async fn find(&self, request: &GetRequest<'_>) -> Result<index::ObjectVersion, Error> {
+        self.lookup(request.bucket, &request.key, request.version_id.as_deref()).await
+    }
+
+    /// Evaluates a request's conditions and range against a record.
+    async fn describe(
         &self,
         request: &GetRequest<'_>,
-    ) -> Result<(index::ObjectVersion, HeadAnswer), Error> {
-        let version = request.version_id.as_deref();
-        let record = self.lookup(request.bucket, &request.key, version).await?;
+        record: &index::ObjectVersion,
+    ) -> Result<HeadAnswer, Error> {
         let mut for_info = record.clone();
         if let Some(index::Body { kind: Some(body::Kind::Inline(bytes)) }) = &mut for_info.body {
             bytes.clear();
@@ -149,7 +185,7 @@ impl Engine {
         request.conditions.evaluate(&info.etag, info.modified)?;
         let (range, part) = match (request.part_number, request.range) {
             (Some(number), _) => {
-                let (range, mut part) = self.part_range(request.bucket, &record, number).await?;
+                let (range, mut part) = self.part_range(request.bucket, record, number).await?;
                 if info.n_parts.is_none() {
                     part.checksums.clone_from(&info.checksums);
                 }
@@ -158,9 +194,7 @@ impl Engine {
             (None, Some(spec)) => (spec.resolve(record.size)?, None),
             (None, None) => (ByteRange::all(record.size), None),
         };
-        let head =
-            HeadAnswer { info, range, is_partial: request.range.is_some() || part.is_some(), part };
-        Ok((record, head))
+        Ok(HeadAnswer { info, range, is_partial: request.range.is_some() || part.is_some(), part })
     }
 
     /// The bytes of one part. An object of one piece is its own part 1.
