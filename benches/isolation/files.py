@@ -84,7 +84,8 @@ class Trial:
     def figures(self) -> Iterator[Figure]:
         yield from self.site.figures()
         yield Figure("valid files without their rows, and requests without a response", [len(self.wrong)], at_most=0, raw=self.wrong)
-        yield from (Figure(f"steps on invalid files (uploads, commits and reads) that were {outcome}", [n]) for outcome, n in sorted(self.outcomes.items()))
+        for outcome, n in sorted(self.outcomes.items()):
+            yield Figure(f"steps on invalid files (uploads, commits and reads) that were {outcome}", [n])
 
 
 def read(recipient: Recipient, table: str, at: str = "") -> list[bytes]:
