@@ -108,7 +108,7 @@ mod tests {
                 }
                 if !self.pacing.must_pause(|party| *party == Party::user("heavy"), self.now) {
                     n_running += 1;
-                    self.pacing.charge(TICK * N_CPUS as u32);
+                    self.pacing.charge(TICK * u32::try_from(N_CPUS).unwrap());
                 }
                 self.now += TICK;
                 self.pacing.update(delay, self.now);
