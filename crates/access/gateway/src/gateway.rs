@@ -13,10 +13,11 @@ use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
 use crate::authz::decision::BucketPolicies;
 use crate::authz::resource::Context;
 use crate::files::converted_files::FileNames;
+use crate::http::endpoints::HolderHosts;
 use crate::http::request::RequestInfo;
 use crate::http::share_metrics::ShareLabels;
 use crate::limits::Limiter;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use aws_lc_rs::hmac::Key;
 use futures::future::BoxFuture;
 use http::request::Parts;
@@ -73,6 +74,7 @@ pub struct Gateway {
     pub(crate) settings: GatewaySettings,
     /// `scheme://host:port` this process answers at, for when no endpoint is set.
     pub(crate) detected_endpoint: ArcSwap<String>,
+    pub(crate) holder_hosts: ArcSwapOption<HolderHosts>,
     pub(crate) on_loopback: AtomicBool,
     pub(crate) issue_rate: IssueRate,
     /// Refused tokens of identity providers. They are counted apart: a client that sends them must not keep others
@@ -114,6 +116,7 @@ impl Gateway {
     pub fn new(settings: GatewaySettings, deps: Deps) -> Arc<Self> {
         Arc::new(Self {
             metadata: deps.metadata,
+            holder_hosts: ArcSwapOption::empty(),
             on_loopback: AtomicBool::new(false),
             issue_rate: IssueRate::new(Arc::clone(&deps.clock)),
             token_rate: IssueRate::new(Arc::clone(&deps.clock)),

@@ -3,7 +3,7 @@
 use crate::http::{self, Failure, below, json, send};
 use crate::profile::{Credential, NEW_PROFILE, Profile};
 use crate::{Check, Run, network, now_s, shell_word};
-use lakeport_admin_api::Finding;
+use lakeport_admin_api::{Finding, PASSED_THROUGH, PUBLIC_LISTENER_HEADER};
 use lakeport_diagnostics::{Advice, Code};
 use lakeport_http::{STREAM_PROBE_PATH, STREAM_PROBE_PAUSE};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
@@ -28,6 +28,8 @@ pub(crate) struct Session<'a> {
     pub(crate) client: Client,
     pub(crate) token: String,
     pub(crate) shares: Vec<String>,
+    /// Whether a balancer passes TLS through to the public listener.
+    pub(crate) is_passed_through: bool,
 }
 
 impl Session<'_> {
@@ -79,10 +81,13 @@ pub(crate) async fn connect<'a>(profile: &'a Profile, run: &mut Run<'_>) -> Opti
     let signed_in = async {
         let client = http::client(options)?;
         let token = access_token(&client, &profile.credential).await?;
-        let mut session = Session { profile, client, token, shares: Vec::new() };
+        let mut session =
+            Session { profile, client, token, shares: Vec::new(), is_passed_through: false };
         let (shares, headers) = session.list(&["shares"]).await?;
         session.shares =
             shares.iter().filter_map(|share| share["name"].as_str().map(str::to_owned)).collect();
+        session.is_passed_through =
+            headers.get(PUBLIC_LISTENER_HEADER).is_some_and(|mark| mark == PASSED_THROUGH);
         Ok::<_, Failure>((session, headers))
     };
     let (mut session, headers) = match signed_in.await {

@@ -5,6 +5,7 @@ use crate::http::{self, Failure, send};
 use crate::{Check, Run, network};
 use lakeport_admin_api::Finding;
 use lakeport_diagnostics::{Advice, Code};
+use lakeport_http::is_holder_host;
 use reqwest::StatusCode;
 use reqwest::header::{CONTENT_LENGTH, RANGE};
 use std::collections::HashMap;
@@ -81,11 +82,14 @@ pub(crate) async fn check_origin(
     hosts.0.insert(url.origin(), is_reachable);
     let origin = url.origin().ascii_serialization();
     if !is_reachable {
-        let finding = check.failed(
-            format!("file URLs name {origin}, which can't be used"),
+        let remedy = if url.domain().is_some_and(is_holder_host) {
+            "publish that name in DNS and allow it in firewalls; or keep this recipient at one host with `lakeport recipient \
+             update ALIAS/RECIPIENT --endpoint URL`"
+        } else {
             "make that host reachable, set delta_sharing.endpoint to the profile's address, or set delta_sharing.urls to \
-             balanced, with `lakeport admin config set ALIAS NAME VALUE`",
-        );
+             balanced, with `lakeport admin config set ALIAS NAME VALUE`"
+        };
+        let finding = check.failed(format!("file URLs name {origin}, which can't be used"), remedy);
         run.add(finding.with_code(Code::FileHostUnreachable));
         return false;
     }

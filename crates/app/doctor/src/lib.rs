@@ -7,6 +7,7 @@
 mod api;
 mod exposure;
 mod files;
+mod holder_hosts;
 mod http;
 mod iceberg_files;
 mod network;
@@ -14,8 +15,9 @@ mod profile;
 mod tables;
 mod tls;
 
+pub use holder_hosts::check_holder_host;
 pub use profile::Profile;
-pub use tls::certificate_expiry;
+pub use tls::ServedCertificate;
 
 use futures::future::BoxFuture;
 use lakeport_admin_api::{CheckResult, Finding};
@@ -66,6 +68,7 @@ pub fn examine<'a>(
         };
         api::check_streaming(&session, &mut run).await;
         exposure::check(&session, &mut run).await;
+        holder_hosts::check(&session, &mut run).await;
         tables::check_all(&session, deadline, &mut run).await;
     })
 }

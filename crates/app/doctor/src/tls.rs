@@ -32,7 +32,8 @@ pub(crate) async fn check(
         Ok(found) => found,
         Err(why) => {
             let remedy = format!(
-                "serve TLS 1.2 or 1.3 at this port; or correct the scheme and port with {SET_ENDPOINT}"
+                "serve TLS 1.2 or 1.3 at this port; or correct the scheme and port with {SET_ENDPOINT}. A balancer that \
+                 passes TLS through needs a node that is up, and has it in --trusted-proxies"
             );
             return check
                 .failed(format!("the TLS handshake failed: {why}"), remedy)
@@ -113,13 +114,29 @@ fn refused(
     }
 }
 
-/// When the certificate expires that `address` serves for the host `name`, in seconds since the epoch.
-pub async fn certificate_expiry(name: &str, address: &str) -> Result<i64, String> {
-    let stream = timeout(STEP_TIME, TcpStream::connect(address)).await.map_err(|_| "timed out")?;
-    let stream = stream.map_err(|error| error.to_string())?;
-    let (_, chain) = handshake(name, stream, &Arc::new(aws_lc_rs::default_provider())).await?;
-    let end = chain.first().and_then(|leaf| certificate_ends_at(leaf));
-    end.ok_or_else(|| "the certificate can't be read".to_owned())
+/// The certificate that a server presents. Whether anyone trusts it is not checked.
+pub struct ServedCertificate(CertificateDer<'static>);
+
+impl ServedCertificate {
+    /// Fetches the one that `address` serves for the host `name`.
+    pub async fn fetch(name: &str, address: &str) -> Result<Self, String> {
+        let stream = timeout(STEP_TIME, TcpStream::connect(address)).await;
+        let stream = stream.map_err(|_| "timed out")?.map_err(|error| error.to_string())?;
+        let (_, chain) = handshake(name, stream, &Arc::new(aws_lc_rs::default_provider())).await?;
+        chain.into_iter().next().map(Self).ok_or_else(|| "the server has no certificate".to_owned())
+    }
+
+    /// When it expires, in seconds since the epoch.
+    pub fn expiry(&self) -> Result<i64, String> {
+        certificate_ends_at(&self.0).ok_or_else(|| "the certificate can't be read".to_owned())
+    }
+
+    pub fn is_valid_for(&self, name: &str) -> bool {
+        let certificate = webpki::EndEntityCert::try_from(&self.0).ok();
+        certificate.zip(ServerName::try_from(name).ok()).is_some_and(|(certificate, name)| {
+            certificate.verify_is_valid_for_subject_name(&name).is_ok()
+        })
+    }
 }
 
 /// Fetches the chain. Nothing is sent over this connection.

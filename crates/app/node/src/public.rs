@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use futures::FutureExt;
 use http::HeaderValue;
-use lakeport_admin_api::PUBLIC_LISTENER_HEADER;
+use lakeport_admin_api::{PASSED_THROUGH, PUBLIC_LISTENER_HEADER};
 use lakeport_env::{Clock, Randomness};
-use lakeport_gateway::{Dispatch, ListenerKind, ListenerSettings, TlsReloader};
+use lakeport_gateway::{Dispatch, ListenerKind, ListenerSettings, PassedThrough, TlsReloader};
 use lakeport_http::is_plaintext_off_loopback;
 use lakeport_jobs::{JobSet, Runner};
 use reqwest::Url;
@@ -91,10 +91,12 @@ impl PublicListener {
             tls.watch(jobs);
         }
         self.listener.hand_over(Arc::new(move |request| {
-            Box::pin(apis(request).map(|mut response| {
+            let is_passed_through = request.extensions().get::<PassedThrough>().is_some();
+            let mark = if is_passed_through { PASSED_THROUGH } else { "true" };
+            Box::pin(apis(request).map(move |mut response| {
                 response
                     .headers_mut()
-                    .insert(PUBLIC_LISTENER_HEADER, HeaderValue::from_static("true"));
+                    .insert(PUBLIC_LISTENER_HEADER, HeaderValue::from_static(mark));
                 response
             }))
         }));

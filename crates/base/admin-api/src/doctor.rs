@@ -34,6 +34,8 @@ pub struct DoctorReport {
 
 /// The header that marks every response of the public listener.
 pub const PUBLIC_LISTENER_HEADER: &str = "x-lakeport-public-listener";
+/// Its value if a balancer has passed the client's TLS through.
+pub const PASSED_THROUGH: &str = "passthrough";
 
 /// The result of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,6 @@
 //! The set-up of every outgoing HTTP client. A caller names its [`Destination`], which decides the
 //! proxy, the allowed addresses and redirects, as docs/reference/network.md describes.
-//! It also has what both ends of a connection check: a certificate's expiry, and the stream probe.
+//! It also has what both ends of a connection check: a certificate's expiry, the host names of holders, and the stream probe.
 //!
 //! **Invariant:** no client is built elsewhere (see `clippy.toml`). A token of the server reaches a
 //! proxy only inside TLS, and no error shows a proxy's URL.
@@ -9,6 +9,7 @@ mod address;
 mod certificate_end;
 mod client;
 mod endpoint;
+mod holder_host;
 mod proxy;
 mod s3;
 mod stream_probe;
@@ -18,6 +19,7 @@ pub use address::{is_allowed_host, is_loopback, is_loopback_authority, is_plaint
 pub use certificate_end::certificate_ends_at;
 pub use client::{ClientBuilder, Error, read_authorities};
 pub use endpoint::{authorization, check_new_s3_endpoint, validate_endpoint};
+pub use holder_host::{holder_host, is_holder_host};
 pub use proxy::proxy_origin;
 pub use rustls::pki_types::CertificateDer;
 pub use s3::{S3Connector, s3_builder};

@@ -10,16 +10,19 @@ use crate::files::grant::Grant;
 use crate::files::short_reads::ShortReads;
 use crate::files::virtual_files::{self, REWRITTEN_FILES, VirtualFiles, is_virtual};
 use crate::gateway::Gateway;
+use crate::http::passthrough::PassedThrough;
 use crate::http::request::Ingress;
 use crate::limits::Arrival;
 use axum::body::Body;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use http::header::{
-    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED,
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HOST,
+    LAST_MODIFIED,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use lakeport_http::is_holder_host;
 use lakeport_object::{Engine, Error, GetRequest, ObjectInfo, RangeSpec, with_local_copies};
 use lakeport_types::{BucketName, ByteRange, ErrorClass, HasClass, NodeId, ObjectKey};
 use percent_encoding::percent_decode_str;
@@ -32,8 +35,8 @@ const FILE_DELETED: &str = "This data file of the shared table was deleted. A st
     checkpoint. Query the table again. If it still lists the \
                             file, ask the provider to restore the file or an earlier version of the table.";
 
-/// The label of requests at the node that their URL names. Only that node keeps a local copy.
-pub(crate) const AT_HOLDER: &str = "holder";
+/// The label of requests at the node that their URL names.
+const AT_HOLDER: &str = "holder";
 
 #[derive(Clone)]
 pub struct DataFiles {
@@ -110,8 +113,9 @@ impl DataFiles {
     async fn read(&self, grant: Grant, parts: &Parts) -> Result<Response<Body>, Refusal> {
         if is_virtual(parts.uri.path()) {
             let files = self.virtual_files.as_ref();
-            let at = self.at(parts);
-            let answer = virtual_files::answer(files, &self.gateway, grant, parts, at).await;
+            let keeps_copy = self.keeps_copy(parts);
+            let answer =
+                virtual_files::answer(files, &self.gateway, grant, parts, keeps_copy).await;
             if answer.as_ref().is_err_and(|refusal| refusal.status == StatusCode::NOT_FOUND)
                 && parts.uri.path().starts_with(REWRITTEN_FILES)
                 && let Some(redirect) =
@@ -132,14 +136,22 @@ impl DataFiles {
             check_version(&grant, &head.info)?;
             return head_response(&head.info, head.range, head.is_partial, Body::empty());
         }
-        let at = self.at(parts);
         let get = self.gateway.get_shared(&self.engine, &grant, &request);
-        let answer = with_local_copies(at == AT_HOLDER, get).await?;
+        let answer = with_local_copies(self.keeps_copy(parts), get).await?;
         check_version(&grant, &answer.info)?;
         let body = answer.body.inspect_err(|error| tracing::error!(%error, "download failed"));
         let body =
             Body::from_stream(self.gateway.watch_shared_file(body, grant, &object.0, &object.1));
         head_response(&answer.info, answer.range, answer.is_partial, body)
+    }
+
+    /// Whether a request uses and fills the read cache. It does at the file's holder, and at every node if the balancer can't
+    /// find the holder, because it passes TLS through and the host names none.
+    fn keeps_copy(&self, parts: &Parts) -> bool {
+        let header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+        let is_routed = parts.extensions.get::<PassedThrough>().is_none()
+            || header.or(parts.uri.host()).is_some_and(is_holder_host);
+        !is_routed || self.at(parts) == AT_HOLDER
     }
 
     /// Whether a request has come to the node that its URL names: what metrics tell of balancers.

@@ -2,7 +2,7 @@
 //! of one, when they are asked for. Who makes them is above the gateway; who may have them is decided
 //! here, as for every data-file URL.
 
-use crate::files::data_files::{AT_HOLDER, Refusal, range_of};
+use crate::files::data_files::{Refusal, range_of};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
 use async_trait::async_trait;
@@ -60,17 +60,17 @@ pub trait VirtualFile: Send + Sync {
 }
 
 impl dyn VirtualFile {
-    /// As [`VirtualFile::read`], for a client that may disconnect before the end of the range. The file's holder
-    /// reads through its local copies.
+    /// As [`VirtualFile::read`], for a client that may disconnect before the end of the range. With `keeps_copy`
+    /// it reads through this node's local copies.
     pub fn download(
         &self,
         range: ByteRange,
-        is_holder: bool,
+        keeps_copy: bool,
     ) -> BoxFuture<'_, Result<BoxStream<'static, io::Result<Bytes>>, ErrorClass>> {
         let read_ahead = ReadAhead::of_request(range, self.size());
-        let body = read_ahead.scope(with_local_copies(is_holder, self.read(range)));
+        let body = read_ahead.scope(with_local_copies(keeps_copy, self.read(range)));
         body.map_ok(move |body| {
-            read_ahead.follow(stream_with_local_copies(is_holder, body)).boxed()
+            read_ahead.follow(stream_with_local_copies(keeps_copy, body)).boxed()
         })
         .boxed()
     }
@@ -81,13 +81,13 @@ pub(crate) fn is_virtual(path: &str) -> bool {
     path.starts_with(VIRTUAL_VECTORS) || path.starts_with(REWRITTEN_FILES)
 }
 
-/// Answers a request whose grant is proven. `at` is what metrics call this node.
+/// Answers a request whose grant is proven.
 pub(crate) async fn answer(
     files: &dyn VirtualFiles,
     gateway: &Arc<Gateway>,
     grant: Grant,
     parts: &Parts,
-    at: &'static str,
+    keeps_copy: bool,
 ) -> Result<Response<Body>, Refusal> {
     let absent = || Refusal::new(StatusCode::NOT_FOUND, "NoSuchKey");
     let path = percent_decode_str(parts.uri.path()).decode_utf8();
@@ -116,7 +116,7 @@ pub(crate) async fn answer(
     let body = match parts.method {
         Method::HEAD => Body::empty(),
         _ => {
-            let bytes = file.download(range, at == AT_HOLDER).await.map_err(refuse)?;
+            let bytes = file.download(range, keeps_copy).await.map_err(refuse)?;
             Body::from_stream(gateway.watch_shared_file(bytes, grant, bucket, key))
         }
     };

@@ -106,7 +106,9 @@ impl Apis {
         if api == Api::S3 && request.method().is_safe() && !log.is_enabled() && !may_be_vended() {
             return None;
         }
-        let bucket = host(request).and_then(|host| self.hosts.bucket(host));
+        // A file URL has its bucket in the path, even if the host name of its holder is below a `--domain`.
+        let host = host(request).filter(|_| api != Api::File);
+        let bucket = host.and_then(|host| self.hosts.bucket(host));
         let now = self.gateway.clock().wall();
         Some(Trace::begin(log, request, api, bucket, now))
     }

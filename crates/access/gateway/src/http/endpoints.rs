@@ -5,6 +5,8 @@ use crate::authn::principal::RecipientInfo;
 use crate::files::file_url::MAX_URL_TTL_S;
 use crate::gateway::Gateway;
 use crate::http::request::Ingress;
+use crate::http::routes::Caller;
+use lakeport_http::holder_host;
 use lakeport_metadata::control::{ClusterMap, ControlView};
 use lakeport_settings::{SHARING_ENDPOINT, SHARING_URL_EXPIRY, SHARING_URLS, UrlMode, parse};
 use lakeport_types::{NodeId, TimestampMs};
@@ -12,35 +14,72 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// The nodes whose [`holder_host`] was found to lead to the store, with a certificate for that name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HolderHosts {
+    /// The HTTPS endpoint that the names are below.
+    pub endpoint: String,
+    pub nodes: Vec<NodeId>,
+}
+
+impl HolderHosts {
+    fn endpoint_of(&self, node: NodeId) -> Option<String> {
+        let host = self.endpoint.strip_prefix("https://")?;
+        self.nodes.contains(&node).then(|| format!("https://{}", holder_host(node, host)))
+    }
+}
+
 /// What the data-file URLs of one query name.
 #[derive(Clone, Debug)]
 pub struct FileEndpoints {
     shared: String,
-    /// The nodes, when URLs name them.
-    nodes: Option<Arc<ClusterMap>>,
+    naming: Naming,
+}
+
+/// How the host of a URL names the holder of its file.
+#[derive(Clone, Debug)]
+enum Naming {
+    Not,
+    /// By the node's own address.
+    Direct(Arc<ClusterMap>),
+    /// By a name below the shared endpoint.
+    Below(Arc<HolderHosts>),
 }
 
 impl FileEndpoints {
     /// The same for a recipient: its own endpoint, if it has one, is the only address that it is known to reach.
-    /// So is the public address for one that came to the public listener.
+    /// One that came to the public listener reaches no node's own address.
     #[must_use]
-    pub fn for_recipient(self, recipient: &RecipientInfo, ingress: Ingress) -> Self {
+    pub fn for_recipient(self, recipient: &RecipientInfo, caller: &Caller) -> Self {
         match recipient.endpoint.clone() {
-            Some(shared) => Self { shared, nodes: None },
-            None if ingress == Ingress::Public => Self { nodes: None, ..self },
+            Some(shared) => Self { shared, naming: Naming::Not },
+            None if caller.info.ingress == Ingress::Public => {
+                let hosts = caller.holder_hosts().filter(|hosts| hosts.endpoint == self.shared);
+                Self { naming: hosts.map_or(Naming::Not, Naming::Below), ..self }
+            }
             None => self,
         }
     }
 
     /// The endpoint in the URL of a file that is held by this node.
     pub fn of(&self, holder: NodeId) -> String {
-        let node = self.nodes.as_ref().and_then(|map| map.nodes.get(&holder));
-        let own = node.and_then(|node| parse::endpoint(&node.api_address).ok());
+        let own = match &self.naming {
+            Naming::Not => None,
+            Naming::Direct(map) => {
+                map.nodes.get(&holder).and_then(|node| parse::endpoint(&node.api_address).ok())
+            }
+            Naming::Below(hosts) => hosts.endpoint_of(holder),
+        };
         own.unwrap_or_else(|| self.shared.clone())
     }
 }
 
 impl Gateway {
+    /// Tells the gateway which host names of holders work. Without them, file URLs have the endpoint's host.
+    pub fn set_holder_hosts(&self, hosts: Option<HolderHosts>) {
+        self.holder_hosts.store(hosts.map(Arc::new));
+    }
+
     /// Tells the gateway what it is reached at, once the listener is bound.
     pub fn set_detected_endpoint(&self, endpoint: String) {
         self.detected_endpoint.store(Arc::new(origin(&endpoint)));
@@ -128,7 +167,7 @@ impl Gateway {
         })
     }
 
-    /// The endpoint for a recipient whose request has no [`crate::Caller`].
+    /// The endpoint for a recipient whose request has no [`Caller`].
     pub fn endpoint_of<B>(&self, view: &ControlView, request: &http::Request<B>) -> String {
         let info = request.extensions().get::<crate::RequestInfo>();
         let host = crate::http::request::address(request);
@@ -136,7 +175,7 @@ impl Gateway {
     }
 
     /// What data-file URLs made now name, in a store of these nodes: nodes, or what the client was told to
-    /// reach the store by ([`crate::Caller::endpoint`]). A node alone has no other address.
+    /// reach the store by ([`Caller::endpoint`]). A node alone has no other address.
     pub fn file_endpoints(
         &self,
         view: &ControlView,
@@ -144,7 +183,8 @@ impl Gateway {
         shared: String,
     ) -> FileEndpoints {
         let is_direct = SHARING_URLS.get(view) == UrlMode::Direct && map.nodes.len() > 1;
-        FileEndpoints { shared, nodes: is_direct.then(|| Arc::clone(map)) }
+        let naming = if is_direct { Naming::Direct(Arc::clone(map)) } else { Naming::Not };
+        FileEndpoints { shared, naming }
     }
 
     /// How long data-file URLs made now are good for. URLs that are out keep the life they have.
@@ -187,6 +227,15 @@ fn written(address: &str, secure: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_checked_nodes_are_named_in_the_host() {
+        let shared = "https://share.example.com:8443".to_owned();
+        let hosts = HolderHosts { endpoint: shared.clone(), nodes: vec![NodeId(1), NodeId(12)] };
+        let endpoints = FileEndpoints { shared, naming: Naming::Below(Arc::new(hosts)) };
+        assert_eq!(endpoints.of(NodeId(12)), "https://holder-12.share.example.com:8443");
+        assert_eq!(endpoints.of(NodeId(2)), "https://share.example.com:8443");
+    }
 
     #[test]
     fn a_client_is_sent_where_it_came_to() {

@@ -8,6 +8,7 @@ use crate::http::channel::Channel;
 use crate::http::drain::Traffic;
 use crate::http::header_timer::{HeaderTimer, within};
 use crate::http::lingering::Lingering;
+use crate::http::passthrough::{Failover, PassedThrough, is_plain_client};
 use crate::http::proxy_header;
 use crate::http::public::BypassedProxy;
 use crate::http::request::{Ingress, RequestInfo};
@@ -28,7 +29,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use lakeport_env::Randomness;
-use lakeport_fair_queue::FairQueue;
+use lakeport_fair_queue::{FairQueue, Party};
 use lakeport_types::RequestId;
 use std::io;
 use std::net::SocketAddr;
@@ -197,6 +198,7 @@ impl Listener {
                     remote,
                     is_over_loopback: is_bound_to_loopback || is_loopback(remote),
                     has_proxy_header: false,
+                    is_passed_through: false,
                     buffer_bytes: match large_buffer {
                         Some(_) => LARGE_BUFFER_BYTES,
                         None => BUFFER_BYTES,
@@ -280,6 +282,7 @@ struct Connection {
     remote: SocketAddr,
     is_over_loopback: bool,
     has_proxy_header: bool,
+    is_passed_through: bool,
     buffer_bytes: u32,
     settings: ListenerSettings,
     tls: Option<Arc<TlsReloader>>,
@@ -299,6 +302,15 @@ impl Connection {
         let Some(peer) = self.peer(&mut stream).await else {
             return;
         };
+        self.is_passed_through = self.has_proxy_header && self.is_public_tls() && !peer.secure;
+        // Clients without a token would otherwise take all connections: such a balancer keeps none of them away.
+        if self.is_passed_through
+            && !self.settings.trusted_proxies.trust(peer.address)
+            && !self.channel.count_for(&Party::address(peer.address))
+        {
+            tracing::debug!(client = %peer.address, "connection closed: the address has its share of connections");
+            return;
+        }
         let slow_start = Arc::new(SlowStart::default());
         let stream = PacedSocket::new(stream, self.buffer_bytes, Arc::clone(&slow_start));
         let Some(tls) = &self.tls else {
@@ -324,12 +336,19 @@ impl Connection {
         }
     }
 
+    fn is_public_tls(&self) -> bool {
+        self.settings.kind == ListenerKind::Public && self.tls.is_some()
+    }
+
     /// Where the connection comes from: the other end, or whom a trusted proxy names there before the first
     /// byte. `None` when it is to be closed.
     async fn peer(&mut self, stream: &mut TcpStream) -> Option<Origin> {
         let other_end = Origin { address: self.remote.ip().to_canonical(), secure: false };
         if !self.settings.trusted_proxies.trust(other_end.address) {
-            return Some(other_end);
+            let timeout = self.settings.timeouts.header;
+            let may_go_on = !self.is_public_tls()
+                || within(timeout, is_plain_client(stream, other_end.address)).await?;
+            return may_go_on.then_some(other_end);
         }
         let header = proxy_header::read(stream);
         let header = within(self.settings.timeouts.header, header);
@@ -373,10 +392,7 @@ impl Connection {
         let _ = tokio::time::timeout(FIRST_REQUEST_GRACE, first_request).await;
     }
 
-    async fn http<IO>(&self, io: Lingering<IO>, peer: Origin, slow_start: Arc<SlowStart>)
-    where
-        IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    fn builder(&self) -> auto::Builder<StreamExecutor> {
         /// Streams of one HTTP/2 connection at once.
         const STREAMS_MAX: u32 = 256;
         let timeout = self.settings.timeouts.response;
@@ -398,6 +414,15 @@ impl Connection {
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(u32::try_from(self.settings.header_bytes_max).unwrap_or(u32::MAX))
             .keep_alive_interval(Duration::from_secs(30));
+        builder
+    }
+
+    async fn http<IO>(&self, io: Lingering<IO>, peer: Origin, slow_start: Arc<SlowStart>)
+    where
+        IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let builder = self.builder();
+        let failover = Failover::default();
         let has_bypassed_proxy = self.settings.serves_only_proxies
             && !self.settings.trusted_proxies.trust(self.remote.ip().to_canonical());
         let requested = SetOnce::new();
@@ -415,6 +440,9 @@ impl Connection {
             if has_bypassed_proxy {
                 request.extensions_mut().insert(BypassedProxy);
             }
+            if self.is_passed_through {
+                request.extensions_mut().insert(PassedThrough);
+            }
             if let Some(prefix) = proxies.prefix(peer, request.headers()) {
                 request.extensions_mut().insert(prefix);
             }
@@ -424,7 +452,9 @@ impl Connection {
             // too, and then waits for the rest of it for a minute.
             let has_no_body = request.body().is_end_stream();
             let is_head = request.method() == Method::HEAD;
-            let slow_start = (request.version() < Version::HTTP_2).then(|| Arc::clone(&slow_start));
+            let version = request.version();
+            let slow_start = (version < Version::HTTP_2).then(|| Arc::clone(&slow_start));
+            let failover = self.is_passed_through.then(|| failover.clone());
             let span = request_span(&request, info.id);
             let answer = (self.dispatch)(request).instrument(span.clone());
             async move {
@@ -432,6 +462,9 @@ impl Connection {
                 if waits && (has_no_body || !answer.status().is_success()) {
                     let close = HeaderValue::from_static("close");
                     answer.headers_mut().insert(CONNECTION, close);
+                }
+                if let Some(failover) = failover {
+                    failover.observe(&mut answer, version);
                 }
                 if let Some(slow_start) = slow_start {
                     answer = slow_start.apply(answer);
@@ -441,10 +474,16 @@ impl Connection {
             }
         });
         let mut serving = pin!(builder.serve_connection(TokioIo::new(io), service));
+        let closing = async {
+            tokio::select! {
+                () = self.stop(requested.wait()) => {}
+                () = failover.wait() => {}
+            }
+        };
         let connection = async {
             let ended = tokio::select! {
                 ended = serving.as_mut() => ended,
-                () = self.stop(requested.wait()) => {
+                () = closing => {
                     serving.as_mut().graceful_shutdown();
                     serving.as_mut().await
                 }
@@ -515,6 +554,7 @@ mod tests {
             remote: ([127, 0, 0, 1], 5).into(),
             is_over_loopback: true,
             has_proxy_header: false,
+            is_passed_through: false,
             buffer_bytes: BUFFER_BYTES,
             settings: ListenerSettings::default(),
             tls: None,

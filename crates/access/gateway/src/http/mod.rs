@@ -13,6 +13,7 @@ pub(crate) mod http_metrics;
 pub(crate) mod lingering;
 pub(crate) mod listener;
 pub(crate) mod panics;
+pub(crate) mod passthrough;
 pub(crate) mod process_metrics;
 pub(crate) mod proxy_header;
 pub(crate) mod public;

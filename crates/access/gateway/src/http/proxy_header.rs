@@ -51,6 +51,13 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<Origin>> {
     }
 }
 
+/// Whether the first bytes that arrive begin a header. Unlike [`read`], this takes nothing and looks only once.
+pub(crate) async fn is_next(stream: &TcpStream) -> bool {
+    let mut bytes = [0; 16];
+    let n = stream.peek(&mut bytes).await.unwrap_or(0);
+    SIGNATURES.iter().any(|signature| bytes[..n].starts_with(signature))
+}
+
 fn beginning(bytes: &[u8]) -> io::Result<Beginning> {
     if !SIGNATURES.iter().any(|s| bytes.starts_with(s)) {
         let may_be = SIGNATURES.iter().any(|s| s.starts_with(bytes));

@@ -12,7 +12,9 @@ use crate::authn::principal::Principal;
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
+use crate::http::endpoints::HolderHosts;
 use crate::http::panics::ErrorFormat;
+use crate::http::passthrough::PassedThrough;
 use crate::http::request::{RequestInfo, address};
 use crate::http::timeouts::Timeouts;
 use crate::limits::{Received, Refusal, RequestBody, RequestClass, overloaded, respond_for};
@@ -64,6 +66,7 @@ pub struct Caller {
     pub principal: Principal,
     pub info: RequestInfo,
     host: Option<String>,
+    is_passed_through: bool,
     action: Action,
     gateway: Arc<Gateway>,
 }
@@ -157,6 +160,11 @@ impl Caller {
         own.unwrap_or_else(|| self.gateway.recipient_endpoint(view, host, secure))
     }
 
+    /// The host names that this caller's file URLs may have. Only a balancer that passes TLS through needs them.
+    pub(crate) fn holder_hosts(&self) -> Option<Arc<HolderHosts>> {
+        self.gateway.holder_hosts.load_full().filter(|_| self.is_passed_through)
+    }
+
     /// The address in the profiles and activation links that this caller issues.
     pub fn profile_endpoint(&self, view: &ControlView) -> String {
         if self.principal.is_recipient() {
@@ -235,6 +243,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                     Some(console) => console.api_host.clone(),
                     None => address(&request),
                 };
+                let is_passed_through = request.extensions().get::<PassedThrough>().is_some();
                 let format = ErrorFormat::of(request.method(), Some(request.uri().path()));
                 let credential = request.headers().get(http::header::AUTHORIZATION).cloned();
                 let proven = prove(&gateway, &info, proof, body_max, request).await;
@@ -249,8 +258,14 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
                             Principal::Recipient(recipient) => Some(recipient.token_id),
                             _ => None,
                         };
-                        let caller =
-                            Caller { principal, info, host, action, gateway: Arc::clone(&gateway) };
+                        let caller = Caller {
+                            principal,
+                            info,
+                            host,
+                            is_passed_through,
+                            action,
+                            gateway: Arc::clone(&gateway),
+                        };
                         let route = Route { proof, body_max, on_error };
                         let handler = Box::pin(run_for_party(caller, route, request, next));
                         match token {

@@ -100,7 +100,7 @@ impl SharingApi {
             endpoints: self
                 .gateway
                 .file_endpoints(view, &map, caller.endpoint(view))
-                .for_recipient(recipient, caller.info.ingress),
+                .for_recipient(recipient, caller),
             expires_s: self.gateway.sharing_url_ttl(view).as_secs(),
             holders: map.holders(),
             holders_of_copies: map.holders_of_copies(),
