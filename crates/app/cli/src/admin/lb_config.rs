@@ -4,6 +4,7 @@
 //! nodes is filled in here. Tests run both balancers with them.
 
 mod front;
+mod passthrough;
 mod render;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 #[command(before_help = "Examples:
   lakeport admin lb-config haproxy here > haproxy.cfg
+  lakeport admin lb-config haproxy here --public > haproxy.cfg
   lakeport admin lb-config haproxy here --public --certificate /etc/haproxy/share.pem > haproxy.cfg
   lakeport admin lb-config nginx here --address :8080 > lakeport.conf")]
 pub(crate) struct LbConfigArgs {
@@ -36,12 +38,12 @@ pub(crate) struct LbConfigArgs {
     balancer: Balancer,
     /// Alias of the store
     alias: String,
-    /// Publish only the nodes' public listeners (server option --public-address), for partners. It needs
-    /// --certificate, --behind-proxy or a loopback --address. Without it, S3, STS, the catalog and the admin API are
+    /// Publish only the nodes' public listeners (server option --public-address), for partners. HAProxy passes
+    /// TLS through to them, unless --certificate or --behind-proxy is given. Without it, S3, STS, the catalog and the admin API are
     /// published too
     #[arg(long)]
     public: bool,
-    /// Listen address of the load balancer: `:80` for IPv4, `[::]:80` for IPv4 and IPv6
+    /// Listen address of the load balancer: `:80` for IPv4, `[::]:80` for IPv4 and IPv6. With TLS, port 80 stands for 443
     #[arg(long, default_value = ":80", value_name = "HOST:PORT")]
     address: String,
     /// PEM file with certificate and key on the load balancer; enables TLS on --address, or on port 443 if that has port 80
@@ -81,11 +83,10 @@ struct Node {
 
 pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), ClientError> {
     check_address(&args.address)?;
-    let tls_name = args.tls_name.as_deref();
-    tls_name.map_or(Ok(()), check_name)?;
+    args.tls_name.as_deref().map_or(Ok(()), check_name)?;
     args.http_address.as_deref().map_or(Ok(()), check_address)?;
     let api = context.api(&args.alias)?;
-    let nodes = if args.public {
+    let mut nodes = if args.public {
         let all = api.get(&api::GET_INFO, []).await?.nodes.unwrap_or_default();
         public_listeners(all, |warning| context.out.warning(&warning))?
     } else {
@@ -96,9 +97,9 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         );
         super::node::list(&api).await?
     };
-    let nodes = nodes.iter().filter(|node| stays(node)).map(|node| Node::read(node, tls_name));
-    let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
-    if let Some(node) = nodes.iter().find(|node| node.is_loopback()) {
+    nodes.retain(stays);
+    let located = nodes.iter().map(Node::locate).collect::<Result<Vec<_>, _>>()?;
+    if let Some(node) = located.iter().find(|node| node.is_loopback()) {
         context.out.note(&format!(
             "node {} has the loopback address {}: the load balancer must run on the same machine",
             node.id, node.host
@@ -114,6 +115,35 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
             ));
         }
     };
+    let endpoint = endpoint.as_ref();
+    let config = if passes_tls_through(&args, &nodes, endpoint) {
+        passthrough::configure(&args.address, &nodes, endpoint, context).await?
+    } else {
+        http_balancer(&args, &nodes, endpoint, context)?
+    };
+    let object = json!({ "config": config });
+    context.out.verbatim("BalancerConfig", &object, || config)
+}
+
+/// Whether the nodes end TLS, and nothing needs a balancer that reads requests.
+fn passes_tls_through(args: &LbConfigArgs, nodes: &[api::Node], endpoint: Option<&Url>) -> bool {
+    matches!(args.balancer, Balancer::Haproxy)
+        && args.public
+        && args.certificate.is_none()
+        && !args.behind_proxy
+        && prefix(args, endpoint).is_none()
+        && nodes.iter().all(|node| node.api_address.starts_with("https://"))
+}
+
+/// The configuration of a balancer that reads requests.
+fn http_balancer(
+    args: &LbConfigArgs,
+    nodes: &[api::Node],
+    endpoint: Option<&Url>,
+    context: &Context,
+) -> Result<String, ClientError> {
+    let nodes = nodes.iter().map(|node| Node::read(node, args.tls_name.as_deref()));
+    let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     let ca_file = context.trust.ca_file.clone().or(alias_of(&parse_alias(&args.alias)?)?.ca_file);
     let ca_file = ca_file.filter(|_| nodes.iter().any(|node| node.tls_name.is_some()));
     let mut front = Front {
@@ -122,12 +152,10 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
         is_public: args.public,
         is_outermost: args.public && !args.behind_proxy,
         is_behind_tls_proxy: args.behind_proxy && args.certificate.is_none(),
-        prefix: prefix(&args, endpoint.as_ref()),
+        prefix: prefix(args, endpoint),
         ..Front::default()
     };
-    if let Some(warning) =
-        front.listen(&args.address, args.http_address.as_deref(), endpoint.as_ref())
-    {
+    if let Some(warning) = front.listen(&args.address, args.http_address.as_deref(), endpoint) {
         context.out.warning(&warning);
     }
     front.check_tls()?;
@@ -140,12 +168,10 @@ pub(super) async fn run(args: LbConfigArgs, context: &Context) -> Result<(), Cli
     if let Some(file) = &front.authorities {
         context.out.note(&format!("the load balancer needs the nodes' CA certificate at {file}"));
     }
-    let config = match args.balancer {
+    Ok(match args.balancer {
         Balancer::Haproxy => haproxy(&front, &nodes),
         Balancer::Nginx => nginx(&front, &nodes),
-    };
-    let object = json!({ "config": config });
-    context.out.verbatim("BalancerConfig", &object, || config)
+    })
 }
 
 /// The endpoint of recipients that is in effect.
@@ -258,6 +284,17 @@ fn file_name(path: &Path) -> Result<String, ClientError> {
 }
 
 impl Node {
+    /// The node without a name for its certificate.
+    fn locate(node: &api::Node) -> Result<Self, ClientError> {
+        let url = parse_url(&node.api_address)?;
+        Ok(Self {
+            id: node.id,
+            host: url.host_str().unwrap_or_default().to_owned(),
+            port: url.port_or_known_default().unwrap_or_default(),
+            tls_name: None,
+        })
+    }
+
     /// `tls_name`: what the certificates of all nodes have in common.
     fn read(node: &api::Node, tls_name: Option<&str>) -> Result<Self, ClientError> {
         let url = parse_url(&node.api_address)?;
@@ -272,12 +309,11 @@ impl Node {
             })?),
             _ => None,
         };
-        Ok(Self {
-            id: node.id,
-            host: url.host_str().unwrap_or_default().to_owned(),
-            port: url.port_or_known_default().unwrap_or_default(),
-            tls_name: tls_name.map(str::to_owned),
-        })
+        Ok(Self { tls_name: tls_name.map(str::to_owned), ..Self::locate(node)? })
+    }
+
+    fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
     }
 
     fn is_loopback(&self) -> bool {

@@ -85,7 +85,9 @@ impl Front {
                 format!(
                     "{address} would have no TLS, so recipients' tokens and data would cross the network in plaintext"
                 ),
-                "pass --certificate FILE, or --behind-proxy if a proxy in front terminates TLS, or a loopback --address",
+                "pass --certificate FILE, or --behind-proxy if a proxy in front terminates TLS, or a loopback --address. \
+                 HAProxy needs none of these, and passes TLS through, if every node has --public-certs-dir and the \
+                 recipients' endpoint has no path",
             )),
         }
     }

@@ -2,8 +2,11 @@
 
 use super::Node;
 use super::front::{Front, Prefix};
+use lakeport_http::holder_host;
+use lakeport_types::NodeId;
 
 const HAPROXY: &str = include_str!("haproxy.cfg");
+const HAPROXY_PASSTHROUGH: &str = include_str!("haproxy-passthrough.cfg");
 const NGINX: &str = include_str!("nginx.conf");
 /// What HAProxy needs besides where the nodes speak TLS.
 const HAPROXY_TLS: &str = "
@@ -96,6 +99,21 @@ pub(super) fn haproxy(front: &Front, nodes: &[Node]) -> String {
         ("AUTHORITIES", front.authorities.as_deref().unwrap_or("@system-ca")),
     ];
     fill(HAPROXY, &placeholders)
+}
+
+pub(super) fn haproxy_passthrough(address: &str, nodes: &[Node]) -> String {
+    // Only the first label is compared, so the configuration outlasts a change of the endpoint.
+    let holder = |node: &Node| {
+        let label = holder_host(NodeId(node.id), "");
+        format!("    use-server node{} if {{ req.ssl_sni -m beg -i {label} }}", node.id)
+    };
+    let server = |node: &Node| format!("    server node{} {} tcp-ut 2s", node.id, node.address());
+    let placeholders: [(&str, &str); _] = [
+        ("ADDRESS", address),
+        ("HOLDERS", &lines(nodes, holder)),
+        ("SERVERS", &lines(nodes, server)),
+    ];
+    fill(HAPROXY_PASSTHROUGH, &placeholders)
 }
 
 pub(super) fn nginx(front: &Front, nodes: &[Node]) -> String {

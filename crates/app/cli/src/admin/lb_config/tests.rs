@@ -47,6 +47,27 @@ fn haproxy_knows_every_node_by_its_number() {
 }
 
 #[test]
+fn passing_tls_through_needs_no_file_and_routes_by_the_first_label() {
+    let config = render::haproxy_passthrough(&passthrough::with_tls_port(":80"), &nodes("https"));
+    for expected in [
+        "\n    bind :443\n",
+        "\n    use-server node3 if { req.ssl_sni -m beg -i holder-3. }\n",
+        "\n    server node3 node3:9000 tcp-ut 2s",
+    ] {
+        assert!(config.contains(expected), "{config}");
+    }
+    assert!(!["{{", " crt ", "ca-file"].iter().any(|text| config.contains(text)), "{config}");
+    assert_eq!(passthrough::with_tls_port("[::]:8080"), "[::]:8080");
+}
+
+#[test]
+fn tls_is_not_passed_through_to_the_previous_release() {
+    let node = |feature_level| api::Node { feature_level, ..api::Node::default() };
+    assert!(passthrough::check_versions(&[node(21), node(22)]).is_ok());
+    assert!(passthrough::check_versions(&[node(21), node(20)]).is_err());
+}
+
+#[test]
 fn nginx_has_a_way_to_each_holder_and_around_it() {
     let config = nginx(&at(":80"), &nodes("http"));
     assert!(config.contains("\n    listen 80 default_server;\n"));
