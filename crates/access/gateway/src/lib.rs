@@ -56,7 +56,7 @@ pub use authz::new_policy::{PolicyRefusal, check_bucket_policy};
 pub use authz::resource::{Context, RequestKeys, Resource};
 pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};
-pub use files::converted_files::{CONVERTED_FOLDER, FileNames};
+pub use files::converted_files::{CONVERTED_FOLDER, FileNames, aliased_manifest, manifest_alias};
 pub use files::current_files::{
     CurrentFiles, GENERATED_FOLDER, GeneratedFile, is_generated_metadata, is_served_from_copies,
     split_generated,

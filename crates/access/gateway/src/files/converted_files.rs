@@ -33,6 +33,9 @@ const PURPOSE: &str = "names of files in shared Delta tables";
 const FILES: &str = "files";
 const ENDING: &str = ".parquet";
 const CHECK_LEN: usize = 16;
+/// Precedes the snapshot id in the alias of a manifest.
+const ALIAS_MARK: &str = ".in-";
+const MANIFEST_ENDING: &str = ".avro";
 
 pub struct FileNames(Arc<Sealer>);
 
@@ -80,6 +83,23 @@ impl FileNames {
         check.copy_from_slice(&tag.as_ref()[..CHECK_LEN]);
         check
     }
+}
+
+/// Returns the name under which a later snapshot lists a stored manifest. No object has that name.
+///
+/// `PyIceberg` caches the entries of manifest lists by path. With the same path it would take the manifest
+/// for one that the earlier snapshot added, and an incremental scan would skip its files.
+pub fn manifest_alias(uri: &str, snapshot_id: i64) -> String {
+    let stem = uri.strip_suffix(MANIFEST_ENDING).unwrap_or(uri);
+    format!("{stem}{ALIAS_MARK}{snapshot_id:016x}{MANIFEST_ENDING}")
+}
+
+/// Resolves a [`manifest_alias`] in a [`CONVERTED_FOLDER`] to the URI or key of the stored manifest.
+pub fn aliased_manifest(name: &str) -> Option<String> {
+    let (stem, id) = name.strip_suffix(MANIFEST_ENDING)?.rsplit_once(ALIAS_MARK)?;
+    let is_id = id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_converted = stem.rsplit('/').nth(2) == Some(CONVERTED_FOLDER);
+    (is_id && is_converted).then(|| format!("{stem}{MANIFEST_ENDING}"))
 }
 
 /// What keys in the folder of a table begin with.
@@ -133,6 +153,18 @@ mod tests {
         let golden = include_str!("../../tests/data/v1/shown-file.txt").trim_end();
         let name = names(7).name_of("lake", "a/t", "a/t/p=1/x.parquet");
         assert_eq!(name.as_deref(), Some(golden));
+    }
+
+    #[test]
+    fn an_alias_resolves_only_to_a_generated_manifest() {
+        let stored = "s3://lake/t/.lakeport-shared/manifests/a-m0.avro";
+        let alias = manifest_alias(stored, 255);
+        assert_eq!(alias, "s3://lake/t/.lakeport-shared/manifests/a-m0.in-00000000000000ff.avro");
+        assert_eq!(aliased_manifest(&alias).as_deref(), Some(stored));
+        assert_eq!(aliased_manifest(stored), None);
+        for other in ["t/metadata/m.avro", "t/.lakeport-shared.avro"] {
+            assert_eq!(aliased_manifest(&manifest_alias(other, 255)), None, "{other}");
+        }
     }
 
     proptest! {

@@ -15,7 +15,7 @@ use crate::authn::sessions::TemporaryCredentials;
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::authz::vending::{VendError, counted};
-use crate::files::converted_files::{FileNames, converted_part};
+use crate::files::converted_files::{FileNames, aliased_manifest, converted_part};
 use crate::files::current_files::{is_generated_metadata, is_served_from_copies, split_generated};
 use crate::files::grant::Grant;
 use crate::gateway::Gateway;
@@ -74,11 +74,13 @@ impl Gateway {
         Ok(self.new_reader_session(grant, recipient.expires).await?)
     }
 
-    /// The object that somebody means by a key. Who reads a shared Delta table knows its files by other names; `None`
-    /// for everybody else, and for all other objects.
+    /// Resolves a signed file name or a manifest's alias, which only readers of a shared Delta table may use. Returns
+    /// `None` for other principals and other keys.
     pub fn named_file(&self, principal: &Principal, bucket: &str, key: &str) -> Option<String> {
         match principal {
-            Principal::TableReader(_) => self.file_names.key_of(bucket, key),
+            Principal::TableReader(_) => {
+                self.file_names.key_of(bucket, key).or_else(|| aliased_manifest(key))
+            }
             _ => None,
         }
     }
