@@ -39,6 +39,8 @@ pub struct ManifestWriter {
     counts: ManifestCounts,
     min_sequence_number: Option<i64>,
     listed: ManifestFile,
+    /// The snapshot id of `ADDED` entries, or `None` if they inherit it.
+    added_by: Option<i64>,
 }
 
 impl ManifestWriter {
@@ -65,6 +67,7 @@ impl ManifestWriter {
             partitions,
             counts: ManifestCounts::default(),
             min_sequence_number: None,
+            added_by: Some(head.snapshot_id),
             listed: ManifestFile {
                 spec_id: Some(head.spec_id),
                 has_deletes: head.has_deletes,
@@ -72,6 +75,14 @@ impl ManifestWriter {
                 ..ManifestFile::default()
             },
         })
+    }
+
+    /// Leaves the snapshot id of later `ADDED` entries to the manifest list, so that several snapshots can each add the
+    /// manifest. It has no effect in format version 1, which requires the id.
+    pub fn inherit_snapshot_id(&mut self) {
+        if self.format_version >= 2 {
+            self.added_by = None;
+        }
     }
 
     /// The approximate size so far, in bytes.
@@ -90,7 +101,20 @@ impl ManifestWriter {
 
     /// Writes an entry as `ADDED` by this manifest's snapshot, with its own sequence numbers.
     pub fn add_again(&mut self, entry: &Entry<'_>) {
-        self.carry_over(entry, EntryStatus::Added, self.listed.added_snapshot_id);
+        self.carry_over(entry, EntryStatus::Added, self.added_by);
+    }
+
+    /// Writes the file of an entry as [`Self::add`] writes a new one that inherits its sequence numbers.
+    pub fn add_as_new(&mut self, entry: &Entry<'_>) {
+        let head = EntryFields {
+            status: EntryStatus::Added,
+            snapshot_id: self.added_by,
+            sequence_number: None,
+            file_sequence_number: None,
+        };
+        self.count(head, &entry.file);
+        let version = self.format_version;
+        self.container.add(|out| write_entry(out, version, head, &entry.file));
     }
 
     fn carry_over(&mut self, entry: &Entry<'_>, status: EntryStatus, snapshot_id: Option<i64>) {
@@ -124,7 +148,7 @@ impl ManifestWriter {
     pub fn add(&mut self, file: &NewDataFile, partition: &[u8], sequence_number: Option<i64>) {
         let head = EntryFields {
             status: EntryStatus::Added,
-            snapshot_id: self.listed.added_snapshot_id,
+            snapshot_id: self.added_by,
             sequence_number,
             file_sequence_number: None,
         };
@@ -146,7 +170,7 @@ impl ManifestWriter {
     ) {
         let head = EntryFields {
             status: EntryStatus::Added,
-            snapshot_id: self.listed.added_snapshot_id,
+            snapshot_id: self.added_by,
             sequence_number: Some(sequence_number),
             file_sequence_number: None,
         };
@@ -378,6 +402,18 @@ mod tests {
         let counts = ManifestCounts { files: [1, 2, 1], rows: [5, 50, 10] };
         assert_eq!(listed.counts, Some(counts));
         assert_eq!((listed.min_sequence_number, listed.manifest.spec_id), (4, Some(3)));
+    }
+
+    #[test]
+    fn entries_inherit_the_snapshot_id_from_format_version_2() {
+        for (version, expected) in [(1, "(Some(7),"), (2, "(Some(8),")] {
+            let mut writer = ManifestWriter::new(&head(version), [1; 16]).unwrap();
+            writer.inherit_snapshot_id();
+            writer.add(&new_file("a", 10), &[0], None);
+            let (bytes, mut listed) = writer.finish("m".to_owned(), 5);
+            listed.manifest.added_snapshot_id = Some(8);
+            assert!(read(&bytes, &listed)[0].contains(expected), "version {version}");
+        }
     }
 
     #[test]
