@@ -1388,7 +1388,7 @@ pub struct ListBodies {
 pub struct Answer {
     #[prost(
         oneof = "answer::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 300, 301, 302, 340, 341, 460, 461, 530, 531, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 280, 281, 282, 283, 284, 285, 300, 301, 302, 340, 341, 460, 461, 530, 531, 20"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -1432,6 +1432,8 @@ pub mod answer {
         Releases(super::ReleasePage),
         #[prost(message, tag = "284")]
         RangeSize(super::RangeSize),
+        #[prost(message, tag = "285")]
+        Folder(super::FolderState),
         #[prost(message, tag = "300")]
         Changes(super::ChangePage),
         #[prost(message, tag = "301")]
@@ -2068,7 +2070,7 @@ pub struct SetUsageElsewhere {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeQuery {
-    #[prost(oneof = "range_query::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "range_query::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<range_query::Kind>,
 }
 /// Nested message and enum types in `RangeQuery`.
@@ -2096,6 +2098,9 @@ pub mod range_query {
         /// feature level 17: a BodyPage within one owned span; `after` and `next` are valid in every group
         #[prost(message, tag = "7")]
         Bodies(super::ListBodies),
+        /// FolderState; release 0.3.0 answers Missing
+        #[prost(message, tag = "8")]
+        Folder(super::WatchFolder),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2134,6 +2139,32 @@ pub struct RangePage {
     #[prost(bytes = "bytes", tag = "1")]
     pub answer: ::prost::bytes::Bytes,
     #[prost(string, tag = "2")]
+    pub end: ::prost::alloc::string::String,
+}
+/// Asks when objects at or below `folder` last changed, in the owned span that contains the key `from`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchFolder {
+    #[prost(uint64, tag = "1")]
+    pub bucket_id: u64,
+    #[prost(string, tag = "2")]
+    pub folder: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub from: ::prost::alloc::string::String,
+}
+/// The numbers are positions in the group's log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FolderState {
+    /// the replica has applied all commands before this one
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    /// no command from this one on has replaced or deleted an object
+    #[prost(uint64, tag = "2")]
+    pub changed_before: u64,
+    /// no command from this one on has deleted an object
+    #[prost(uint64, tag = "3")]
+    pub deleted_before: u64,
+    /// where the span ends
+    #[prost(string, tag = "4")]
     pub end: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -161,7 +161,11 @@ impl Groups {
 /// other queries read a few rows, mostly from memory, which costs less than switching threads.
 fn scans(query: &index::query::Kind) -> bool {
     use index::query::Kind;
-    !matches!(query, Kind::GetBucket(_) | Kind::Lookup(_) | Kind::GetUpload(_))
+    match query {
+        Kind::GetBucket(_) | Kind::Lookup(_) | Kind::GetUpload(_) => false,
+        Kind::Range(range) => !matches!(range.kind, Some(index::range_query::Kind::Folder(_))),
+        _ => true,
+    }
 }
 
 fn corrupt(plane: Plane, error: &ApplyError) -> MetadataError {

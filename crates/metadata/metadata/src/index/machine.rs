@@ -1,6 +1,7 @@
 use super::NAME;
 use super::apply::{self, Stop, Tx};
 use super::deleted_ranges::DeletedRanges;
+use super::folders::WatchedFolders;
 use super::query;
 use crate::{ApplyContext, ApplyError, Overlay, StateMachine};
 use bytes::Bytes;
@@ -16,12 +17,13 @@ const COMMAND_VERSION: u32 = 1;
 pub struct IndexMachine {
     group: IndexGroupId,
     deleted: DeletedRanges,
+    folders: WatchedFolders,
 }
 
 impl IndexMachine {
     /// The machine of this group: it takes only writes whose ids name it as their home.
     pub fn new(group: IndexGroupId) -> Self {
-        Self { group, deleted: DeletedRanges::default() }
+        Self { group, deleted: DeletedRanges::default(), folders: WatchedFolders::default() }
     }
 
     /// Encodes a command in the version that every node of the cluster understands.
@@ -69,7 +71,7 @@ impl IndexMachine {
         source: Option<RequestSource>,
     ) -> Result<index::outcome::Kind, ApplyError> {
         let n_writes = rows.n_writes();
-        let mut tx = Tx::begin(rows, &self.deleted, self.group, ctx, time)?;
+        let mut tx = Tx::begin(rows, &self.deleted, &self.folders, self.group, ctx, time)?;
         tx.source = source;
         match apply::run(&mut tx, command) {
             Ok(outcome) => match apply::housekeeping(&mut tx) {
@@ -126,7 +128,7 @@ impl StateMachine for IndexMachine {
         let query = Query::read(Bytes::copy_from_slice(query))
             .map_err(|_| ApplyError::corrupt_message("index query"))?;
         let kind = query.kind.ok_or(ApplyError::UnknownQuery { machine: NAME })?;
-        query::run(rows, &self.deleted, self.group, kind)
+        query::run(rows, &self.deleted, &self.folders, self.group, kind)
     }
 
     fn name(&self) -> &'static str {

@@ -12,6 +12,7 @@
 mod apply;
 mod deleted_ranges;
 mod delta_logs;
+mod folders;
 mod hosted;
 mod keys;
 pub mod limits;
@@ -29,6 +30,7 @@ mod version_id;
 mod version_row;
 
 pub use delta_logs::{commit_of_file, log_folder, log_of_file};
+pub use folders::is_table_metadata;
 pub(crate) use keys::prefix_end;
 pub use machine::IndexMachine;
 pub(crate) use moved_rows::{held_by_body, held_by_part, held_by_row};

@@ -9,6 +9,7 @@ mod bodies;
 mod bucket;
 mod call;
 mod driver;
+mod folders;
 mod holds;
 mod listing;
 mod map;
@@ -20,6 +21,7 @@ pub use bodies::{list_bodies, move_part, refresh_flushed, scan_bodies, set_home}
 pub use bucket::{close_bucket, prepare_quota, raise_order, reopen_bucket, sync_settings, usage};
 pub use call::RangeError;
 pub use driver::{Progress, abort_move, advance, begin_move, is_catching_up};
+pub use folders::FolderMark;
 pub use holds::{Origin, commit_shared, deliver_releases};
 pub use lakeport_proto::control::MovePhase;
 pub use listing::list;

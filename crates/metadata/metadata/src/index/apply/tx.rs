@@ -1,6 +1,7 @@
 use crate::clock::next_stamp;
 use crate::index::deleted_ranges::DeletedRanges;
-use crate::index::rows::read_message;
+use crate::index::folders::{Change, WatchedFolders};
+use crate::index::rows::{any_with_prefix, read_message};
 use crate::index::version_row::VersionRow;
 use crate::index::{keys, moved_rows};
 use crate::{ApplyContext, ApplyError, Overlay};
@@ -51,6 +52,7 @@ impl From<lakeport_kv::Error> for Stop {
 pub(crate) struct Tx<'t, 'o> {
     rows: &'t mut Overlay<'o>,
     deleted: &'t DeletedRanges,
+    folders: &'t WatchedFolders,
     /// Of the command in the log.
     index: u64,
     /// This group.
@@ -88,6 +90,7 @@ impl<'t, 'o> Tx<'t, 'o> {
     pub(crate) fn begin(
         rows: &'t mut Overlay<'o>,
         deleted: &'t DeletedRanges,
+        folders: &'t WatchedFolders,
         home: IndexGroupId,
         ctx: ApplyContext,
         mut time: Option<ClusterTime>,
@@ -103,6 +106,7 @@ impl<'t, 'o> Tx<'t, 'o> {
         Ok(Self {
             rows,
             deleted,
+            folders,
             index: ctx.index,
             home,
             before: group,
@@ -176,11 +180,22 @@ impl<'t, 'o> Tx<'t, 'o> {
         {
             self.deleted.note_object(self.index, &key);
         }
+        self.folders
+            .note(self.index, &key, || self.may_have_version(&key).then_some(Change::Replace));
         self.rows.put(key, value);
+    }
+
+    /// Whether the key of a current or retained row may have had a version before that row is written.
+    fn may_have_version(&self, row_key: &[u8]) -> bool {
+        let retained = [&[keys::table::RETAINED][..], &row_key[1..], &[0][..]].concat();
+        row_key[0] == keys::table::RETAINED
+            || self.exists(row_key).unwrap_or(true)
+            || any_with_prefix(self.rows(), &retained).unwrap_or(true)
     }
 
     pub(super) fn delete(&mut self, key: impl Into<Vec<u8>>) {
         let key = self.changed(key.into());
+        self.folders.note(self.index, &key, || Some(Change::Delete));
         self.rows.delete(key);
     }
 

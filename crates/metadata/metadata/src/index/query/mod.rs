@@ -27,6 +27,7 @@ pub(crate) use bodies::key_at_position;
 
 use crate::ApplyError;
 use crate::index::deleted_ranges::DeletedRanges;
+use crate::index::folders::WatchedFolders;
 use crate::index::rows;
 use lakeport_kv::Rows;
 use lakeport_proto::index::answer::Kind as AnswerKind;
@@ -38,6 +39,7 @@ use prost::Message;
 pub(super) fn run(
     rows: &dyn Rows,
     deleted: &DeletedRanges,
+    folders: &WatchedFolders,
     home: IndexGroupId,
     query: QueryKind,
 ) -> Result<Vec<u8>, ApplyError> {
@@ -45,7 +47,7 @@ pub(super) fn run(
         return Ok(encode(missing(Reason::StaleRange)));
     }
     match query {
-        QueryKind::Range(q) => ranges::run(rows, deleted, home, q),
+        QueryKind::Range(q) => ranges::run(rows, deleted, folders, home, q),
         QueryKind::GetBucket(q) => get_bucket(rows, &q).map(encode),
         QueryKind::Lookup(q) => lookup::run(rows, &q).map(encode),
         QueryKind::LookupInView(q) => lookup::in_view(rows, &q).map(encode),

@@ -4,10 +4,11 @@ use super::{bodies, encode, export, list_objects, list_uploads, list_versions, m
 use crate::ApplyError;
 use crate::index::apply::load_group;
 use crate::index::deleted_ranges::DeletedRanges;
+use crate::index::folders::WatchedFolders;
 use crate::index::hosted;
 use crate::index::keys::{self, BUCKET_HEAD_LEN, table};
 use crate::index::limits::{MOVE_PAGE_ROWS, RESERVATION_TTL_MS, SCAN_BUDGET_ROWS};
-use crate::index::rows::{read_message, scan_prefix};
+use crate::index::rows::{bucket_head, read_message, scan_prefix};
 use bytes::Bytes;
 use lakeport_kv::{Direction, LogPosition, RowIter, Rows};
 use lakeport_proto::index::answer::Kind as AnswerKind;
@@ -15,8 +16,8 @@ use lakeport_proto::index::list_range::Kind as Listing;
 use lakeport_proto::index::query::Kind as QueryKind;
 use lakeport_proto::index::range_query::Kind;
 use lakeport_proto::index::{
-    HoldRelease, ListRange, RangePage, RangeQuery, RangeState, Reason, Reference, ReferencePage,
-    ReleasePage,
+    FolderState, HoldRelease, ListRange, RangePage, RangeQuery, RangeState, Reason, Reference,
+    ReferencePage, ReleasePage, WatchFolder,
 };
 use lakeport_types::{IndexGroupId, WriteId};
 use prost::Message;
@@ -47,6 +48,7 @@ pub(super) fn is_owned(rows: &dyn Rows, query: &QueryKind) -> Result<bool, Apply
 pub(super) fn run(
     rows: &dyn Rows,
     deleted: &DeletedRanges,
+    folders: &WatchedFolders,
     home: IndexGroupId,
     q: RangeQuery,
 ) -> Result<Vec<u8>, ApplyError> {
@@ -61,6 +63,7 @@ pub(super) fn run(
             })
         }
         Some(Kind::List(q)) => list(rows, deleted, q)?,
+        Some(Kind::Folder(q)) => watch(rows, folders, &q)?,
         Some(Kind::Bodies(q)) => bodies::in_span(rows, home, &q)?,
         Some(Kind::Export(q)) => export::run(rows, home, &q)?,
         Some(Kind::Releases(_)) => AnswerKind::Releases(releases(rows)?),
@@ -78,6 +81,24 @@ pub(super) fn run(
         None => missing(Reason::InvalidCommand),
     };
     Ok(encode(answer))
+}
+
+fn watch(
+    rows: &dyn Rows,
+    folders: &WatchedFolders,
+    q: &WatchFolder,
+) -> Result<AnswerKind, ApplyError> {
+    if bucket_head(rows, q.bucket_id)?.is_none() {
+        return Ok(missing(Reason::NoSuchBucket));
+    }
+    let Some(end) = hosted::end_of_span(rows, q.bucket_id, &q.from)? else {
+        return Ok(missing(Reason::StaleRange));
+    };
+    // Rows without a log, such as those of a backup, have no changes to tell of.
+    let Some(position) = rows.log_position() else {
+        return Ok(missing(Reason::InvalidCommand));
+    };
+    Ok(AnswerKind::Folder(FolderState { end, ..folders.watch(q.bucket_id, &q.folder, position) }))
 }
 
 fn list(rows: &dyn Rows, deleted: &DeletedRanges, q: ListRange) -> Result<AnswerKind, ApplyError> {

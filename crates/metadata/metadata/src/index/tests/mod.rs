@@ -6,6 +6,7 @@ mod contents;
 mod delta_logs;
 mod events;
 mod fence;
+mod folders;
 mod governance;
 mod harness;
 mod housekeeping;
