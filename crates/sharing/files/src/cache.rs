@@ -1,6 +1,6 @@
 //! The cache's objects in its hidden bucket. Format: `docs/internals/formats/rewrite-cache.md`.
 
-use crate::entry::Entry;
+use crate::entry::{Entry, StoredEntry};
 use futures::{StreamExt, TryStreamExt};
 use lakeport_gateway::Gateway;
 use lakeport_metadata::Freshness;
@@ -117,6 +117,11 @@ fn if_found<T>(result: Result<T, ObjectError>) -> Result<Option<T>, Error> {
     }
 }
 
+pub(crate) fn stored_entry(info: &ObjectInfo) -> StoredEntry {
+    let key_id = info.encryption.as_ref().map(|encryption| encryption.bucket_key_id.to_vec());
+    StoredEntry { written: info.modified, key_id }
+}
+
 fn key(folder: &str, id: &str) -> Result<ObjectKey, Error> {
     ObjectKey::new(format!("{folder}{id}")).map_err(internal)
 }
@@ -152,7 +157,8 @@ impl Cache {
         if_found(self.engine.bucket(&bucket_name()?).await)
     }
 
-    async fn bucket(&self) -> Result<BucketHandle, Error> {
+    /// Returns the bucket, and creates it if there is none.
+    pub(crate) async fn bucket(&self) -> Result<BucketHandle, Error> {
         if let Some(bucket) = self.existing_bucket().await? {
             return Ok(bucket);
         }
@@ -259,8 +265,9 @@ impl Cache {
             return Ok(None);
         };
         let pieces: Vec<_> = body.try_collect().await?;
-        let entry = serde_json::from_slice(&pieces.concat()).ok();
-        Ok(entry.map(|entry| (entry, self.age(&info))))
+        let entry: Option<Entry> = serde_json::from_slice(&pieces.concat()).ok();
+        let stored = Some(stored_entry(&info));
+        Ok(entry.map(|entry| (Entry { stored, ..entry }, self.age(&info))))
     }
 
     /// Stores an entry. Its statistics have values of the table, so it is encrypted like its file.
@@ -270,6 +277,10 @@ impl Cache {
         entry: &Entry,
         encryption: Option<Sse>,
     ) -> Result<(), Error> {
+        // Nodes remember listed entries until one is deleted, so no overwrite may change a file's URL.
+        if Box::pin(self.entry(id)).await?.is_some_and(|(old, _)| old.etag != entry.etag) {
+            Box::pin(self.delete(ENTRIES, id)).await?;
+        }
         let text = serde_json::to_vec(entry).map_err(internal)?;
         let size = Some(text.len() as u64);
         let always = Precondition::default();

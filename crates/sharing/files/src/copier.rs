@@ -106,7 +106,9 @@ impl Copier {
             return Ok(entry);
         }
         let written = self.write_copies(vec![Arc::clone(job)], needs_file);
-        written.await.pop().unwrap_or(Err(Error::Cancelled))
+        let entry = written.await.pop().unwrap_or(Err(Error::Cancelled))?;
+        // A pass may have read the entry for an earlier request, so that says nothing of its object now.
+        Ok(Entry { stored: None, ..entry })
     }
 
     /// Writes these copies on this node, in as few passes as possible, and returns their entries. With `needs_file`, a copy is

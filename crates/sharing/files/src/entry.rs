@@ -3,6 +3,7 @@
 use crate::row_groups::RowGroups;
 use crate::source_file::SourceFile;
 use lakeport_sharing_policy::Arguments;
+use lakeport_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 /// The format of all that is generated: part of every id, and of every entry. Raise it when the same input must give other
@@ -36,6 +37,17 @@ pub struct Entry {
     /// Set if the cached object, which `size` and `etag` describe, is only a patch for its source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patched: Option<Patched>,
+    /// Set if the entry was just read from the cache.
+    #[serde(skip)]
+    pub stored: Option<StoredEntry>,
+}
+
+/// The object that holds an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredEntry {
+    pub(crate) written: TimestampMs,
+    /// The bucket key that it is encrypted with.
+    pub(crate) key_id: Option<Vec<u8>>,
 }
 
 impl Entry {

@@ -9,6 +9,9 @@
 //! Files are *plain*, with the names and types of the shared columns, or keep the table's own schema. Then the table's metadata clears
 //! most of them (`screen`), and the others are *trimmed*: they lose deleted rows and dropped columns (`mapping/stored`).
 //!
+//! A node remembers what each file of a snapshot was mapped to (`mapped`), for as long as nothing that decided it has changed
+//! (`mapping/cached`).
+//!
 //! Only worker processes open source files (`tasks`).
 //!
 //! **Invariants:** the paths, sizes and statistics of a generated file are made only of what it shares. The same input gives the
@@ -34,6 +37,7 @@ mod in_memory;
 mod job;
 mod layouts;
 mod located;
+mod mapped;
 mod mapping;
 mod note;
 mod output;
@@ -68,13 +72,14 @@ pub use changes::ChangesView;
 pub use context::{Context, Found, state_for_plan};
 pub use copier::{Copier, REPORT};
 pub use delegate::{Cluster, CopyReply, CopyRequest, REWRITE, holders};
-pub use entry::{Entry, FORMAT, Packed, Patched, SourceObject, Written};
+pub use entry::{Entry, FORMAT, Packed, Patched, SourceObject, StoredEntry, Written};
 pub use erasure::Erased;
 pub use handlers::TASKS;
 pub use in_memory::UnstoredFile;
 pub use job::Job;
 pub use layouts::Layouts;
-pub use mapping::{KnownPartitions, Mapped, Mapping, Partition};
+pub use mapped::Mapped;
+pub use mapping::{KnownPartitions, Mapping, Partition};
 pub use packs::read_packed;
 pub use parts::Opening;
 pub use passes::{COPIES_PER_PASS, POOL_BYTES_PER_REWRITE};

@@ -1,16 +1,20 @@
 //! Maps each file of the source to what recipients get for it: itself, a splice, a copy, or nothing.
 
+mod cached;
 mod stored;
 
+use crate::cache::name_of;
 use crate::changes::{ChangesView, Pairs, survey};
 use crate::context::Context;
 use crate::copier::Copier;
 use crate::job::Job;
+use crate::mapped::{Basis, Mapped};
 use crate::plan::Plan;
 use crate::progress::Progress;
 use crate::screen::Screen;
 use crate::source_file::SourceFile;
 use crate::unchanged::Unchanged;
+use cached::{Attempt, Lookup, Vacancy};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use lakeport_fair_queue::Party;
@@ -22,6 +26,7 @@ use lakeport_table_read::{
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The listed size of a file that is gone. Spark would skip an empty one without an error.
@@ -29,14 +34,6 @@ const LOST_FILE_BYTES: u64 = 1_024;
 
 /// A table's size is exact if that takes rewriting no more than this. Clients ask for it before every read.
 const COUNTED_MAX: Totals = Totals { n_files: 64, bytes: 32 << 20 };
-
-/// A file for recipients.
-#[derive(Default)]
-pub struct Mapped {
-    pub file: ViewFile,
-    /// A digest of the file's bytes, unless it is the source file.
-    pub content: Option<String>,
-}
 
 /// The values of a file's partition columns, by physical name.
 pub type Partition = [(String, Option<String>)];
@@ -64,6 +61,20 @@ pub struct Mapping {
     pub reads_removed: bool,
     known_partitions: Option<Box<dyn KnownPartitions>>,
     progress: Arc<Progress>,
+    /// Whether it maps a snapshot. The files of commits depend on each other, and are not cached.
+    is_of_snapshot: bool,
+    last_attempt: tokio::sync::Mutex<Option<Attempt>>,
+    /// Whether the cache had all files of the last batch.
+    was_cached: AtomicBool,
+}
+
+/// A file that has to be looked at.
+struct Wanted {
+    version: u64,
+    action: Option<FileAction>,
+    is_for_stream: bool,
+    batch: Arc<FileBatch>,
+    at: usize,
 }
 
 impl Mapping {
@@ -114,6 +125,9 @@ impl Mapping {
             plans,
             pairs,
             known_partitions,
+            is_of_snapshot: changes.is_none(),
+            last_attempt: tokio::sync::Mutex::default(),
+            was_cached: AtomicBool::new(false),
         };
         if let Some((commits, request)) =
             changes.filter(|_| mapping.head.is_plain && !mapping.head.conditions.is_empty())
@@ -129,6 +143,11 @@ impl Mapping {
     /// Whether recipients get the table's own metadata, and all its files or trimmed ones in their place.
     pub fn keeps_table(&self) -> bool {
         !self.head.is_plain && !self.head.is_filtered
+    }
+
+    /// Whether the last batch needed no lookup of a file, so that the next one is likely to be quick.
+    pub fn was_cached(&self) -> bool {
+        self.was_cached.load(Relaxed)
     }
 
     /// Returns the plan with which the files of a version are read.
@@ -224,24 +243,43 @@ impl Mapping {
         mapped.file.path = ViewFile::rewritten_path(&name);
         (mapped.file.size, mapped.file.stats) = (entry.served_size(), entry.stats);
         mapped.content = Some(entry.etag);
+        mapped.basis = if is_stored {
+            Basis::Entry { name: name_of(&self.context.source, &id), stored: entry.stored }
+        } else {
+            Basis::Transient
+        };
         Ok(entry.size > 0)
     }
 
+    /// Maps one file, and caches the result if it has a place for that.
     async fn file(
         self: Arc<Self>,
-        version: u64,
-        action: Option<FileAction>,
-        batch: Arc<FileBatch>,
-        at: usize,
-        is_for_stream: bool,
+        wanted: Wanted,
+        vacancy: Option<Vacancy>,
     ) -> Result<Option<Mapped>, Error> {
-        let plan = self.plan_of(version);
-        let row = batch.row(at);
-        let Some((file, all_pass)) = self.candidate(version, action, &row)? else {
-            return Ok(None);
+        let row = wanted.batch.row(wanted.at);
+        let candidate = self.candidate(wanted.version, wanted.action, &row)?;
+        let mapped = match &candidate {
+            Some((file, all_pass)) => self.map_candidate(&wanted, file, *all_pass).await?,
+            None => None,
         };
+        if let Some(vacancy) = vacancy {
+            let source = candidate.as_ref().map(|(file, _)| file);
+            Box::pin(self.remember(vacancy, source, mapped.as_ref())).await;
+        }
+        Ok(mapped)
+    }
 
-        if self.unchanged.contains(&self.context, plan, version, action, &file).await? {
+    async fn map_candidate(
+        &self,
+        wanted: &Wanted,
+        file: &SourceFile,
+        all_pass: bool,
+    ) -> Result<Option<Mapped>, Error> {
+        let Wanted { version, action, is_for_stream, .. } = *wanted;
+        let plan = self.plan_of(version);
+        let row = wanted.batch.row(wanted.at);
+        if self.unchanged.contains(&self.context, plan, version, action, file).await? {
             return Ok(None);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
@@ -265,7 +303,7 @@ impl Mapping {
                     // A stream lists its last batch again at each start, and reads none of it, so it gets a URL that
                     // fails. The partition of a file that may have no rows for the recipient must not be revealed.
                     let may_reveal = !all_pass && !mapped.file.partition_values.is_empty();
-                    if !is_for_stream || may_reveal && !self.knows_partition(&file).await? {
+                    if !is_for_stream || may_reveal && !self.knows_partition(file).await? {
                         tracing::warn!(
                             version,
                             key,
@@ -281,6 +319,7 @@ impl Mapping {
                 let name = self.context.hash(&[file.path.as_bytes()]).to_hex();
                 mapped.file.path = ViewFile::rewritten_path(&name);
                 mapped.content = Some(String::new());
+                mapped.basis = Basis::Transient;
                 true
             }
             found => found?,
@@ -298,29 +337,59 @@ impl Mapping {
         }
     }
 
-    /// Maps the files of a batch, in their order. A file without rows for the recipient becomes `None`.
+    /// Maps some rows of a batch, in their order. A file without rows for the recipient becomes `None`.
     pub async fn files(
         self: Arc<Self>,
         version: u64,
         action: Option<FileAction>,
-        batch: FileBatch,
+        batch: &FileBatch,
+        rows: &[usize],
         is_for_stream: bool,
     ) -> Result<Vec<Option<Mapped>>, Error> {
-        let n_files = batch.len();
-        let batch = Arc::new(batch);
-        let at_once = self.context.resources.files_at_once();
-        let file = move |at| {
-            let file =
-                Arc::clone(&self).file(version, action, Arc::clone(&batch), at, is_for_stream);
-            let progress = Arc::clone(&self.progress);
-            file.inspect(move |_| progress.count_file()).map_ok(move |file| (at, file)).boxed()
+        let lookups = if self.is_of_snapshot && action.is_none() {
+            self.look_up(batch, rows).await
+        } else {
+            rows.iter().map(|_| Lookup::Miss(None)).collect()
         };
+        let mut files = Vec::with_capacity(rows.len());
+        let mut missing = Vec::new();
+        let batch = Arc::new(batch.clone());
+        for (lookup, &at) in lookups.into_iter().zip(rows) {
+            match lookup {
+                Lookup::Hit(file) => {
+                    self.progress.count_file();
+                    files.push(file);
+                }
+                Lookup::Miss(vacancy) => {
+                    let batch = Arc::clone(&batch);
+                    let wanted = Wanted { version, action, is_for_stream, batch, at };
+                    missing.push((files.len(), wanted, vacancy));
+                    files.push(None);
+                }
+            }
+        }
+        self.was_cached.store(missing.is_empty(), Relaxed);
+        if missing.is_empty() {
+            return Ok(files);
+        }
+        metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "mapping")
+            .increment(missing.len() as u64);
+        let resources = Arc::clone(&self.context.resources);
+        let mapped = stream::iter(missing).map(move |(place, wanted, vacancy)| {
+            let file = Arc::clone(&self).file(wanted, vacancy);
+            let progress = Arc::clone(&self.progress);
+            file.inspect(move |_| progress.count_file()).map_ok(move |file| (place, file)).boxed()
+        });
         // In any order, so that one large file does not leave the other nodes idle.
-        let files = stream::iter(0..n_files).map(file).buffer_unordered(at_once);
+        let mapped = mapped.buffer_unordered(resources.files_at_once());
         // In a task of its own: a client that stops reading must not keep a permit that others wait for.
-        let files = Party::current().scope(files.try_collect::<BTreeMap<_, _>>());
-        let task = AbortOnDropHandle::new(tokio::spawn(files));
-        Ok(task.await.map_err(internal)??.into_values().collect())
+        let mapped = Party::current().scope(mapped.try_collect::<Vec<_>>());
+        let task = AbortOnDropHandle::new(tokio::spawn(mapped));
+        for (place, file) in task.await.map_err(internal)?? {
+            files[place] = file;
+        }
+        resources.mappings.report();
+        Ok(files)
     }
 
     /// Returns the totals for recipients, or [`Totals::UNKNOWN`] if that would take rewriting a large table.
@@ -341,6 +410,9 @@ impl Mapping {
                     }
                     totals.n_files += 1;
                     totals.bytes = totals.bytes.saturating_add(row.size());
+                    if is_plain && is_restricted && totals.n_files > COUNTED_MAX.n_files {
+                        return Ok(Totals::UNKNOWN);
+                    }
                     rows.push(at);
                 }
             }
@@ -348,7 +420,7 @@ impl Mapping {
                 small = None;
             }
             match &mut small {
-                Some(small) if is_plain && !rows.is_empty() => small.push(batch.take(&rows)?),
+                Some(small) if is_plain && !rows.is_empty() => small.push((batch, rows)),
                 None if is_plain && is_restricted => return Ok(Totals::UNKNOWN),
                 _ => {}
             }
@@ -358,8 +430,8 @@ impl Mapping {
             return Ok(totals);
         };
         let mut totals = Totals::default();
-        for batch in small {
-            let files = match Arc::clone(&self).files(version, None, batch, false).await {
+        for (batch, rows) in small {
+            let files = match Arc::clone(&self).files(version, None, &batch, &rows, false).await {
                 Err(Error::CopyRefused { .. }) => return Ok(Totals::UNKNOWN),
                 files => files?,
             };

@@ -4,6 +4,7 @@ use crate::cache::Cache;
 use crate::checks::Checks;
 use crate::delegate::{CALLS_MAX, Cluster};
 use crate::entry::FORMAT;
+use crate::mapped::MappingCache;
 use crate::permits::Permits;
 use crate::schema_changes::VerifiedSchemas;
 use crate::unstored::Unstored;
@@ -27,6 +28,7 @@ pub struct Resources {
     /// The other nodes that can take some of the work. Unset on a single node.
     pub cluster: OnceLock<Cluster>,
     pub(crate) checks: Checks,
+    pub(crate) mappings: MappingCache,
     pub(crate) schemas: VerifiedSchemas,
 }
 
@@ -40,6 +42,7 @@ impl Resources {
         n_rewrites: usize,
     ) -> Arc<Self> {
         Arc::new(Self {
+            mappings: MappingCache::new(reader.cache_bytes() / 4),
             reader,
             cache: Cache::new(engine, gateway),
             unstored: Unstored::new(),
@@ -59,6 +62,7 @@ impl Resources {
     /// Drops what this node holds in memory of any copy, before an erasure.
     pub fn forget_copies(&self) {
         self.unstored.clear();
+        self.mappings.clear();
         self.cache.n_erasures.fetch_add(1, Relaxed);
     }
 

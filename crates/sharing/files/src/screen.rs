@@ -112,9 +112,13 @@ pub(crate) struct Screening<'a> {
 }
 
 impl Screening<'_> {
+    pub(crate) fn dropped(&mut self, row: &FileRow<'_>) -> Dropped {
+        self.finder.as_mut().map_or(Dropped::None, |finder| finder.of(row))
+    }
+
     pub(crate) fn findings(&mut self, row: &FileRow<'_>) -> Findings {
         Findings {
-            dropped: self.finder.as_mut().map_or(Dropped::None, |finder| finder.of(row)),
+            dropped: self.dropped(row),
             doubts_times: !self.screen.times.are_safe(row.stats()),
             may_lack_columns: !self.screen.added.is_empty(),
         }

@@ -156,8 +156,8 @@ impl LatestPartitions {
                 let Some(mapping) = &mapping else {
                     return Ok(true);
                 };
-                let mapped =
-                    Arc::clone(mapping).files(latest.version, None, batch.take(&[at])?, false);
+                let rows = [at];
+                let mapped = Arc::clone(mapping).files(latest.version, None, &batch, &rows, false);
                 if mapped.await?.iter().any(Option::is_some) {
                     return Ok(true);
                 }

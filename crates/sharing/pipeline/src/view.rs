@@ -17,6 +17,9 @@ const ROUNDS_PER_CHUNK: usize = 4;
 /// Files that are listed together where most need only a check, or are in other partitions.
 const CHECKED_PER_CHUNK: usize = 1_024;
 
+/// Files that are listed together, at least, while the cache has them. Each chunk of a response costs a write to its socket.
+const CACHED_PER_CHUNK: usize = 256;
+
 /// Some rows of a batch of a recipient's files.
 pub struct ListedFiles {
     pub batch: FileBatch,
@@ -177,7 +180,10 @@ impl TableView {
     /// with one and doubles, so that it rewrites little that it does not list.
     pub fn files_at_once(&self, n_before: Option<usize>) -> usize {
         let most = match &self.mapping {
-            Some(m) if self.is_plain() => ROUNDS_PER_CHUNK * m.context.resources.files_at_once(),
+            Some(m) if self.is_plain() => {
+                let rewritten = ROUNDS_PER_CHUNK * m.context.resources.files_at_once();
+                if m.was_cached() { rewritten.max(CACHED_PER_CHUNK) } else { rewritten }
+            }
             Some(_) => CHECKED_PER_CHUNK,
             None => return usize::MAX,
         };
@@ -201,23 +207,28 @@ impl TableView {
             if mapping.is_none() && slots.as_ref().is_none_or(|slots| slots.are_plain()) {
                 return Ok(ListedFiles { batch: batch.files, rows, labels: Vec::new() });
             }
-            let mut batch = batch.files.take(&rows)?;
+            let source = batch.files;
             let mut labels = Vec::new();
-            if let Some(mapping) = mapping {
+            let batch = if let Some(mapping) = mapping {
                 let mut files = Arc::clone(&mapping)
-                    .files(version, action, batch.clone(), is_for_stream)
+                    .files(version, action, &source, &rows, is_for_stream)
                     .await?;
                 if let Some(slots) = slots {
-                    labels = fill_slots(&mapping, &slots, version, action, &batch, &mut files)?;
+                    labels =
+                        fill_slots(&mapping, &slots, version, action, &source, &rows, &mut files)?;
                 }
-                let listed = batch.rows().zip(&files).filter(|(_, file)| file.is_some());
-                let sources = listed.map(|(row, _)| row.path().to_owned()).collect();
+                let listed = rows.iter().zip(&files).filter(|(_, file)| file.is_some());
+                let sources = listed.map(|(at, _)| source.row(*at).path().to_owned()).collect();
                 let files = files.into_iter().flatten().map(|mapped| mapped.file).collect();
-                batch = FileBatch::of_view(files, sources)?;
-            } else if let Some(slots) = slots {
-                let label = |row| slots.label(version, action, &row)?.ok_or_else(lacks_slot);
-                labels = batch.rows().map(label).collect::<Result<_, _>>()?;
-            }
+                FileBatch::of_view(files, sources)?
+            } else {
+                let batch = source.take(&rows)?;
+                if let Some(slots) = slots {
+                    let label = |row| slots.label(version, action, &row)?.ok_or_else(lacks_slot);
+                    labels = batch.rows().map(label).collect::<Result<_, _>>()?;
+                }
+                batch
+            };
             Ok(ListedFiles { rows: (0..batch.len()).collect(), batch, labels })
         })
     }
@@ -241,13 +252,14 @@ fn lacks_slot() -> Error {
     internal("a file that passes the filters has no slot")
 }
 
-/// Adds the placeholders to the files that a batch was mapped to, and returns the labels of all.
+/// Adds the placeholders to the files that some rows of a batch were mapped to, and returns the labels of all.
 fn fill_slots(
     mapping: &Mapping,
     slots: &Slots,
     version: u64,
     action: Option<FileAction>,
     batch: &FileBatch,
+    rows: &[usize],
     files: &mut [Option<Mapped>],
 ) -> Result<Vec<Label>, Error> {
     // Only a stream of the change data feed counts removed files. Others stop at them.
@@ -259,7 +271,8 @@ fn fill_slots(
         .then(|| Placeholder::new(plan, &mapping.context.options, is_change_data))
         .transpose()?;
     let mut labels = Vec::new();
-    for (row, file) in batch.rows().zip(files).filter(|(_, file)| is_counted || file.is_some()) {
+    let rows = rows.iter().map(|at| batch.row(*at));
+    for (row, file) in rows.zip(files).filter(|(_, file)| is_counted || file.is_some()) {
         let mut label = match slots.label(version, action, &row)? {
             Some(label) => label,
             None if file.is_some() => return Err(lacks_slot()),
@@ -267,7 +280,7 @@ fn fill_slots(
         };
         if let (None, Some(placeholder)) = (&file, &placeholder) {
             let (empty, content) = placeholder.in_slot(&label.id, action);
-            *file = Some(Mapped { file: empty, content });
+            *file = Some(Mapped::new(empty, content));
         }
         if let Some(Mapped { content: Some(content), .. }) = file {
             // The two sides of a pair have one path, and their order must not depend on their bytes.

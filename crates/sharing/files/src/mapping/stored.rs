@@ -1,10 +1,11 @@
 //! Lists files in the table's own schema: as they are stored, or trimmed.
 
-use super::{Mapped, Mapping};
+use super::Mapping;
 use crate::context::{FOOTER_DEADLINE, Found};
 use crate::flaws::Flaws;
 use crate::footer_checks::{FindLocalTimes, FindTrim};
 use crate::job::Job;
+use crate::mapped::{Basis, Mapped};
 use crate::plan::Plan;
 use crate::screen::{Findings, has_only_local_times};
 use crate::source_file::SourceFile;
@@ -103,6 +104,7 @@ impl Mapping {
         let found = match self.context.find(&file).await {
             // Streams list removed files that a vacuum has deleted.
             Err(Error::Store(StoreError::NotFound { .. })) if !may_withhold => {
+                mapped.basis = Basis::Transient;
                 return self.list_unchanged(&file, row, mapped);
             }
             found => found?,

@@ -1,0 +1,150 @@
+//! What recipients get for a source file, and a node's cache of that.
+
+use crate::entry::StoredEntry;
+use lakeport_metadata::ranges::FolderMark;
+use lakeport_table_read::ListingId;
+use lakeport_table_read::low_level::{VectorContent, ViewFile};
+use lakeport_types::{ReadView, TimestampMs};
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Memory of a cached file besides its own fields and texts: its key, its slot in the cache, and its part of the marks.
+const OVERHEAD_BYTES: usize = 192;
+
+/// Memory of a typical cached file, for sizing the cache's index.
+const TYPICAL_BYTES: u64 = 1_024;
+
+/// A file for recipients.
+#[derive(Clone, Default)]
+pub struct Mapped {
+    pub file: ViewFile,
+    /// A digest of the file's bytes, unless it is the source file.
+    pub content: Option<String>,
+    pub(crate) basis: Basis,
+}
+
+impl Mapped {
+    pub fn new(file: ViewFile, content: Option<String>) -> Self {
+        Self { file, content, basis: Basis::Source }
+    }
+
+    fn memory(&self) -> usize {
+        let ViewFile { path, stats, partition_values, vector, .. } = &self.file;
+        let values = partition_values
+            .iter()
+            .map(|pair| size_of_val(pair) + pair.0.len() + pair.1.as_ref().map_or(0, String::len));
+        let vector = vector.as_ref().map_or(0, |vector| match &vector.content {
+            VectorContent::Inline(text) => text.len(),
+            VectorContent::Virtual(location) => location.to_string().len(),
+        });
+        let content = self.content.as_ref().map_or(0, String::len);
+        size_of::<Self>() + path.len() + stats.len() + values.sum::<usize>() + vector + content
+    }
+}
+
+/// What must still exist for a file to be listed in the same way again.
+#[derive(Clone, Default)]
+pub(crate) enum Basis {
+    /// Only the table's objects.
+    #[default]
+    Source,
+    /// Also the entry with this name in the rewrite cache.
+    Entry { name: String, stored: Option<StoredEntry> },
+    /// The source is missing, or its entry could not be stored. The next query looks again.
+    Transient,
+}
+
+/// The state of the folders that a table's files are mapped from, at one moment.
+pub(crate) struct Marks {
+    /// One for each of the table's locations.
+    pub(crate) sources: Vec<FolderMark>,
+    /// The table's entries in the rewrite cache, if their state is known.
+    pub(crate) entries: Option<FolderMark>,
+}
+
+/// The publications of a pinned or delayed table that select the object from which a file was mapped.
+#[derive(Clone, Copy)]
+pub(crate) enum Publication {
+    /// The table is neither pinned nor delayed, or no object was looked at.
+    Any,
+    /// Those with at least this commit order, which is that of the key's newest object.
+    FromOrder(u64),
+    /// The one with the objects of this time.
+    At(TimestampMs),
+}
+
+/// Where a file's deleted rows were read.
+#[derive(Clone, Copy)]
+pub(crate) enum VectorSource {
+    /// In the table's metadata, if it has any.
+    Metadata,
+    /// In an object, which this view selected.
+    Object(ReadView),
+    /// In the delete files of this Iceberg snapshot.
+    Snapshot(ListingId),
+}
+
+/// The entry that the URL of a cached file needs.
+pub(crate) enum NeededEntry {
+    None,
+    Plaintext,
+    Encrypted { name: String, key_id: Vec<u8> },
+}
+
+/// The result of mapping one file, with the conditions under which it holds.
+pub(crate) struct CachedFile {
+    /// `None` if the file has no rows for the recipient.
+    pub(crate) mapped: Option<Box<Mapped>>,
+    /// Taken before the file's objects and its entry were looked up.
+    pub(crate) marks: Arc<Marks>,
+    /// Wall-clock times. It ends when the entry is due to be written again.
+    pub(crate) life: Range<TimestampMs>,
+    pub(crate) publication: Publication,
+    pub(crate) vector: VectorSource,
+    pub(crate) entry: NeededEntry,
+}
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<blake3::Hash, Arc<CachedFile>> for ByMemory {
+    fn weight(&self, _: &blake3::Hash, file: &Arc<CachedFile>) -> u64 {
+        let entry = match &file.entry {
+            NeededEntry::Encrypted { name, key_id } => name.len() + key_id.len(),
+            NeededEntry::None | NeededEntry::Plaintext => 0,
+        };
+        let mapped = file.mapped.as_deref().map_or(0, Mapped::memory);
+        (OVERHEAD_BYTES + size_of::<CachedFile>() + mapped + entry) as u64
+    }
+}
+
+/// The mapped files of a node, by a hash of their rules and of their rows in the table's metadata.
+pub(crate) struct MappingCache(Cache<blake3::Hash, Arc<CachedFile>, ByMemory>);
+
+impl MappingCache {
+    pub(crate) fn new(bytes: u64) -> Self {
+        let n_files = usize::try_from(bytes / TYPICAL_BYTES).unwrap_or(usize::MAX);
+        Self(Cache::with_weighter(n_files.max(1), bytes, ByMemory))
+    }
+
+    pub(crate) fn get(&self, key: &blake3::Hash) -> Option<Arc<CachedFile>> {
+        self.0.get(key)
+    }
+
+    pub(crate) fn insert(&self, key: blake3::Hash, file: CachedFile) {
+        self.0.insert(key, Arc::new(file));
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.clear();
+        self.report();
+    }
+
+    /// Publishes its size as a metric.
+    pub(crate) fn report(&self) {
+        metrics::gauge!("lakeport_sharing_snapshot_cache_bytes", "kind" => "mappings")
+            .set(self.0.weight() as f64);
+    }
+}
