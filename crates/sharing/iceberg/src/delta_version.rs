@@ -1,16 +1,21 @@
 //! Finds the served version of a shared Delta table, and loads or creates its conversion.
 
-use crate::converted::{ConversionOptions, ConvertedTable, NameOfFile, write_iceberg_metadata};
+use crate::converted::{
+    ConversionOptions, ConvertedTable, Earlier, Manifest, NameOfFile, write_iceberg_metadata,
+};
 use crate::delta::{
-    Conversion, DeltaTable, InMemory, NOT_NOW, Record, odd_folder, refused, unreadable,
+    Conversion, DeltaTable, InMemory, NOT_NOW, Record, StoredFolder, odd_folder, refused,
+    unreadable,
 };
 use crate::endpoint::Endpoint;
 use crate::forms::{FileForms, SourceVersion};
+use crate::opened::OpenedFiles;
 use crate::replacements::Replacements;
 use lakeport_catalog::extension::{Error, Kind, Location};
+use lakeport_catalog::protocol::if_readable;
 use lakeport_fair_queue::Party;
 use lakeport_metadata::Freshness;
-use lakeport_object::{BucketHandle, ListObjects};
+use lakeport_object::{BucketHandle, ListObjects, ReadView};
 use lakeport_table_read::{
     At, Error as TableError, StoreError, TableRef, TableSnapshot, commit_path,
 };
@@ -25,9 +30,12 @@ use uuid::Uuid;
 /// conversion continues in the background, and the client retries.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// How many versions are searched for an earlier conversion to build on. Each has a record and a
-/// folder, and all must fit into one listing page.
-const EARLIER_VERSIONS: u64 = 400;
+/// The feature level from which versions share manifests. Earlier releases delete a version's manifests with it.
+const SHARED_MANIFESTS_LEVEL: u32 = 21;
+
+/// How long before its use as an earlier one a conversion may have read a footer: its time limit, plus
+/// the lifetime of one in memory and a margin for clock skew.
+const FOOTER_AGE_MAX_MS: u64 = 2 * 3_600_000;
 
 const PAGE: u32 = 1_000;
 
@@ -82,8 +90,12 @@ impl<'a> DeltaSource<'a> {
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
         let head = versions.head(&view, shared).await.map_err(|error| unreadable(&error))?;
         let source = head.as_ref().map_or(source.clone(), |head| head.locate_in_bucket(source));
+        let found = head.as_ref().and_then(|head| head.snapshot_of(&source));
         let at = head.map_or(At::Latest, |head| At::Version(head.version));
-        let latest = api.reader.open(&source, at).await.map_err(|error| unreadable(&error))?;
+        let latest = match found {
+            Some(found) => found,
+            None => api.reader.open(&source, at).await.map_err(|error| unreadable(&error))?,
+        };
         if shared
             .published
             .as_ref()
@@ -137,11 +149,66 @@ impl<'a> DeltaSource<'a> {
             location,
         })
     }
+
+    /// Returns the files of the first of these versions that names a key.
+    pub(crate) async fn naming(
+        &self,
+        api: &Endpoint,
+        versions: &[u64],
+        key: &str,
+    ) -> Result<Option<Arc<dyn OpenedFiles>>, Error> {
+        let mut unwritten = Vec::new();
+        for number in versions {
+            let Some(version) = if_readable(self.version(api, *number).await)? else {
+                continue;
+            };
+            let cached = api.generated.conversions.get(&version.cache_key());
+            if let Some(cached) = cached.filter(|one| !one.has_expired() && one.has_file(key)) {
+                return Ok(Some(cached));
+            }
+            let bucket = self.table.handle(&api.catalog).await?;
+            let record = version.stored_record(api, &bucket).await.ok().flatten();
+            let Some(list) = record.as_ref().and_then(Record::manifest_list) else {
+                unwritten.push(version);
+                continue;
+            };
+            let files = if_readable(version.folder(api, &bucket).files_of(list).await)?;
+            if let Some(files) = files.filter(|files| files.has_file(key)) {
+                return Ok(Some(Arc::new(files)));
+            }
+        }
+        if !key.ends_with(".parquet") {
+            return Ok(None);
+        }
+        // Any node may have converted these versions in memory, without storing anything.
+        for version in unwritten {
+            let conversion = if_readable(Box::pin(version.conversion(api)).await)?;
+            if let Some(conversion) = conversion.filter(|conversion| conversion.has_file(key)) {
+                return Ok(Some(conversion));
+            }
+        }
+        Ok(None)
+    }
 }
 
 impl DeltaVersion {
     fn version(&self) -> u64 {
         self.snapshot.version
+    }
+
+    fn folder<'a>(&'a self, api: &'a Endpoint, bucket: &'a BucketHandle) -> StoredFolder<'a> {
+        StoredFolder {
+            api: &api.catalog,
+            cache: &api.converted,
+            bucket,
+            location: &self.location,
+            table: self.snapshot.table.with_views(ReadView::Live, ReadView::Live),
+        }
+    }
+
+    /// Returns the key of its conversion in memory.
+    fn cache_key(&self) -> String {
+        format!("{}/{}", self.location.url(), self.converted.clone().reproducible().name())
     }
 
     /// Returns the stored record, if a client has loaded this version.
@@ -237,27 +304,37 @@ impl DeltaVersion {
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
             return Err(unreadable(&error.into()));
         }
-        let table = self.converted.clone().reproducible();
-        let key = format!("{}/{}", self.location.url(), table.name());
+        let key = self.cache_key();
         let conversions = &api.generated.conversions;
         if conversions.get(&key).is_some_and(|old| old.has_expired()) {
             conversions.remove(&key);
         }
         let convert = async {
             let _permit = api.conversions.acquire(&Party::current(), 1).await;
+            let table = self.converted.clone().reproducible();
+            let base = Conversion::earlier(conversions, &self.location, &table);
+            let earlier = match &base {
+                Some(base) => {
+                    self.earlier(api, &base.record, &base.manifests, api.catalog.now().0).await?
+                }
+                None => Earlier::default(),
+            };
             let written = Arc::new(InMemory::default());
             let options = ConversionOptions {
                 location: self.location.url(),
                 id: Uuid::nil(),
-                earlier: None,
-                earlier_mapping: None,
+                earlier,
+                shares_manifests: false,
                 name_of: self.name_of(api),
                 replacements: Arc::clone(&self.replacements),
                 store: Arc::new(FileIo::new(written.clone())),
             };
             let conversion =
                 match write_iceberg_metadata(&api.reader, &self.snapshot, table, options).await {
-                    Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
+                    Ok(files) => {
+                        Conversion::of(files, &written, &self.location, version, base.as_deref())
+                            .await?
+                    }
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
                     Err(error) => return Err(unreadable(&error)),
                 };
@@ -289,20 +366,26 @@ impl DeltaVersion {
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
         let store = FileIo::new(Arc::new(store));
-        let earlier = self.earlier(api, &bucket).await?;
-        let earlier_mapping = earlier.as_ref().and_then(Record::name_mapping).map(str::to_owned);
-        let earlier = earlier.as_ref().and_then(Record::manifest_list).map(str::to_owned);
+        let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+        let shares_manifests = view.has_level(SHARED_MANIFESTS_LEVEL)?;
+        drop(view);
+        let base = Box::pin(self.folder(api, &bucket).earlier(&self.converted)).await?;
+        let earlier = match &base {
+            Some(base) => self.earlier(api, &base.record, &base.manifests, base.written_ms).await?,
+            None => Earlier::default(),
+        };
         // The manifests inherit the encryption of their sources: the log and the earlier manifests.
         let commit = self.commit_key(self.version());
         let commit = format!("s3://{}/{commit}", self.table.bucket);
-        let sources = [commit.as_str(), earlier.as_deref().unwrap_or(&commit)];
+        let earlier_list = base.as_ref().and_then(|base| base.record.manifest_list());
+        let sources = [commit.as_str(), earlier_list.unwrap_or(&commit)];
         let inherited = store.inherit(&sources).await;
         inherited.map_err(|error| unreadable(&error.into()))?;
         let options = ConversionOptions {
             location: self.location.url(),
             id: api.catalog.new_uuid(),
             earlier,
-            earlier_mapping,
+            shares_manifests,
             name_of: self.name_of(api),
             replacements: Arc::clone(&self.replacements),
             store: Arc::new(store),
@@ -310,10 +393,25 @@ impl DeltaVersion {
         let converted =
             write_iceberg_metadata(&api.reader, &self.snapshot, self.converted.clone(), options);
         let record = match converted.await {
-            Ok(converted) => Record::from(converted),
+            Ok(converted) => {
+                api.converted.insert(&converted.manifests);
+                Record::from(converted)
+            }
             Err(TableError::Unsupported { what }) => Record::refused(what),
-            Err(error) => return Err(unreadable(&error)),
+            Err(error) => {
+                // If an earlier manifest was damaged, the next attempt finds that out and skips it.
+                if let Some(base) = &base {
+                    api.converted.remove(&base.manifests);
+                }
+                return Err(unreadable(&error));
+            }
         };
+        // A cleanup that has missed the new list deletes the earlier record before any of its manifests.
+        if let Some(base) = base
+            && Record::read(&api.catalog, &bucket, &base.file).await? != Some(base.record)
+        {
+            return Err(Error::new(Kind::NotNow, NOT_NOW));
+        }
         tracing::info!(
             table = %self.snapshot.table,
             version = self.snapshot.version,
@@ -324,34 +422,17 @@ impl DeltaVersion {
         record.keep(&api.catalog, &bucket, &self.file, &commit).await
     }
 
-    /// Finds the record of the latest earlier conversion whose entries can be reused.
+    /// Returns what this version takes over from a conversion that was complete at `converted_ms`.
     async fn earlier(
         &self,
         api: &Endpoint,
-        bucket: &BucketHandle,
-    ) -> Result<Option<Record>, Error> {
-        let folder = format!("{}/", self.location.key());
-        let request = ListObjects {
-            bucket,
-            prefix: folder.clone(),
-            delimiter: "/".to_owned(),
-            after: format!("{folder}{}", self.converted.names_from(EARLIER_VERSIONS)),
-            max_keys: PAGE,
-        };
-        let page = api.engine.list_objects(&request).await.map_err(|error| {
-            tracing::warn!(%error, folder, "failed to list the generated Iceberg metadata of a Delta table");
-            Error::new(Kind::NotNow, NOT_NOW)
-        })?;
-        for object in page.objects.iter().rev() {
-            let name = object.key.strip_prefix(&folder).unwrap_or_default();
-            if !self.converted.follows(name) {
-                continue;
-            }
-            let record = Record::read(&api.catalog, bucket, &self.location.join(name)?).await?;
-            if record.as_ref().and_then(Record::manifest_list).is_some() {
-                return Ok(record);
-            }
-        }
-        Ok(None)
+        record: &Record,
+        manifests: &[Manifest],
+        converted_ms: u64,
+    ) -> Result<Earlier, Error> {
+        let read_ms = converted_ms.saturating_sub(FOOTER_AGE_MAX_MS);
+        let overwritten = self.table.overwritten_since(&api.catalog, read_ms).await?;
+        let name_mapping = record.name_mapping().map(str::to_owned);
+        Ok(Earlier { manifests: manifests.to_vec(), name_mapping, overwritten })
     }
 }

@@ -4,8 +4,8 @@
 use super::footer::AT_ONCE;
 use super::hidden::HiddenColumns;
 use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
+use super::new_files::{FileNames, NewFile, describe};
 use super::table::ConvertedTable;
-use super::write::{FileNames, NewFile, describe};
 use lakeport_iceberg_format::{ListedManifest, ManifestWriter, NewDataFile};
 use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{Error, FileRow, TableSnapshot};

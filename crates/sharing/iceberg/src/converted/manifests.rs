@@ -1,28 +1,46 @@
-//! Writes the manifests of a conversion while the table's files are scanned.
+//! Writes the manifests of a conversion, and their list.
 
+use super::contents::{Contents, FileId, Manifest, SHARED_FOLDER, VAGUE};
 use super::table::{ConversionOptions, ConvertedTable};
-use lakeport_iceberg_format::{
-    Entry, ListedManifest, ManifestHead, ManifestList, ManifestReader, ManifestWriter, NewDataFile,
-    read_manifest_list,
-};
+use lakeport_gateway::manifest_alias;
+use lakeport_iceberg_format::{Entry, ManifestHead, ManifestList, ManifestWriter, NewDataFile};
 use lakeport_table_read::Error;
-use lakeport_table_read::low_level::{Files, MANIFESTS_MAX, explain, explain_store};
+use lakeport_table_read::low_level::{Files, explain, explain_store};
+use std::sync::Arc;
 
 /// The target size of a manifest, as in other writers.
 pub(super) const MANIFEST_BYTES: usize = 8 * 1024 * 1024;
 /// The sequence number of the only snapshot, and of all its files.
 pub(super) const SEQUENCE_NUMBER: i64 = 1;
-/// The suffix of manifests whose files have vague times. A conversion that reuses them needs to know that.
-const VAGUE: &str = "-vague.avro";
+/// The name suffix of a stored manifest list.
+pub(crate) const LIST_ENDING: &str = "-list.avro";
 
-pub(super) struct Manifests<'a> {
-    files: &'a Files,
-    table: &'a ConvertedTable,
-    options: &'a ConversionOptions,
+/// The parts of a conversion that don't change while it runs.
+#[derive(Clone, Copy)]
+pub(super) struct Job<'a> {
+    pub(super) files: &'a Files,
+    pub(super) table: &'a ConvertedTable,
+    pub(super) options: &'a ConversionOptions,
+}
+
+/// The new manifests of a conversion.
+#[derive(Default)]
+pub(super) struct Manifests {
     /// The open manifests for files without and with vague times.
-    open: [Option<ManifestWriter>; 2],
-    done: Vec<ListedManifest>,
-    totals: Totals,
+    open: [Option<Open>; 2],
+    written: Vec<Manifest>,
+}
+
+struct Open {
+    writer: ManifestWriter,
+    contents: Contents,
+}
+
+/// The number of entries of a manifest, and its length.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) n_files: u64,
+    pub(super) n_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,121 +76,143 @@ impl ConvertedTable {
     }
 }
 
-impl<'a> Manifests<'a> {
-    pub(super) fn new(
-        files: &'a Files,
-        table: &'a ConvertedTable,
-        options: &'a ConversionOptions,
-    ) -> Self {
-        Self {
-            files,
-            table,
-            options,
-            open: [None, None],
-            done: Vec::new(),
-            totals: Totals::default(),
+fn unsigned(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+impl Size {
+    pub(super) fn of(manifest: &Manifest) -> Self {
+        let n_files = manifest.contents.files.len() as u64;
+        Self { n_files, n_bytes: unsigned(manifest.listed.len) }
+    }
+}
+
+impl Totals {
+    pub(super) fn of(manifests: &[Manifest]) -> Self {
+        let mut totals = Self::default();
+        for manifest in manifests {
+            // Every entry has the status `ADDED`.
+            let [n_rows, ..] = manifest.listed.counts.unwrap_or_default().rows;
+            totals.files += manifest.contents.files.len() as u64;
+            totals.rows = totals.rows.saturating_add(unsigned(n_rows));
+            totals.bytes = totals.bytes.saturating_add(manifest.contents.n_bytes);
+            totals.has_vague_times |= manifest.is_vague;
         }
+        totals
     }
+}
 
-    /// Adds a file that no earlier version had.
-    pub(super) fn add(
-        &mut self,
-        file: &NewDataFile,
-        partition: &[u8],
-        is_vague: bool,
-    ) -> Result<(), Error> {
-        let positive = |number: i64| u64::try_from(number).unwrap_or(0);
-        self.count(positive(file.n_records), positive(file.size), is_vague);
-        self.write_with(is_vague, |writer| writer.add(file, partition, None))
-    }
-
-    /// Reuses the entry of an earlier version.
-    pub(super) fn keep(&mut self, entry: &Entry<'_>, is_vague: bool) -> Result<(), Error> {
-        self.count(entry.file.n_records, entry.file.size, is_vague);
-        self.write_with(is_vague, |writer| writer.add_again(entry))
-    }
-
-    fn count(&mut self, rows: u64, bytes: u64, is_vague: bool) {
-        let totals = &mut self.totals;
-        totals.files += 1;
-        totals.rows = totals.rows.saturating_add(rows);
-        totals.bytes = totals.bytes.saturating_add(bytes);
-        totals.has_vague_times |= is_vague;
-    }
-
-    fn write_with(
-        &mut self,
-        is_vague: bool,
-        write: impl FnOnce(&mut ManifestWriter),
-    ) -> Result<(), Error> {
-        let slot = usize::from(is_vague);
-        let mut writer = match self.open[slot].take() {
-            Some(writer) => writer,
-            None => self.begin(is_vague)?,
-        };
-        write(&mut writer);
-        if writer.len() >= MANIFEST_BYTES {
-            return self.end(writer, is_vague);
-        }
-        self.open[slot] = Some(writer);
-        Ok(())
-    }
-
-    fn begin(&self, is_vague: bool) -> Result<ManifestWriter, Error> {
-        let number = 2 * self.done.len() + usize::from(is_vague);
-        self.table.manifest(self.options.random(number))
-    }
-
-    fn end(&mut self, writer: ManifestWriter, is_vague: bool) -> Result<(), Error> {
-        let ending = if is_vague { VAGUE } else { ".avro" };
-        let uri = self.uri(&format!("m{}{ending}", self.done.len()));
-        let (bytes, listed) = writer.finish(uri, SEQUENCE_NUMBER);
-        self.write(&listed.manifest.path, bytes)?;
-        self.done.push(listed);
-        Ok(())
-    }
-
-    /// Writes the open manifests and the manifest list, and returns the URI of the list.
-    pub(super) fn finish(mut self) -> Result<(String, Totals), Error> {
-        for is_vague in [false, true] {
-            if let Some(writer) = self.open[usize::from(is_vague)].take() {
-                self.end(writer, is_vague)?;
-            }
-        }
-        let list = self.table.manifest_list();
-        let uri = self.uri("list.avro");
-        let bytes = list.write(&self.done, self.options.random(usize::MAX));
-        self.write(&uri, bytes.map_err(|error| explain(&uri, error))?)?;
-        Ok((uri, self.totals))
-    }
-
+impl Job<'_> {
     /// Returns the URI for a new file of this conversion.
-    fn uri(&self, name: &str) -> String {
+    fn uri(self, folder: &str, ending: &str) -> String {
         let ConversionOptions { location, id, .. } = self.options;
-        format!("{location}/{}/{id}-{name}", self.table.name())
+        format!("{location}/{folder}/{id}{ending}")
     }
 
-    fn write(&self, uri: &str, bytes: Vec<u8>) -> Result<(), Error> {
+    fn write(self, uri: &str, bytes: Vec<u8>) -> Result<(), Error> {
         let written = self.files.wait(self.options.store.write(uri, bytes.into()));
         written.map_err(explain_store)
     }
 }
 
-/// Calls `see` with each entry of an earlier conversion, and whether it has vague times.
-pub(super) fn for_each_earlier(
-    files: &Files,
-    list: &str,
-    mut see: impl FnMut(&Entry<'_>, bool) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let manifests = read_manifest_list(files.open(list)?, MANIFESTS_MAX);
-    for manifest in &manifests.map_err(|error| explain(list, error))? {
-        let path = manifest.path.as_str();
-        let is_vague = path.ends_with(VAGUE);
-        let broken = |error| explain(path, error);
-        let mut reader = ManifestReader::open(files.open(path)?, manifest).map_err(broken)?;
-        while let Some(entry) = reader.next_entry().map_err(broken)? {
-            see(&entry, is_vague)?;
-        }
+impl Manifests {
+    /// Adds a file that was described from its footer.
+    pub(super) fn add(
+        &mut self,
+        job: Job<'_>,
+        file: &NewDataFile,
+        partition: &[u8],
+        is_vague: bool,
+    ) -> Result<(), Error> {
+        let size = unsigned(file.size);
+        self.write_with(job, is_vague, |open| {
+            open.contents.push(FileId::new(&file.path, size, partition), size);
+            open.writer.add(file, partition, None);
+        })
     }
-    Ok(())
+
+    /// Copies the entry of an earlier version.
+    pub(super) fn copy(
+        &mut self,
+        job: Job<'_>,
+        entry: &Entry<'_>,
+        id: FileId,
+        is_vague: bool,
+    ) -> Result<(), Error> {
+        self.write_with(job, is_vague, |open| {
+            open.contents.push(id, entry.file.size);
+            open.writer.add_as_new(entry);
+        })
+    }
+
+    pub(super) fn open_size(&self, is_vague: bool) -> Option<Size> {
+        let open = self.open[usize::from(is_vague)].as_ref()?;
+        Some(Size { n_files: open.contents.files.len() as u64, n_bytes: open.writer.len() as u64 })
+    }
+
+    fn write_with(
+        &mut self,
+        job: Job<'_>,
+        is_vague: bool,
+        write: impl FnOnce(&mut Open),
+    ) -> Result<(), Error> {
+        let slot = usize::from(is_vague);
+        let mut open = match self.open[slot].take() {
+            Some(open) => open,
+            None => self.begin(job, is_vague)?,
+        };
+        write(&mut open);
+        if open.writer.len() >= MANIFEST_BYTES {
+            return self.end(job, open, is_vague);
+        }
+        self.open[slot] = Some(open);
+        Ok(())
+    }
+
+    fn begin(&self, job: Job<'_>, is_vague: bool) -> Result<Open, Error> {
+        let number = 2 * self.written.len() + usize::from(is_vague);
+        let mut writer = job.table.manifest(job.options.random(number))?;
+        if job.options.shares_manifests {
+            writer.inherit_snapshot_id();
+        }
+        Ok(Open { writer, contents: Contents::default() })
+    }
+
+    fn end(&mut self, job: Job<'_>, open: Open, is_vague: bool) -> Result<(), Error> {
+        let ending = if is_vague { VAGUE } else { ".avro" };
+        let folder =
+            if job.options.shares_manifests { SHARED_FOLDER.to_owned() } else { job.table.name() };
+        let uri = job.uri(&folder, &format!("-m{}{ending}", self.written.len()));
+        let (bytes, listed) = open.writer.finish(uri, SEQUENCE_NUMBER);
+        job.write(&listed.manifest.path, bytes)?;
+        self.written.push(Manifest::new(listed, Arc::new(open.contents.sorted())));
+        Ok(())
+    }
+
+    /// Writes the open manifests, and a list in which the snapshot also adds the `reused` ones. Returns the URI
+    /// of the list, and all its manifests.
+    pub(super) fn finish(
+        mut self,
+        job: Job<'_>,
+        mut reused: Vec<Manifest>,
+    ) -> Result<(String, Vec<Manifest>), Error> {
+        for is_vague in [false, true] {
+            if let Some(open) = self.open[usize::from(is_vague)].take() {
+                self.end(job, open, is_vague)?;
+            }
+        }
+        let mut all = Vec::new();
+        for manifest in &reused {
+            let mut listed = manifest.listed.clone();
+            listed.manifest.path = manifest_alias(manifest.uri(), job.table.snapshot_id);
+            listed.manifest.added_snapshot_id = Some(job.table.snapshot_id);
+            all.push(listed);
+        }
+        all.extend(self.written.iter().map(|manifest| manifest.listed.clone()));
+        let uri = job.uri(&job.table.name(), LIST_ENDING);
+        let bytes = job.table.manifest_list().write(&all, job.options.random(usize::MAX));
+        job.write(&uri, bytes.map_err(|error| explain(&uri, error))?)?;
+        reused.append(&mut self.written);
+        Ok((uri, reused))
+    }
 }

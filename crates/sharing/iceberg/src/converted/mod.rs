@@ -2,26 +2,33 @@
 //! manifests that name its data files or their replacements.
 //!
 //! Iceberg clients get the rows that Delta clients get, or the table is refused with the reason. The
-//! log alone can't guarantee that, so the footer of each data file is read once. Later versions
-//! reuse the entries of earlier manifests.
+//! log alone can't guarantee that, so the footer of each data file is read once. A later version
+//! lists the manifests of an earlier one, adds one for its new files, and rewrites only those that
+//! lose a file or are merged.
 //!
-//! A conversion runs on one thread of the table reader. It holds a 16-byte hash of each file and two
-//! manifests in memory. Workers decode the footers.
+//! A conversion compares the table's file index with a 16-byte hash of each earlier file. It writes
+//! manifests on one thread of the table reader, and workers decode the footers.
 
 mod added;
+mod contents;
 mod copies;
 mod fit;
 mod footer;
 mod hidden;
 mod manifests;
 mod metadata;
+mod new_files;
 mod partitions;
+mod reuse;
 mod table;
 mod write;
 
 pub(crate) use added::AddedManifests;
+pub use contents::Manifest;
+pub(crate) use contents::{Contents, SHARED_FOLDER};
 pub(crate) use copies::CopiedTable;
 pub(crate) use footer::DescribeFiles;
-pub use table::{ConversionOptions, ConvertedFiles, ConvertedTable, NameOfFile};
-pub(crate) use write::FileNames;
+pub(crate) use manifests::LIST_ENDING;
+pub(crate) use new_files::FileNames;
+pub use table::{ConversionOptions, ConvertedFiles, ConvertedTable, Earlier, NameOfFile};
 pub use write::write_iceberg_metadata;

@@ -1,5 +1,6 @@
 //! The schema, partitioning and names of one converted version.
 
+use super::contents::Manifest;
 use super::partitions::Partitions;
 use crate::replacements::Replacements;
 use lakeport_table_read::delta_schema::Field;
@@ -7,6 +8,7 @@ use lakeport_table_read::{ColumnMapping, Error, TableMetadata, TableSnapshot};
 use lakeport_table_write::FileIo;
 use lakeport_table_write::iceberg_schema::{columns_of, field_json, mapping_json};
 use serde_json::Value;
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -45,16 +47,26 @@ pub struct ConvertedTable {
 /// Returns the URI under which clients read the data file with a key, or `None` if that is too long.
 pub type NameOfFile = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
+/// What a conversion takes over from one with the same layout. The default has nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Earlier {
+    /// Its manifests. A reproducible conversion needs all those of another reproducible one.
+    pub manifests: Vec<Manifest>,
+    /// Its name mapping, which has the hidden columns of its files.
+    pub name_mapping: Option<String>,
+    /// The fingerprints of the keys that may have been overwritten since their footers were read.
+    pub overwritten: HashSet<u64>,
+}
+
 #[derive(Clone)]
 pub struct ConversionOptions {
     /// The URI of the folder that holds the conversions of all versions. It is inside the table's folder.
     pub location: String,
     /// A unique id of this conversion.
     pub id: Uuid,
-    /// The manifest list of an earlier version with the same layout.
-    pub earlier: Option<String>,
-    /// The name mapping of that version, which has the hidden columns of its files.
-    pub earlier_mapping: Option<String>,
+    pub earlier: Earlier,
+    /// Whether versions share manifests. Otherwise the conversion's own folder gets all its entries.
+    pub shares_manifests: bool,
     /// Names the data files.
     pub name_of: NameOfFile,
     /// The files that are not served as stored.
@@ -63,10 +75,12 @@ pub struct ConversionOptions {
     pub store: Arc<FileIo>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct ConvertedFiles {
     /// The metadata of an Iceberg table.
     pub metadata: Value,
+    /// The manifests of its snapshot.
+    pub manifests: Vec<Manifest>,
     /// Whether files have times that don't say whether they have a zone. `DuckDB` takes them for times of its own zone.
     pub has_vague_times: bool,
 }
@@ -153,6 +167,18 @@ impl ConvertedTable {
         name.split('-').nth(3) == self.variant.strip_prefix('-')
     }
 
+    /// Whether files are replaced both here and in the conversion with this name, or in neither. Clients that
+    /// differ in this may have no entry in common.
+    pub(crate) fn is_like(&self, name: &str) -> bool {
+        name.split('-').nth(3).is_none() == self.variant.is_empty()
+    }
+
+    /// Whether the conversion with this name is of a later version.
+    pub(crate) fn precedes(&self, name: &str) -> bool {
+        let version = name.split('-').next().and_then(|version| version.parse::<u64>().ok());
+        version > Some(self.version)
+    }
+
     /// Makes the snapshot id independent of whether this is still the latest version, so that the manifests
     /// can be generated again later.
     #[must_use]
@@ -210,7 +236,7 @@ impl fmt::Debug for ConversionOptions {
         f.debug_struct("ConversionOptions")
             .field("location", &self.location)
             .field("id", &self.id)
-            .field("earlier", &self.earlier)
+            .field("shares_manifests", &self.shares_manifests)
             .finish_non_exhaustive()
     }
 }

@@ -1,8 +1,15 @@
 //! Deletes the Iceberg metadata that was generated for Delta tables when no client can still be
 //! reading it.
+//!
+//! **Invariant:** a shared manifest stays while a stored list names it. A conversion writes its list, and
+//! then checks that the record which it built on still exists. The cleanup deletes records, and
+//! then looks for lists. So either the cleanup finds the new list, or the conversion is abandoned.
 
+use super::stored::read_list;
 use super::table::DeltaTable;
+use crate::converted::{LIST_ENDING, SHARED_FOLDER};
 use lakeport_catalog::extension::{CatalogApi, Eraser, Error, Kind, Location};
+use lakeport_catalog::protocol::key_in;
 use lakeport_gateway::SESSION_TTL;
 use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_object::{BucketHandle, ListObjects};
@@ -10,8 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The interval between cleanups. A table of 100,000 files that gets a commit and a reader every
-/// minute accumulates a gigabyte in an hour.
+/// The interval between cleanups.
 const EVERY: Duration = Duration::from_hours(1);
 
 /// How long a converted version is kept after a newer one was converted. A client plans queries
@@ -40,6 +46,17 @@ struct Written {
     record_ms: Option<u64>,
     /// When the newest file was written.
     last_ms: u64,
+}
+
+/// The objects in the folder of a table's generated metadata.
+#[derive(Default)]
+struct Stored {
+    /// The conversions, by name.
+    conversions: BTreeMap<String, Written>,
+    /// The keys of their manifest lists.
+    lists: Vec<String>,
+    /// When each shared manifest was written, by key.
+    manifests: BTreeMap<String, u64>,
 }
 
 impl ConvertedCleanup {
@@ -138,9 +155,11 @@ async fn delete_superseded(
     let Some((bucket, location)) = open_folder(api, table).await? else {
         return Ok(false);
     };
-    let written = list(api, &bucket, &location).await?;
+    let mut stored = list(api, &bucket, &location).await?;
+    let has_metadata = !stored.conversions.is_empty() || !stored.manifests.is_empty();
     let eraser = eraser(api, &bucket);
-    for name in old(&written, now_ms) {
+    let superseded = old(&stored.conversions, now_ms);
+    for name in &superseded {
         let folder = format!("{}/{name}", location.key());
         let record = format!("{folder}.json");
         // The record is deleted first, so that it never references missing files.
@@ -149,7 +168,39 @@ async fn delete_superseded(
         let erased = eraser.folder(&folder, 0..=u64::MAX).await;
         erased.map_err(|error| file_error(&error, &location))?;
     }
-    Ok(!written.is_empty())
+    if !superseded.is_empty() {
+        stored = list(api, &bucket, &location).await?;
+    }
+    for key in unlisted(api, &bucket, &location, stored, now_ms).await? {
+        let erased = eraser.file(&key, 0..=u64::MAX).await;
+        erased.map_err(|error| file_error(&error, &location))?;
+    }
+    Ok(has_metadata)
+}
+
+/// Returns the keys of the shared manifests that no list names, and that are too old for a running conversion.
+/// Fails if a list can't be read, because it may name any of them.
+async fn unlisted(
+    api: &CatalogApi,
+    bucket: &BucketHandle,
+    location: &Location,
+    stored: Stored,
+    now_ms: u64,
+) -> Result<Vec<String>, Error> {
+    let Stored { lists, mut manifests, .. } = stored;
+    manifests.retain(|_, written_ms| written_ms.saturating_add(ms(KEPT)) <= now_ms);
+    for list in lists {
+        if manifests.is_empty() {
+            break;
+        }
+        let list = format!("s3://{}/{list}", location.bucket());
+        for listed in read_list(api, bucket, location, &list).await? {
+            if let Some(key) = key_in(location.bucket(), &listed.manifest.path) {
+                manifests.remove(key);
+            }
+        }
+    }
+    Ok(manifests.into_keys().collect())
 }
 
 fn eraser<'a>(api: &'a CatalogApi, bucket: &'a BucketHandle) -> Eraser<'a> {
@@ -180,10 +231,10 @@ async fn list(
     api: &CatalogApi,
     bucket: &BucketHandle,
     location: &Location,
-) -> Result<BTreeMap<String, Written>, Error> {
+) -> Result<Stored, Error> {
     let folder = format!("{}/", location.key());
     let mut request = ListObjects::new(bucket, folder.clone(), PAGE);
-    let mut found: BTreeMap<String, Written> = BTreeMap::new();
+    let mut found = Stored::default();
     loop {
         let page = api.engine().list_objects(&request).await;
         let page = page.map_err(|error| file_error(&error, location))?;
@@ -193,7 +244,14 @@ async fn list(
                 Some((name, _)) => (name, false),
                 None => (inside.strip_suffix(".json").unwrap_or(inside), true),
             };
-            let written = found.entry(name.to_owned()).or_default();
+            if name == SHARED_FOLDER && !is_record {
+                found.manifests.insert(object.key.clone(), object.modified.0);
+                continue;
+            }
+            if inside.ends_with(LIST_ENDING) {
+                found.lists.push(object.key.clone());
+            }
+            let written = found.conversions.entry(name.to_owned()).or_default();
             written.last_ms = written.last_ms.max(object.modified.0);
             if is_record {
                 written.record_ms = Some(object.modified.0);

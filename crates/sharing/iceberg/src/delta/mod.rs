@@ -3,20 +3,25 @@
 //! The first load of a version converts it ([`crate::converted::ConvertedTable`]) into a hidden
 //! folder of the table ([`lakeport_gateway::CONVERTED_FOLDER`]). The result is a set of manifests
 //! that name the data files or their replacements, and a [record] with the Iceberg metadata or the reason
-//! why there is none. All nodes use the stored result, and [`ConvertedCleanup`] deletes it a few
-//! hours after it was superseded. A table whose files a client would misread is served from copies
-//! instead, like a restricted one. While the folder can't be written, each node converts the table
-//! in memory ([`conversion`]).
+//! why there is none. All nodes use the stored result, and later versions share its manifests.
+//! [`ConvertedCleanup`] deletes a version a few hours after it was superseded, and a manifest with the
+//! last version that lists it. A table whose files a client would misread is served from copies
+//! instead, like a restricted one. While the folder can't be written, and for a share that holds
+//! commits back, each node converts the table in memory ([`conversion`]).
 
+mod cache;
 mod cleanup;
 mod conversion;
 mod duckdb;
 mod record;
+mod stored;
 mod table;
 
+pub(crate) use cache::ConvertedCache;
 pub use cleanup::ConvertedCleanup;
 pub(crate) use conversion::{
     Conversion, Conversions, InMemory, generated_version, new_conversions,
 };
 pub(crate) use record::Record;
+pub(crate) use stored::StoredFolder;
 pub(crate) use table::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};

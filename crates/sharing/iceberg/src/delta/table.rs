@@ -1,9 +1,13 @@
 //! A shared Delta table's folder, and the errors of its conversion.
 
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, Location};
+use lakeport_catalog::protocol::name_of;
 use lakeport_gateway::CONVERTED_FOLDER;
 use lakeport_object::BucketHandle;
+use lakeport_table_read::{KeyContent, StoreError, TableStore};
+use lakeport_table_store::EngineTableStore;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
+use std::collections::HashSet;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DeltaTable {
@@ -22,6 +26,28 @@ impl DeltaTable {
             location => format!("{location}/{CONVERTED_FOLDER}"),
         };
         Location::new(&self.bucket, &folder).map_err(|_| odd_folder())
+    }
+
+    /// Returns the fingerprints of the keys outside the log whose content has changed since a time.
+    pub(crate) async fn overwritten_since(
+        &self,
+        api: &CatalogApi,
+        since_ms: u64,
+    ) -> Result<HashSet<u64>, Error> {
+        let folder = format!("{}/", self.location);
+        let mut found = HashSet::new();
+        let mut note = |key: String, content: KeyContent| {
+            if content.since_ms >= since_ms && !key.contains("_delta_log/") {
+                found.insert(name_of(&key));
+            }
+        };
+        let store = EngineTableStore::new(api.engine().clone());
+        let prefix = folder.trim_start_matches('/');
+        let listed = store.list_overwritten(&self.bucket, prefix, &mut note).await;
+        match listed {
+            Ok(()) | Err(StoreError::NotFound { .. }) => Ok(found),
+            Err(error) => Err(unreadable(&error.into())),
+        }
     }
 
     /// Opens the table's bucket, and fails with [`Kind::NoSuchTable`] if it was deleted.

@@ -6,11 +6,12 @@ use arrow::array::{
     TimestampMillisecondArray,
 };
 use arrow::datatypes::{DataType, Field, Schema};
+use lakeport_gateway::aliased_manifest;
 use lakeport_iceberg_format::{
     EntryStatus, ManifestReader, SimpleType, SingleValue, TableMetadata, read_manifest_list,
 };
 use lakeport_sharing_iceberg::converted::{
-    ConversionOptions, ConvertedFiles, ConvertedTable, write_iceberg_metadata,
+    ConversionOptions, ConvertedFiles, ConvertedTable, Earlier, write_iceberg_metadata,
 };
 use lakeport_table_read::{At, Error};
 use lakeport_table_write::FileIo;
@@ -19,11 +20,11 @@ use parquet::arrow::{ArrowWriter, encode_arrow_schema};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use serde_json::{Value, json};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
-const LOCATION: &str = "s3://lake/some/table/.shown";
+const LOCATION: &str = "s3://lake/some/table/.lakeport-shared";
 
 /// A table with a schema in Delta's JSON.
 fn table(fields: &Value, partitions: &[&str], configuration: Value) -> Value {
@@ -68,22 +69,27 @@ fn longs(values: &[i64]) -> ArrayRef {
     Arc::new(Int64Array::from(values.to_vec()))
 }
 
-/// Writes the last version down, taking over what it can of an earlier one.
-async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<ConvertedFiles, Error> {
-    let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
-    let list = |converted: &ConvertedFiles| manifest_list(&converted.metadata).to_owned();
-    let options = ConversionOptions {
+/// The options for a version that builds on an earlier one.
+fn options(lake: &Lake, version: u64, earlier: Option<&ConvertedFiles>) -> ConversionOptions {
+    let manifests = earlier.map(|earlier| earlier.manifests.clone()).unwrap_or_default();
+    ConversionOptions {
         location: LOCATION.to_owned(),
-        id: Uuid::from_u128(snapshot.version.into()),
-        earlier: earlier.map(list),
-        earlier_mapping: None,
+        id: Uuid::from_u128(version.into()),
+        earlier: Earlier { manifests, ..Earlier::default() },
+        shares_manifests: true,
         replacements: Arc::default(),
         name_of: Arc::new(|key: &str| {
             let is_short = key.len() < 100;
             is_short.then(|| format!("{LOCATION}/files/{key}"))
         }),
         store: Arc::new(FileIo::new(lake.store.clone())),
-    };
+    }
+}
+
+/// Converts the latest version.
+async fn show(lake: &Lake, earlier: Option<&ConvertedFiles>) -> Result<ConvertedFiles, Error> {
+    let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+    let options = options(lake, snapshot.version, earlier);
     let converted = ConvertedTable::of(&snapshot)?;
     write_iceberg_metadata(&lake.reader, &snapshot, converted, options).await
 }
@@ -97,6 +103,7 @@ type Found = (String, bool, u64, Option<i64>, Option<i64>);
 
 fn files_of(lake: &Lake, converted: &ConvertedFiles) -> Vec<Found> {
     let read = |uri: &str| {
+        let uri = aliased_manifest(uri).unwrap_or_else(|| uri.to_owned());
         let key = uri.strip_prefix("s3://lake/").unwrap();
         lake.store.get("lake", key).unwrap()
     };
@@ -113,6 +120,7 @@ fn files_of(lake: &Lake, converted: &ConvertedFiles) -> Vec<Found> {
         let bytes = read(&manifest.path);
         let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
         while let Some(entry) = reader.next_entry().unwrap() {
+            assert_eq!(entry.snapshot_id, converted.metadata["current-snapshot-id"].as_i64());
             let file = &entry.file;
             let name = file.path.strip_prefix(LOCATION).unwrap();
             found.push((
@@ -182,6 +190,80 @@ async fn each_version_takes_over_the_files_of_the_last() {
     let wider = json!([field("n", "long"), field("p", "string"), field("x", "date")]);
     lake.commit(2, &[table(&wider, &["p"], json!({}))]);
     assert!(!converted(At::Latest).await.follows(&after.name()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_share_manifests_and_merge_small_ones() {
+    let lake = Lake::new();
+    let file = |n: i64| file(&lake, &format!("{n:03}"), None, &[("n", longs(&[n]), None)]);
+    let mut actions = vec![protocol(), table(&json!([field("n", "long")]), &[], json!({}))];
+    actions.extend((0..40).map(file));
+    lake.commit(0, &actions);
+    let mut live: BTreeSet<i64> = (0..40).collect();
+    let mut earlier = show(&lake, None).await.unwrap();
+    let mut names = HashSet::new();
+    let stored = || lake.store.keys("lake", "some/table/.lakeport-shared/manifests/");
+    let first_manifest = stored().remove(0);
+    for n in 40..100_i64 {
+        let mut actions = vec![file(n)];
+        live.insert(n);
+        if n % 7 == 0 && n > 45 {
+            actions.push(remove(&format!("{:03}", n - 5)));
+            live.remove(&(n - 5));
+        }
+        lake.commit((n - 39).cast_unsigned(), &actions);
+        let n_stored = stored().len();
+        earlier = show(&lake, Some(&earlier)).await.unwrap();
+        assert_eq!(stored().len(), n_stored + 1, "file {n}");
+
+        let expected = live.iter().map(|n| numbers(&format!("{n:03}"), false, 1, *n, *n));
+        assert_eq!(files_of(&lake, &earlier), expected.collect::<Vec<_>>());
+        let summary = &earlier.metadata["snapshots"][0]["summary"];
+        assert_eq!(summary["total-records"].as_str(), Some(&*live.len().to_string()));
+
+        let list = manifest_list(&earlier.metadata).strip_prefix("s3://lake/").unwrap();
+        let listed = read_manifest_list(&lake.store.get("lake", list).unwrap()[..], 24).unwrap();
+        assert!(aliased_manifest(&listed[0].path).unwrap().ends_with(&first_manifest));
+        for manifest in listed {
+            assert!(names.insert(manifest.path), "clients cache a list's entries by path");
+        }
+    }
+}
+
+/// Any node must generate the same bytes, whichever version it has converted before.
+#[tokio::test(flavor = "multi_thread")]
+async fn reuse_does_not_change_a_reproducible_conversion() {
+    let lake = Lake::new();
+    let vague: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![1]));
+    let clear: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![2]).with_timezone("UTC"));
+    let file = |path: &str, times: &ArrayRef| {
+        file(&lake, path, Some(path), &[("n", Arc::clone(times), None)])
+    };
+    let convert = async |earlier: Option<&ConvertedFiles>, target: &Lake| {
+        let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+        let options = ConversionOptions { shares_manifests: false, ..options(target, 0, earlier) };
+        let table = ConvertedTable::of(&snapshot).unwrap().reproducible();
+        write_iceberg_metadata(&lake.reader, &snapshot, table, options).await.unwrap()
+    };
+    let fields = json!([field("n", "timestamp"), field("p", "string")]);
+    let mut actions = vec![protocol(), table(&fields, &["p"], json!({}))];
+    actions.extend([file("f", &clear), file("b", &clear), file("d", &vague), file("c", &clear)]);
+    lake.commit(0, &actions);
+    let first = convert(None, &lake).await;
+    lake.commit(1, &[remove("c"), file("e", &clear), file("a", &vague)]);
+    let fresh = Lake::new();
+    convert(None, &fresh).await;
+    for kept in ["b", "d", "f"] {
+        lake.store.delete("lake", &lake.table.key(kept));
+    }
+    let reusing = Lake::new();
+    convert(Some(&first), &reusing).await;
+    let written = |lake: &Lake| -> Vec<_> {
+        let keys = lake.store.keys("lake", "").into_iter();
+        keys.map(|key| (lake.store.get("lake", &key), key)).collect()
+    };
+    assert_eq!(written(&fresh).len(), 3);
+    assert_eq!(written(&reusing), written(&fresh));
 }
 
 /// Everything that readers of Iceberg would get wrong, and a word of the reason.

@@ -4,6 +4,7 @@ use crate::shares::{TOKEN, ask, delta, get, id, share};
 use crate::support::{World, text};
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray, UInt64Array};
 use lakeport_env::ManualClock;
+use lakeport_gateway::aliased_manifest;
 use lakeport_iceberg_format::{ManifestReader, TableMetadata, read_manifest_list};
 use lakeport_proto::control::{AlterTable, TableName, UpdateShare, command};
 use lakeport_sharing_iceberg::ConvertedCleanup;
@@ -88,7 +89,8 @@ async fn rows(world: &World, answer: &Value) -> Vec<u64> {
     let list = world.read(list).await.unwrap();
     let mut rows = Vec::new();
     for manifest in read_manifest_list(&list[..], 100).unwrap() {
-        let bytes = world.read(&manifest.path).await.unwrap();
+        let stored = aliased_manifest(&manifest.path).unwrap_or_else(|| manifest.path.clone());
+        let bytes = world.read(&stored).await.unwrap();
         let mut reader = ManifestReader::open(&bytes[..], &manifest).unwrap();
         while let Some(entry) = reader.next_entry().unwrap() {
             assert!(entry.file.path.starts_with(&format!("{CONVERTED}/files/")));
@@ -146,9 +148,19 @@ async fn what_was_written_down_is_tidied_up() {
     assert_eq!(rows(&world, &first).await, [3], "somebody may read it still");
     clock.advance(Duration::from_secs(4 * 3_600));
     cleanup.round(&world.catalog).await;
-    assert_eq!(converted_files(&world).await.len(), 3);
+    assert_eq!(converted_files(&world).await.len(), 4, "the first manifest is still listed");
     let second = get(&world, TABLE).await.ok();
     assert_eq!(rows(&world, &second).await, [1, 3]);
+
+    commit(&world, 2, &[crate::tables::remove("1.parquet")]).await;
+    assert_eq!(rows(&world, &get(&world, TABLE).await.ok()).await, [1]);
+    clock.advance(Duration::from_secs(2 * 3_600));
+    cleanup.round(&world.catalog).await;
+    assert_eq!(rows(&world, &second).await, [1, 3], "an old manifest lasts as long as its list");
+    clock.advance(Duration::from_secs(2 * 3_600));
+    cleanup.round(&world.catalog).await;
+    assert_eq!(converted_files(&world).await.len(), 3);
+    assert_eq!(rows(&world, &get(&world, TABLE).await.ok()).await, [1]);
 
     let name = TableName { schema: "eu".into(), table: "a".into() };
     let update =
