@@ -52,7 +52,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("rpc", 11),
     ("shard", 1),
     ("table-import", 1),
-    ("table-read", 5),
+    ("table-read", 4),
     ("table-write", 1),
     ("uring", 2),
     ("worker", 1),

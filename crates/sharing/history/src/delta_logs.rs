@@ -1,5 +1,6 @@
 //! Finds the published and the promised versions of a Delta table among its live and its retained objects.
 
+use crate::heads::{Delayed, KnownHeads, Published, Selection};
 use crate::published::delayed_files;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::{ControlView, Promised, Publishing, SharedTable, TableSource};
@@ -7,11 +8,12 @@ use lakeport_object::ReadView;
 use lakeport_proto::control::PublishedVersion;
 use lakeport_sharing_policy::{Rules, delta_table_ref};
 use lakeport_table_read::{
-    At, Error, Head, LogLife, PublishedFiles, TableReader, TableRef, TableSnapshot,
+    At, Error, Head, LogLife, ObjectFacts, PublishedFiles, TableReader, TableRef, TableSnapshot,
 };
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Arc;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// Rebuilds of a folder behind which a version is still found: a month of hourly ones. Each costs a request one lookup.
 const REBUILDS_MAX: usize = 1_000;
@@ -29,12 +31,33 @@ pub(crate) fn during(table: &TableRef, life: LogLife) -> TableRef {
     table.with_views(life.view(), life.view())
 }
 
+/// Whether a snapshot is of the Delta table that a delayed share has recorded.
+fn is_of_shared(table: &SharedTable, found: &TableSnapshot) -> bool {
+    table.delta_id().filter(|_| table.follows_name()).is_none_or(|id| id == found.metadata.id)
+}
+
+fn head_of_delayed(
+    view: &ControlView,
+    table: &SharedTable,
+    found: &Arc<TableSnapshot>,
+    life: LogLife,
+    commit: Option<&ObjectFacts>,
+) -> Result<Head, Error> {
+    let until = life.until(commit.map_or(life.to, |commit| commit.modified));
+    Ok(Head::of_delta(found, life, delayed_files(view, table, commit, until)?))
+}
+
 /// Opens the logs that a Delta table's folder has had.
 pub struct DeltaLogs {
     pub(crate) reader: Arc<TableReader>,
+    known: KnownHeads,
 }
 
 impl DeltaLogs {
+    pub(crate) fn new(reader: &Arc<TableReader>) -> Self {
+        Self { reader: Arc::clone(reader), known: KnownHeads::new(reader) }
+    }
+
     /// The logs that a folder has had, the last one first.
     pub(crate) async fn logs_of(&self, live: &TableRef) -> Result<Vec<LogLife>, Error> {
         let mut logs: Vec<LogLife> = Vec::new();
@@ -61,9 +84,14 @@ impl DeltaLogs {
             let live = delta_table_ref(bucket, location, &table.options);
             let head = match (&table.publishing, &table.published) {
                 (Publishing::Delayed(delay), _) => {
-                    self.delayed_head(&live, view, table, *delay).await?
+                    match self.known_delayed_head(&live, view, table, *delay).await? {
+                        None => Box::pin(self.delayed_head(&live, view, table, *delay)).await?,
+                        known => known,
+                    }
                 }
-                (Publishing::Manual, Some(published)) => self.pinned_head(&live, published).await?,
+                (Publishing::Manual, Some(published)) => {
+                    self.pinned_head(table.id, &live, published).await?
+                }
                 _ => None,
             };
             Ok(head.map(Arc::new))
@@ -72,13 +100,22 @@ impl DeltaLogs {
 
     async fn pinned_head(
         &self,
+        id: Uuid,
         live: &TableRef,
         published: &PublishedVersion,
     ) -> Result<Option<Head>, Error> {
         let files = |life| PublishedFiles::of_pin(&live.bucket, published, life);
+        if let Some(known) = self.known.get(id, live)
+            && matches!(&known.published.selection, Selection::Pinned(pin) if pin == published)
+            && let Some(found) = self.known.reopen(&known).await?
+        {
+            let life = known.published.life;
+            return Ok(Some(Head::of_delta(&found, life, files(life))));
+        }
         let time = files(LogLife::default()).time.to;
         let version = published.version;
         let mut logs = self.logs_of(live).await?;
+        let last_life = logs.first().copied().unwrap_or_default();
         // The table's id decides, because the clocks of nodes differ.
         logs.sort_by_key(|life| life.from > time);
         for life in logs {
@@ -99,11 +136,71 @@ impl DeltaLogs {
             for log in [whole, then].iter().skip(is_replaced.into()) {
                 let found = if_available(self.reader.open(log, At::Version(version)).await)?;
                 if let Some(found) = found.filter(|found| found.metadata.id == published.table_id) {
+                    let selection = Selection::Pinned(published.clone());
+                    let result = Published { selection, life, last_life };
+                    self.known.remember(id, live, &found, result).await?;
                     return Ok(Some(Head::of_delta(&found, life, files(life))));
                 }
             }
         }
         Ok(None)
+    }
+
+    /// Returns the version that [`Self::delayed_head`] found last, if it would find that again.
+    async fn known_delayed_head(
+        &self,
+        live: &TableRef,
+        view: &ControlView,
+        table: &SharedTable,
+        delay: Duration,
+    ) -> Result<Option<Head>, Error> {
+        let Some(known) = self.known.get(table.id, live) else {
+            return Ok(None);
+        };
+        let Selection::Delayed(delayed) = &known.published.selection else {
+            return Ok(None);
+        };
+        let time = view.published_until(table, delay);
+        if time < delayed.since || delayed.until.is_some_and(|until| until <= time) {
+            return Ok(None);
+        }
+        let Some(found) = self.known.reopen(&known).await? else {
+            return Ok(None);
+        };
+        let is_last_by_time = delayed.until.is_some() || found.log()?.head().is_some();
+        let has_waited = time <= view.delayed_until(delay)
+            || table.last_shown().is_none_or(|shown| found.version <= shown);
+        let visible = table.timeline.visible_version;
+        let is_visible = visible == Some(found.version) || visible == delayed.visible;
+        if !(is_last_by_time && has_waited && is_visible && is_of_shared(table, &found)) {
+            return Ok(None);
+        }
+        head_of_delayed(view, table, &found, known.published.life, Some(&delayed.commit)).map(Some)
+    }
+
+    /// Returns for how long `found` stays the last version by a time. Returns `None` if that is unknown, and if its commit is only
+    /// retained: its writer may then replace earlier ones without a delete.
+    async fn delayed_selection(
+        &self,
+        live: &TableRef,
+        table: &SharedTable,
+        found: &TableSnapshot,
+        commit: &ObjectFacts,
+        since: i64,
+    ) -> Result<Option<Selection>, Error> {
+        if self.reader.find_commit(live, found.version).await?.as_ref() != Some(commit) {
+            return Ok(None);
+        }
+        let mut until = None;
+        if found.log()?.head().is_none() {
+            let next = self.reader.open(&found.table, At::Version(found.version + 1)).await;
+            until = if_available(next)?.and_then(|next| next.timestamp);
+            if until.is_none() {
+                return Ok(None);
+            }
+        }
+        let visible = table.timeline.visible_version;
+        Ok(Some(Selection::Delayed(Delayed { since, until, visible, commit: commit.clone() })))
     }
 
     async fn delayed_head(
@@ -115,12 +212,12 @@ impl DeltaLogs {
     ) -> Result<Option<Head>, Error> {
         let time = view.published_until(table, delay);
         let due = view.delayed_until(delay);
-        let id = table.delta_id().filter(|_| table.follows_name());
-        let is_shared = |found: &Arc<TableSnapshot>| id.is_none_or(|id| id == found.metadata.id);
+        let is_shared = |found: &Arc<TableSnapshot>| is_of_shared(table, found);
         let visible = table.timeline.visible_version;
         for life in self.logs_of(live).await? {
             let mut found =
                 if_available(self.reader.snapshot_by(&during(live, life), time).await)?.flatten();
+            let by_time = found.as_ref().map(|found| found.version);
             if let Some(shown) = table.last_shown().filter(|_| time > due)
                 && let Some(early) = found.take_if(|found| found.version > shown)
             {
@@ -154,12 +251,16 @@ impl DeltaLogs {
             }
             if let Some(found) = found.filter(is_shared) {
                 let commit = self.reader.find_commit(&found.table, found.version).await?;
-                let until = life.until(commit.as_ref().map_or(life.to, |commit| commit.modified));
-                return Ok(Some(Head::of_delta(
-                    &found,
-                    life,
-                    delayed_files(view, table, commit.as_ref(), until)?,
-                )));
+                if let Some(commit) = &commit
+                    && life.is_last()
+                    && by_time == Some(found.version)
+                    && let Some(selection) =
+                        self.delayed_selection(live, table, &found, commit, time).await?
+                {
+                    let result = Published { selection, life, last_life: life };
+                    self.known.remember(table.id, live, &found, result).await?;
+                }
+                return head_of_delayed(view, table, &found, life, commit.as_ref()).map(Some);
             }
         }
         match self.reader.snapshot_by(live, time).await? {
@@ -258,7 +359,7 @@ impl DeltaLogs {
             }
         };
         let known = match &rules.head {
-            Some(head) => head.past_snapshot(),
+            Some(head) => head.snapshot_of(&head.locate(live.clone())),
             None => Some(self.reader.open(&live, At::Latest).await?),
         };
         match known.filter(|known| known.version == version) {

@@ -44,7 +44,7 @@ impl Versions {
         Self {
             reader: Arc::clone(reader),
             gateway: Arc::clone(gateway),
-            logs: DeltaLogs { reader: Arc::clone(reader) },
+            logs: DeltaLogs::new(reader),
             identities: Identities::new(reader),
             references: quick_cache::sync::Cache::new(REFERENCES_REMEMBERED),
         }
@@ -242,6 +242,9 @@ impl Versions {
             };
             let mut table_ref = delta_table_ref(bucket, location, &table.options);
             if let Some(head) = &table.rules.head {
+                if head.is_opened() {
+                    return Ok(head.version);
+                }
                 table_ref = head.locate(table_ref);
             }
             let latest = self.reader.open(&table_ref, At::Latest).await?;

@@ -127,6 +127,10 @@ impl TableReader {
                 return Ok(*known);
             }
             let mut files = self.files(snapshot).await?;
+            // An index has the answer.
+            if let Some(known) = snapshot.uses_vectors.get() {
+                return Ok(*known);
+            }
             let mut is_used = false;
             while let Some(batch) = files.next().await {
                 if batch?.rows().any(|row| row.deletion_vector().is_some()) {

@@ -1,3 +1,4 @@
+use crate::cache::Name;
 use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut};
 use crate::iceberg::scan;
@@ -94,6 +95,10 @@ pub(crate) async fn files_of(
     client: Option<Uuid>,
     order: Order,
 ) -> Result<FileStream, Error> {
+    let snapshot = &match order {
+        Order::Any => Arc::clone(snapshot),
+        Order::Scan => reader.with_last_checkpoint(snapshot).await?,
+    };
     if let Some(cursor) = indexed(reader, snapshot, order).await {
         metrics::counter!("lakeport_sharing_snapshot_cache_hits_total", "kind" => "index")
             .increment(1);
@@ -111,7 +116,12 @@ pub(crate) async fn files_of(
             Error::InvalidLog { .. } | Error::InvalidMetadata { .. } | Error::Undecodable { .. },
         ) = outcome
         {
-            scanning.cache.remove(&scanned.name());
+            match &scanned.source {
+                Source::Log(_) => scanning.forget_log(&scanned.table),
+                Source::Iceberg(_, state) => {
+                    drop(scanning.cache.remove(&Name::Iceberg(Arc::clone(state))))
+                }
+            }
         }
         outcome
     };
@@ -129,11 +139,16 @@ async fn indexed(
     if snapshot.is_view {
         return Some(IndexCursor::new(&reader.indexes, Vec::new(), None));
     }
-    let units = snapshot.units()?;
-    let cached: Vec<_> = units.iter().map(|unit| reader.indexes.get(unit)).collect();
-    let indexes = match cached.iter().cloned().collect::<Option<Vec<_>>>() {
-        Some(indexes) => indexes,
-        None => add_manifests(reader, snapshot, units, cached).await?,
+    let indexes = match &snapshot.source {
+        Source::Log(_) => vec![reader.delta_index(snapshot).await?],
+        Source::Iceberg(iceberg, state) => {
+            let units = iceberg.units(&snapshot.table, state);
+            let cached: Vec<_> = units.iter().map(|unit| reader.indexes.get(unit)).collect();
+            match cached.iter().cloned().collect::<Option<Vec<_>>>() {
+                Some(indexes) => indexes,
+                None => add_manifests(reader, snapshot, units, cached).await?,
+            }
+        }
     };
     let is_reordered = |index: &Arc<FileIndex>| index.checkpoint != snapshot.checkpoint();
     if order == Order::Scan && indexes.iter().any(is_reordered) {
@@ -191,7 +206,7 @@ fn scan_unit(
     give: impl FnMut(FileBatch) -> bool,
 ) -> Result<(), Error> {
     match &snapshot.source {
-        Source::Log(log) => scan_files(&*log.engine, log.kernel.clone(), cancel, give),
+        Source::Log(log) => scan_files(&*log.engine, log.kernel()?, cancel, give),
         Source::Iceberg(iceberg, _) => {
             let files = reader.files_in(snapshot.table.clone()).until(cancel);
             let all = 0..iceberg.manifests.len();
@@ -208,8 +223,12 @@ fn scan_all(
     giver: &mut Giver<FileBatch>,
 ) -> Result<(), Error> {
     let cancel = giver.cancel.clone();
-    let units = snapshot.units();
-    let permit = units.as_ref().and_then(|_| snapshot.indexing.try_acquire().ok());
+    let units = match &snapshot.source {
+        Source::Log(_) => None,
+        Source::Iceberg(iceberg, state) => Some(iceberg.units(&snapshot.table, state)),
+    };
+    let is_cacheable = units.is_some() || snapshot.commit().is_some();
+    let permit = snapshot.indexing.try_acquire().ok().filter(|_| is_cacheable);
     let mut builder = permit.as_ref().map(|_| Builder::new(&reader.indexes));
     let mut totals = Totals::default();
     let mut built = Vec::new();
@@ -218,7 +237,7 @@ fn scan_all(
         Some(units) => units.iter().map(Some).collect(),
         None => vec![None],
     };
-    for unit in parts {
+    for unit in parts.iter().copied() {
         let mut is_wanted = true;
         let give = |batch: FileBatch| {
             totals.add(&batch);
@@ -247,11 +266,12 @@ fn scan_all(
     // Fails when they are known, or when `TableReader::totals` is about to set them.
     let _ = snapshot.totals.set(totals);
     if builder.is_some() {
-        let both = units.iter().flatten().zip(built);
-        let indexes: Vec<_> =
-            both.map(|(unit, index)| reader.indexes.insert(unit, index)).collect();
+        let insert = |(unit, index): (Option<&Unit>, FileIndex)| match unit {
+            Some(unit) => reader.indexes.insert(unit, index),
+            None => reader.indexes.insert_version(snapshot, index),
+        };
+        let indexes: Vec<_> = parts.into_iter().zip(built).map(insert).collect();
         snapshot.learn_from(&indexes);
-        reader.catch_up_index(snapshot);
     }
     Ok(())
 }

@@ -13,10 +13,11 @@
 //! A reader holds its store as a [`ReadOnlyStore`]. `lakeport-table-write` writes tables, on top of [`low_level`].
 //!
 //! **Freshness:** the latest state holds every commit acknowledged before the question; a remembered
-//! one is used only after a linearizable listing of the end of the log, which also tells whether any of its files was
+//! version is used only after a linearizable listing of its commit, which also tells whether any file of the log was
 //! replaced or deleted.
 
 pub mod arrays;
+mod cache;
 mod calendar;
 mod changes;
 mod check;
@@ -56,6 +57,7 @@ mod table_ref;
 mod timestamps;
 mod totals;
 pub mod variant;
+mod versions;
 pub mod worker;
 
 pub use changes::{Change, ChangeStream, Changed, ChangesOf, Commits};
@@ -77,7 +79,7 @@ pub use lakeport_kms::{
 pub use limits::DELETE_FILES_MAX;
 pub use listing::{Listed, ListingCursor, ListingId, Position, Subject};
 pub use location_remedy::location_remedy;
-pub use log_files::{commit_name, commit_path};
+pub use log_files::{ListedCommit, commit_name, commit_path};
 pub use needs::{Features, Needs};
 pub use predicate::{
     PartitionSource, Pruning, ViewQuery, ViewSelection, filter_implies, newly_tested_columns,

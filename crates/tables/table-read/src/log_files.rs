@@ -6,7 +6,9 @@ use crate::table_ref::TableRef;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use lakeport_proto::index::LogRevision;
+use lakeport_types::TimestampMs;
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use uuid::Uuid;
 
 /// The file that names the latest checkpoint, so that readers need not list the whole log.
@@ -46,8 +48,96 @@ pub struct LogEntry {
     pub revision: LogRevision,
 }
 
-/// The object identity of a commit, and the revision of its log.
-pub(crate) type Head = (u64, LogRevision);
+/// The object of a commit, as a listing has shown it. Two are equal only if no file of the log was replaced or deleted between
+/// their listings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedCommit {
+    pub(crate) version: u64,
+    pub(crate) identity: u64,
+    pub(crate) modified: TimestampMs,
+    pub(crate) size: u64,
+    pub(crate) revision: LogRevision,
+}
+
+impl ListedCommit {
+    fn of(file: &LogFile) -> Self {
+        let ObjectFacts { identity, modified, size, .. } = file.facts;
+        Self { version: file.version, identity, modified, size, revision: file.revision }
+    }
+
+    /// When its file was written, in milliseconds since the epoch.
+    pub(crate) fn written_ms(&self) -> i64 {
+        self.modified.0.cast_signed()
+    }
+}
+
+/// What one short listing tells about a version.
+#[derive(Default)]
+pub(crate) struct Probe {
+    pub(crate) commit: Option<ListedCommit>,
+    /// The version of the next commit.
+    pub(crate) next: Option<u64>,
+}
+
+/// The files of a range of versions, each kind in ascending order.
+#[derive(Default)]
+pub(crate) struct ListedLog {
+    pub(crate) commits: Vec<ListedCommit>,
+    /// The versions of the complete checkpoints.
+    pub(crate) checkpoints: Vec<u64>,
+    /// The versions of the checksum files.
+    pub(crate) checksums: Vec<u64>,
+    /// Whether the log goes on after the range.
+    has_later: bool,
+}
+
+impl ListedLog {
+    pub(crate) fn has(&self, commit: ListedCommit) -> bool {
+        let found = self.commits.binary_search_by_key(&commit.version, |listed| listed.version);
+        found.is_ok_and(|at| self.commits[at] == commit)
+    }
+
+    /// Whether its commits are these two, in either order, and all between them, at one revision of the log.
+    pub(crate) fn connects(&self, one: ListedCommit, other: ListedCommit) -> bool {
+        let (first, last) = if one.version < other.version { (one, other) } else { (other, one) };
+        first.revision == last.revision
+            && self.commits.first() == Some(&first)
+            && self.commits.last() == Some(&last)
+            && self.commits.len() as u64 == last.version - first.version + 1
+    }
+
+    /// The last commit, if the log has no later version.
+    pub(crate) fn end_of_log(&self) -> Option<ListedCommit> {
+        let last = *self.commits.last().filter(|_| !self.has_later)?;
+        self.checkpoints.iter().all(|checkpoint| *checkpoint <= last.version).then_some(last)
+    }
+
+    /// The consecutive commits that end with the last version of the range.
+    pub(crate) fn consecutive_to(&self, last: u64) -> &[ListedCommit] {
+        let backwards = self.commits.iter().rev().zip((0..=last).rev());
+        let n_commits =
+            backwards.take_while(|(commit, version)| commit.version == *version).count();
+        &self.commits[self.commits.len() - n_commits..]
+    }
+
+    /// Those of [`Self::consecutive_to`] whose versions can be read, from the first commit of the log or from a checkpoint.
+    pub(crate) fn readable_to(&self, last: u64) -> &[ListedCommit] {
+        let commits = self.consecutive_to(last);
+        let start = commits.first().map_or(0, |first| first.version);
+        if start == 0 {
+            return commits;
+        }
+        let checkpoint = self.checkpoints.iter().copied().find(|version| version + 1 >= start);
+        let checkpoint = checkpoint.unwrap_or(u64::MAX);
+        &commits[commits.partition_point(|commit| commit.version < checkpoint)..]
+    }
+
+    /// The number of commits and checkpoints below a version.
+    pub(crate) fn count_below(&self, version: u64) -> usize {
+        self.commits.partition_point(|commit| commit.version < version)
+            + self.checkpoints.partition_point(|checkpoint| *checkpoint < version)
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct LogFolder {
@@ -126,23 +216,72 @@ impl LogFolder {
         Ok(None)
     }
 
-    /// The object identity of a version's commit with the revision of the log, and the version of the next commit.
-    pub(crate) async fn commit_and_next(
-        &self,
-        version: u64,
-    ) -> Result<(Option<Head>, Option<u64>), StoreError> {
+    /// Lists a version's commit and the next one. A missing bucket has neither.
+    pub(crate) async fn probe(&self, version: u64) -> Result<Probe, StoreError> {
         let mut files = self.list("", &format!("{version:020}.jso"), SHORT_PAGE);
-        let mut identity = None;
-        while let Some(file) = files.try_next().await? {
+        let mut probe = Probe::default();
+        while let Some(file) = files.next().await {
+            let file = match file {
+                Err(StoreError::NotFound { .. }) => return Ok(Probe::default()),
+                file => file?,
+            };
             match file.role {
                 Role::Commit if file.version == version => {
-                    identity = Some((file.facts.identity, file.revision))
+                    probe.commit = Some(ListedCommit::of(&file))
                 }
-                Role::Commit => return Ok((identity, Some(file.version))),
+                Role::Commit => return Ok(Probe { next: Some(file.version), ..probe }),
                 _ => {}
             }
         }
-        Ok((identity, None))
+        Ok(probe)
+    }
+
+    /// Lists the files of some versions.
+    pub(crate) async fn between(
+        &self,
+        versions: RangeInclusive<u64>,
+    ) -> Result<ListedLog, StoreError> {
+        let n_versions = versions.end().saturating_sub(*versions.start());
+        self.list_range(versions, n_versions).await
+    }
+
+    /// Counts the commits and checkpoints below a version, of which there were `expected`.
+    pub(crate) async fn count_below(
+        &self,
+        version: u64,
+        expected: usize,
+    ) -> Result<usize, StoreError> {
+        let Some(last) = version.checked_sub(1) else {
+            return Ok(0);
+        };
+        Ok(self.list_range(0..=last, expected as u64).await?.count_below(version))
+    }
+
+    /// The first page has room for the files of `n_versions` and a few more, each with a checksum and some with a checkpoint.
+    async fn list_range(
+        &self,
+        versions: RangeInclusive<u64>,
+        n_versions: u64,
+    ) -> Result<ListedLog, StoreError> {
+        let n_versions = u32::try_from(n_versions).unwrap_or(LIST_PAGE).min(LIST_PAGE);
+        let first_page = (2 * n_versions + n_versions / 8 + 2 * SHORT_PAGE).min(LIST_PAGE);
+        let (start, end) = versions.into_inner();
+        let mut files = self.list("", &format!("{start:020}"), first_page);
+        let mut parts = Parts::default();
+        let mut listed = ListedLog::default();
+        while !listed.has_later
+            && let Some(file) = files.try_next().await?
+        {
+            let is_inside = file.version <= end;
+            match file.role {
+                Role::Commit | Role::Checkpoint { .. } if !is_inside => listed.has_later = true,
+                Role::Commit => listed.commits.push(ListedCommit::of(&file)),
+                Role::Checksum if is_inside => listed.checksums.push(file.version),
+                _ if parts.completes_checkpoint(&file) => listed.checkpoints.push(file.version),
+                _ => {}
+            }
+        }
+        Ok(listed)
     }
 
     /// The version in `_last_checkpoint`, if that file is valid and the checkpoint is complete.

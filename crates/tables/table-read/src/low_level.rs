@@ -83,7 +83,7 @@ impl TableSnapshot {
         }
         let log = self.log()?;
         let mut seen = Ok(());
-        kernel::scan_files(&*log.engine, log.kernel.clone(), cancel, |batch| {
+        kernel::scan_files(&*log.engine, log.kernel()?, cancel, |batch| {
             seen = each(&batch);
             seen.is_ok()
         })?;

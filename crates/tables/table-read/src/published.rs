@@ -11,6 +11,7 @@ use crate::retained::LogLife;
 use crate::snapshot::TableSnapshot;
 use crate::store::{ObjectFacts, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
+use crate::versions::Bound;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
 use lakeport_proto::control::{DeltaVersionRow, PublishedVersion};
@@ -155,10 +156,19 @@ impl Head {
         table
     }
 
-    /// This version of a Delta table, unless it is the last of its log, which the reader caches.
-    pub fn past_snapshot(&self) -> Option<Arc<TableSnapshot>> {
-        let found = self.found.as_ref().filter(|found| found.units().is_none())?;
-        Some(found.with_files_of(&self.locate(found.table.clone())))
+    /// Whether this is a Delta version that was opened when the head was found.
+    pub fn is_opened(&self) -> bool {
+        self.found.is_some()
+    }
+
+    /// Returns that version as one of `table`, which [`Self::locate`] or [`Self::locate_in_bucket`] has returned.
+    pub fn snapshot_of(&self, table: &TableRef) -> Option<Arc<TableSnapshot>> {
+        let found = self.found.as_ref()?;
+        Some(if found.table == *table {
+            Arc::clone(found)
+        } else {
+            found.with_source(table.clone(), found.source.clone())
+        })
     }
 
     /// One of the table's own versions.
@@ -238,7 +248,10 @@ impl TableReader {
         table: &'a TableRef,
         time: i64,
     ) -> BoxFuture<'a, Result<Option<u64>, Error>> {
-        Box::pin(async move { Ok(self.snapshot_by(table, time).await?.map(|found| found.version)) })
+        Box::pin(async move {
+            let latest = self.open(table, At::Latest).await?;
+            self.last_by(&latest, time).await
+        })
     }
 
     /// Opens the version that [`Self::committed_by`] finds.
@@ -249,13 +262,18 @@ impl TableReader {
     ) -> BoxFuture<'a, Result<Option<Arc<TableSnapshot>>, Error>> {
         Box::pin(async move {
             let latest = self.open(table, At::Latest).await?;
-            if latest.timestamp.is_some_and(|committed| committed <= time) {
-                return Ok(Some(latest));
-            }
-            match self.open(table, At::Timestamp(time)).await {
-                Err(Error::NoSuchTimestamp { .. }) => Ok(None),
-                found => found.map(Some),
+            match self.last_by(&latest, time).await? {
+                Some(version) if version == latest.version => Ok(Some(latest)),
+                Some(version) => self.open(table, At::Version(version)).await.map(Some),
+                None => Ok(None),
             }
         })
+    }
+
+    async fn last_by(&self, latest: &TableSnapshot, time: i64) -> Result<Option<u64>, Error> {
+        match self.version_by_time(latest, time, Bound::LastAtOrBefore).await {
+            Err(Error::NoSuchTimestamp { .. }) => Ok(None),
+            found => found.map(Some),
+        }
     }
 }

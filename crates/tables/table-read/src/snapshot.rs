@@ -1,7 +1,8 @@
 use crate::dropped::DroppedColumns;
 use crate::error::Error;
 use crate::iceberg::{IcebergSnapshot, IcebergState, LoadedIceberg};
-use crate::kernel::{KernelEngine, KernelSnapshot, Loaded, checkpoint_of};
+use crate::kernel::{Basis, KernelEngine, Loaded};
+use crate::log_files::ListedCommit;
 use crate::schema::TableSchema;
 use crate::table_ref::TableRef;
 use crate::totals::Totals;
@@ -9,10 +10,11 @@ use delta_kernel::actions::{Metadata, Protocol};
 use lakeport_proto::index::LogRevision;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OnceCell, Semaphore};
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TableProtocol {
     pub min_reader_version: i32,
     pub min_writer_version: i32,
@@ -23,7 +25,7 @@ pub struct TableProtocol {
 }
 
 /// The metadata action of a table, as its log has it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct TableMetadata {
     /// The table's id, given by who made it.
     pub id: String,
@@ -49,24 +51,27 @@ pub(crate) enum Source {
     Iceberg(Arc<IcebergSnapshot>, Arc<IcebergState>),
 }
 
-/// Under which name a snapshot is remembered.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Name {
-    /// The last known version of a Delta table.
-    Log(TableRef),
-    /// A version of an Iceberg table.
-    Iceberg(Arc<IcebergState>),
-}
-
 /// A Delta log, replayed up to a version.
 #[derive(Clone)]
 pub struct Log {
-    pub(crate) kernel: KernelSnapshot,
+    pub(crate) version: u64,
+    pub(crate) basis: Arc<Basis>,
     pub(crate) engine: KernelEngine,
+    /// The version's commit. `None` if that is gone, or if the log changed while it was read: nothing is cached then.
+    pub(crate) commit: Option<ListedCommit>,
     /// Identity of the last commit's object; `None` for a version that is not the last.
     pub(crate) head: Option<u64>,
     /// As it was before the first file was read. Whatever is cached of the log is valid for this revision only.
     pub(crate) revision: LogRevision,
+    /// Set once a check has found a UUID in the name of every live file.
+    pub(crate) has_unique_names: Arc<AtomicBool>,
+}
+
+impl Log {
+    fn new(version: u64, basis: Arc<Basis>, engine: KernelEngine, revision: LogRevision) -> Self {
+        let has_unique_names = Arc::default();
+        Self { version, basis, engine, commit: None, head: None, revision, has_unique_names }
+    }
 }
 
 /// A table as it was at one version. Cheap to share.
@@ -81,9 +86,9 @@ pub struct TableSnapshot {
     pub schema: TableSchema,
     pub(crate) source: Source,
     /// One permit, for the scan that fills its file index. It is never returned if the table is too large for that.
-    pub(crate) indexing: Semaphore,
+    pub(crate) indexing: Arc<Semaphore>,
     /// Whether a live file has a deletion vector, once somebody had to know.
-    pub(crate) uses_vectors: OnceLock<bool>,
+    pub(crate) uses_vectors: Arc<OnceLock<bool>>,
     /// Set by the first complete scan.
     pub(crate) totals: Arc<OnceCell<Totals>>,
     /// Set once somebody had to know.
@@ -97,23 +102,43 @@ impl TableSnapshot {
         table: TableRef,
         loaded: Loaded,
         engine: KernelEngine,
-        head: Option<u64>,
         revision: LogRevision,
     ) -> Result<Self, Error> {
         let schema = TableSchema::parse(&loaded.metadata)?;
+        let log = Log::new(loaded.kernel.version(), Basis::of(&loaded.kernel), engine, revision);
         Ok(Self {
-            version: loaded.kernel.version(),
+            version: log.version,
             totals: Arc::new(OnceCell::new_with(loaded.totals)),
             timestamp: loaded.timestamp,
             protocol: loaded.protocol,
             metadata: loaded.metadata,
-            source: Source::Log(Log { kernel: loaded.kernel, engine, head, revision }),
-            indexing: Semaphore::new(1),
-            uses_vectors: OnceLock::new(),
+            source: Source::Log(log),
+            indexing: Arc::new(Semaphore::new(1)),
+            uses_vectors: Arc::default(),
             dropped: Arc::default(),
             is_view: false,
             table,
             schema,
+        })
+    }
+
+    /// Another version of a Delta table, which has the same checkpoint, protocol and metadata.
+    pub(crate) fn at_version(&self, version: u64, timestamp: i64) -> Result<Self, Error> {
+        let own = self.log()?;
+        let log = Log::new(version, Arc::clone(&own.basis), Arc::clone(&own.engine), own.revision);
+        Ok(Self {
+            table: self.table.clone(),
+            version,
+            timestamp: Some(timestamp),
+            protocol: self.protocol.clone(),
+            metadata: self.metadata.clone(),
+            schema: self.schema.clone(),
+            source: Source::Log(log),
+            indexing: Arc::new(Semaphore::new(1)),
+            uses_vectors: Arc::default(),
+            totals: Arc::default(),
+            dropped: Arc::default(),
+            is_view: false,
         })
     }
 
@@ -135,8 +160,8 @@ impl TableSnapshot {
             },
             totals: Arc::default(),
             source: Source::Iceberg(Arc::new(loaded.iceberg), state),
-            indexing: Semaphore::new(1),
-            uses_vectors: OnceLock::new(),
+            indexing: Arc::new(Semaphore::new(1)),
+            uses_vectors: Arc::default(),
             dropped: Arc::default(),
             is_view: false,
             table,
@@ -159,8 +184,8 @@ impl TableSnapshot {
             protocol,
             metadata,
             source: self.source.clone(),
-            indexing: Semaphore::new(0),
-            uses_vectors: OnceLock::from(uses_vectors),
+            indexing: Arc::new(Semaphore::new(0)),
+            uses_vectors: Arc::new(OnceLock::from(uses_vectors)),
             totals: Arc::default(),
             dropped: Arc::default(),
             is_view: true,
@@ -172,17 +197,38 @@ impl TableSnapshot {
         if self.table.files_view == other.files_view {
             return Arc::clone(self);
         }
+        let table = self.table.with_views(self.table.log_view, other.files_view);
+        self.with_source(table, self.source.clone())
+    }
+
+    /// The same version of a Delta table with another value of [`Log::head`], as when a later commit has been written.
+    pub(crate) fn with_head(self: &Arc<Self>, head: Option<u64>) -> Arc<Self> {
+        match &self.source {
+            Source::Log(log) if log.head != head => {
+                self.with_source(self.table.clone(), Source::Log(Log { head, ..log.clone() }))
+            }
+            _ => Arc::clone(self),
+        }
+    }
+
+    /// A copy of this version that shares what has been learned about its files.
+    pub(crate) fn with_source(&self, table: TableRef, source: Source) -> Arc<Self> {
+        let indexing = match &source {
+            Source::Log(_) => Arc::clone(&self.indexing),
+            // The indexes of an Iceberg table depend on the view of its files, and only those of its own view are built.
+            Source::Iceberg(..) => Arc::new(Semaphore::new(0)),
+        };
         Arc::new(Self {
-            table: self.table.with_views(self.table.log_view, other.files_view),
+            table,
+            source,
+            indexing,
             protocol: self.protocol.clone(),
             metadata: self.metadata.clone(),
             schema: self.schema.clone(),
-            source: self.source.clone(),
-            indexing: Semaphore::new(0),
-            uses_vectors: self.uses_vectors.clone(),
+            uses_vectors: Arc::clone(&self.uses_vectors),
             totals: Arc::clone(&self.totals),
             dropped: Arc::clone(&self.dropped),
-            ..**self
+            ..*self
         })
     }
 
@@ -204,17 +250,18 @@ impl TableSnapshot {
         }
     }
 
-    pub(crate) fn name(&self) -> Name {
+    /// The commit of a Delta version, by which [`crate::TableReader::reopen`] finds it again.
+    pub fn commit(&self) -> Option<ListedCommit> {
         match &self.source {
-            Source::Log(_) => Name::Log(self.table.clone()),
-            Source::Iceberg(_, state) => Name::Iceberg(Arc::clone(state)),
+            Source::Log(log) => log.commit,
+            Source::Iceberg(..) => None,
         }
     }
 
     /// The version of the Delta checkpoint that a scan starts from.
     pub(crate) fn checkpoint(&self) -> Option<u64> {
         match &self.source {
-            Source::Log(log) => checkpoint_of(&log.kernel),
+            Source::Log(log) => log.basis.checkpoint(),
             Source::Iceberg(..) => None,
         }
     }
@@ -222,7 +269,7 @@ impl TableSnapshot {
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> u64 {
         let source = match &self.source {
-            Source::Log(log) => log.kernel.estimated_owned_heap_size_bytes(),
+            Source::Log(log) => log.basis.memory(),
             Source::Iceberg(snapshot, _) => snapshot.memory(),
         };
         let own = source + self.metadata.schema_string.len();

@@ -62,6 +62,11 @@ impl TableRef {
         Self { log_view, files_view, ..self.clone() }
     }
 
+    /// The table under which its Delta log is cached, whatever the view of its other files.
+    pub(crate) fn for_log(&self) -> Self {
+        self.with_views(self.log_view, self.log_view)
+    }
+
     /// All of a bucket, with this table's view of files.
     #[must_use]
     pub fn whole_bucket(&self, bucket: &str) -> Self {

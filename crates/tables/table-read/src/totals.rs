@@ -63,11 +63,16 @@ impl TableReader {
         snapshot: &'a Arc<TableSnapshot>,
     ) -> BoxFuture<'a, Result<Totals, Error>> {
         Box::pin(async move {
+            if snapshot.is_view {
+                return Ok(snapshot.known_totals().unwrap_or(Totals::UNKNOWN));
+            }
+            if snapshot.known_totals().is_none()
+                && let Some(index) = self.delta_index(snapshot).await
+            {
+                snapshot.learn_from(&[index]);
+            }
             if let Some(known) = snapshot.known_totals() {
                 return Ok(known);
-            }
-            if snapshot.is_view {
-                return Ok(Totals::UNKNOWN);
             }
             let count = || async {
                 let mut totals = Totals::default();

@@ -1,10 +1,9 @@
 use crate::error::Error;
 use crate::features::Feature;
 use crate::iceberg::IcebergChanges;
-use crate::kernel::{
-    Cancel, CommitFacts, FileAction, KernelSnapshot, Loaded, commit_facts, list_commits, load_later,
-};
+use crate::kernel::{Cancel, CommitFacts, FileAction, KernelSnapshot, Loaded, load_later};
 use crate::limits::{COMMITS_DEADLINE, COMMITS_MAX, NEW_STATES_MAX, TIMES_AHEAD};
+use crate::log_files::ListedCommit;
 use crate::reader::{At, TableReader};
 use crate::schema::TableSchema;
 use crate::snapshot::{Log, TableMetadata, TableProtocol, TableSnapshot};
@@ -38,10 +37,10 @@ pub struct Commits {
 }
 
 impl Commits {
-    /// The versions of a Delta table that list files, and which files each lists.
-    pub(crate) fn with_files(&self) -> (Vec<u64>, Vec<&'static [FileAction]>) {
+    /// The commits of a Delta table that list files, and which files each lists.
+    pub(crate) fn with_files(&self) -> (Vec<ListedCommit>, Vec<&'static [FileAction]>) {
         let listing = self.told.iter().filter(|commit| !commit.files.is_empty());
-        listing.map(|commit| (commit.version, commit.files)).unzip()
+        listing.map(|commit| (commit.listed, commit.files)).unzip()
     }
 
     pub(crate) fn of_iceberg(
@@ -62,7 +61,7 @@ impl Commits {
 /// What there is to tell of a commit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Commit {
-    pub(super) version: u64,
+    pub(super) listed: ListedCommit,
     /// Milliseconds since the epoch.
     pub(super) timestamp: i64,
     /// Which of its files are listed.
@@ -91,8 +90,7 @@ impl TableReader {
             let first = self.open(table, At::Version(start)).await?;
             let log = first.table.clone();
             let permit = self.scan_limits.take(client).await?;
-            let look = move |cancel: &Cancel| Look::new(first, end, wanted)?.run(cancel);
-            let found = self.pool.run(COMMITS_DEADLINE, look).await;
+            let found = self.look(first, end, wanted).await;
             drop(permit);
             match self.before_rebuild(&log).await? {
                 Some(log) => self.commits_for(&log, start..=end, wanted, client).await,
@@ -100,11 +98,69 @@ impl TableReader {
             }
         })
     }
+
+    async fn look(
+        &self,
+        first: Arc<TableSnapshot>,
+        end: u64,
+        wanted: ChangesOf,
+    ) -> Result<Commits, Error> {
+        let ahead = first.version.saturating_sub(TIMES_AHEAD);
+        let listed = self.log_of(&first.table).between(ahead..=end).await?;
+        let (commits, times) = with_times(&first, end, &listed.commits)?;
+        let facts = self.commit_facts(&first, &commits, COMMITS_DEADLINE).await?;
+        let run = move |cancel: &Cancel| {
+            let mut look = Look::new(first, end, wanted)?;
+            for ((commit, facts), time) in commits.into_iter().zip(facts).zip(times) {
+                look.add(commit, &facts, time, cancel)?;
+            }
+            Ok(look.found)
+        };
+        self.pool.run(COMMITS_DEADLINE, run).await
+    }
+}
+
+/// Returns the commits from `first` to `end`, and when their files were written, in milliseconds since the epoch. Each
+/// counts as later than the one listed before it, whatever the clocks did.
+fn with_times(
+    first: &TableSnapshot,
+    end: u64,
+    listed: &[ListedCommit],
+) -> Result<(Vec<ListedCommit>, Vec<i64>), Error> {
+    let mut commits = Vec::new();
+    let mut times = Vec::new();
+    let mut time = i64::MIN;
+    let mut next = first.version;
+    for commit in listed {
+        time = commit.written_ms().max(time.saturating_add(1));
+        if commit.version < first.version {
+            continue;
+        }
+        if commit.version != next {
+            return Err(missing(first, next, commit.version));
+        }
+        commits.push(*commit);
+        times.push(time);
+        next += 1;
+    }
+    if next <= end {
+        return Err(missing(first, next, end + 1));
+    }
+    Ok((commits, times))
+}
+
+/// A checkpoint may be left of a version whose commit was cleaned up.
+fn missing(first: &TableSnapshot, version: u64, next: u64) -> Error {
+    // Retained commits are not released in their order.
+    if version == first.version || first.table.log_view != ReadView::Live {
+        Error::CleanedUp { version, earliest: next }
+    } else {
+        Error::InvalidLog { what: format!("version {version} is missing") }
+    }
 }
 
 /// What holds for the commits from one on that replaced the protocol or the metadata.
 struct State {
-    kernel: KernelSnapshot,
     /// Whether writers write down which rows they change.
     has_feed: bool,
     /// Whether the time of a commit stands in it.
@@ -112,7 +168,7 @@ struct State {
 }
 
 impl State {
-    fn new(kernel: KernelSnapshot, protocol: &TableProtocol, metadata: &TableMetadata) -> Self {
+    fn new(protocol: &TableProtocol, metadata: &TableMetadata) -> Self {
         // The property means nothing to writers that don't know it.
         let features = protocol.writer_features.as_deref().unwrap_or_default();
         let is_known = matches!(protocol.min_writer_version, 4..=6)
@@ -120,7 +176,6 @@ impl State {
         Self {
             has_feed: is_known && metadata.is_on("delta.enableChangeDataFeed"),
             has_own_times: metadata.is_on("delta.enableInCommitTimestamps"),
-            kernel,
         }
     }
 }
@@ -131,6 +186,8 @@ struct Look {
     end: u64,
     wanted: ChangesOf,
     state: State,
+    /// The kernel's snapshot of the last commit that replaced the state, if one has.
+    kernel: Option<KernelSnapshot>,
     n_states: usize,
     found: Commits,
 }
@@ -139,7 +196,8 @@ impl Look {
     fn new(first: Arc<TableSnapshot>, end: u64, wanted: ChangesOf) -> Result<Self, Error> {
         let log = first.log()?.clone();
         Ok(Self {
-            state: State::new(Arc::clone(&log.kernel), &first.protocol, &first.metadata),
+            state: State::new(&first.protocol, &first.metadata),
+            kernel: None,
             log,
             end,
             wanted,
@@ -154,59 +212,14 @@ impl Look {
         })
     }
 
-    fn run(mut self, cancel: &Cancel) -> Result<Commits, Error> {
-        let times = self.times(cancel)?;
-        let versions: Vec<u64> = (self.found.first.version..=self.end).collect();
-        let facts = commit_facts(&*self.log.engine, &versions, cancel)?;
-        for ((version, facts), time) in versions.into_iter().zip(facts).zip(times) {
-            self.add(version, &facts, time, cancel)?;
-        }
-        Ok(self.found)
-    }
-
-    /// When the files of the commits were written, in milliseconds since the epoch. Each counts as later than the one
-    /// ahead of it, whatever the clocks did.
-    fn times(&self, cancel: &Cancel) -> Result<Vec<i64>, Error> {
-        let start = self.found.first.version;
-        let all = start.saturating_sub(TIMES_AHEAD)..=self.end;
-        let mut times = Vec::new();
-        let mut time = i64::MIN;
-        let mut next = start;
-        for (version, written) in list_commits(&*self.log.engine, all, cancel)? {
-            time = written.max(time.saturating_add(1));
-            if version < start {
-                continue;
-            }
-            if version != next {
-                return Err(self.missing(next, version));
-            }
-            times.push(time);
-            next += 1;
-        }
-        if next <= self.end {
-            return Err(self.missing(next, self.end + 1));
-        }
-        Ok(times)
-    }
-
-    /// A checkpoint may be left of a version whose commit was cleaned up.
-    fn missing(&self, version: u64, next: u64) -> Error {
-        // Retained commits are not released in their order.
-        let first = &self.found.first;
-        if version == first.version || first.table.log_view != ReadView::Live {
-            Error::CleanedUp { version, earliest: next }
-        } else {
-            Error::InvalidLog { what: format!("version {version} is missing") }
-        }
-    }
-
     fn add(
         &mut self,
-        version: u64,
+        listed: ListedCommit,
         facts: &CommitFacts,
         time: i64,
         cancel: &Cancel,
     ) -> Result<(), Error> {
+        let version = listed.version;
         let is_first = version == self.found.first.version;
         let is_new_state = !is_first && (facts.has_protocol || facts.has_metadata);
         if is_new_state {
@@ -219,7 +232,7 @@ impl Look {
         if is_new_state || !files.is_empty() {
             let own_time = facts.own_time.filter(|_| self.state.has_own_times);
             self.found.told.push(Commit {
-                version,
+                listed,
                 timestamp: own_time.unwrap_or(time),
                 files,
                 has_protocol: is_new_state && facts.has_protocol,
@@ -235,13 +248,14 @@ impl Look {
         if self.n_states > NEW_STATES_MAX {
             return Err(Error::TooManyVersions { start: self.found.first.version, end: self.end });
         }
-        let from = Arc::clone(&self.state.kernel);
+        let from = self.kernel.take().map_or_else(|| self.log.kernel(), Ok)?;
         let Loaded { kernel, protocol, metadata, .. } =
             load_later(&*self.log.engine, from, version, cancel)?;
         for feature in TableSchema::parse(&metadata)?.features() {
             self.need(feature);
         }
-        self.state = State::new(kernel, &protocol, &metadata);
+        self.state = State::new(&protocol, &metadata);
+        self.kernel = Some(kernel);
         self.found.protocol = self.found.protocol.union(&protocol);
         Ok(())
     }

@@ -1,9 +1,9 @@
 use super::commits::{Commit, Commits};
 use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut, Item};
-use crate::kernel::{FileAction, FileBatch, Loaded, load_later, read_commit_files};
+use crate::kernel::{FileAction, FileBatch, Loaded, load_later};
 use crate::reader::TableReader;
-use crate::snapshot::{Log, TableMetadata, TableProtocol};
+use crate::snapshot::{TableMetadata, TableProtocol};
 use futures::future::BoxFuture;
 use std::hash::{DefaultHasher, Hash};
 use std::mem::discriminant;
@@ -74,7 +74,7 @@ impl TableReader {
                     let give = &mut |change| giver.give(change);
                     changes.give_all(&reader, &commits.first, &cancel, give)
                 }
-                None => give_all(&commits, giver),
+                None => give_all(&reader, &commits, giver),
             };
             let changes = self.hand_out(Some(client), work).await?;
             Ok(ChangeStream(changes))
@@ -101,20 +101,23 @@ impl TableReader {
 
 impl Commit {
     fn did(&self, what: Changed) -> Change {
-        Change { version: self.version, timestamp: self.timestamp, what }
+        Change { version: self.listed.version, timestamp: self.timestamp, what }
     }
 }
 
-fn give_all(commits: &Commits, giver: &mut Giver<Change>) -> Result<(), Error> {
+fn give_all(
+    reader: &TableReader,
+    commits: &Commits,
+    giver: &mut Giver<Change>,
+) -> Result<(), Error> {
     if !give_states(commits, giver)? {
         return Ok(());
     }
-    let Log { engine, .. } = commits.first.log()?;
     let with_files = commits.told.iter().filter(|commit| !commit.files.is_empty());
     let with_files: Vec<&Commit> = with_files.collect();
-    let versions: Vec<u64> = with_files.iter().map(|commit| commit.version).collect();
+    let listed: Vec<_> = with_files.iter().map(|commit| commit.listed).collect();
     let cancel = giver.cancel.clone();
-    read_commit_files(&**engine, &versions, &cancel, |at, actions| {
+    reader.commit_reader(&commits.first)?.read_files(&listed, &cancel, |at, actions| {
         let commit = with_files[at];
         for action in commit.files {
             let Some(files) = FileBatch::of_action(actions, *action)? else {
@@ -131,14 +134,15 @@ fn give_all(commits: &Commits, giver: &mut Giver<Change>) -> Result<(), Error> {
 
 /// They are read again: all of them together may be too much to be kept. The answer is whether to go on.
 fn give_states(commits: &Commits, giver: &mut Giver<Change>) -> Result<bool, Error> {
-    let Log { engine, kernel, .. } = commits.first.log()?;
+    let log = commits.first.log()?;
     let cancel = giver.cancel.clone();
-    let mut from = Arc::clone(kernel);
+    let mut last = None;
     let new_states = commits.told.iter();
     for commit in new_states.filter(|commit| commit.has_protocol || commit.has_metadata) {
+        let from = last.take().map_or_else(|| log.kernel(), Ok)?;
         let Loaded { kernel, protocol, metadata, .. } =
-            load_later(&**engine, from, commit.version, &cancel)?;
-        from = kernel;
+            load_later(&*log.engine, from, commit.listed.version, &cancel)?;
+        last = Some(kernel);
         if commit.has_protocol && !giver.give(commit.did(Changed::Protocol(protocol))) {
             return Ok(false);
         }

@@ -241,7 +241,7 @@ impl TableReader {
     async fn schemas_of(&self, snapshot: &TableSnapshot) -> Result<Option<Arc<Schemas>>, Error> {
         let table = &snapshot.table;
         let store = self.store.with_view(table.log_view);
-        let key = digest(&(table, &snapshot.metadata.id, snapshot.log()?.overwrites()));
+        let key = digest(&(table.for_log(), &snapshot.metadata.id, snapshot.log()?.overwrites()));
         let mut known = self.logs.schemas.get(&key);
         if let Some(schemas) = &known {
             let last = commit_key(table, *schemas.versions.end());
@@ -293,7 +293,8 @@ impl TableReader {
         versions: Vec<u64>,
     ) -> Result<Option<Arc<PathSet>>, Error> {
         let log = snapshot.log()?.clone();
-        let key = digest(&(&snapshot.table, &snapshot.metadata.id, log.revision, &versions));
+        let table = snapshot.table.for_log();
+        let key = digest(&(table, &snapshot.metadata.id, log.revision, &versions));
         let read = move |cancel: &Cancel| {
             let mut paths = PathSet::new();
             read_commit_files(&*log.engine, &versions, cancel, |_, lines| {

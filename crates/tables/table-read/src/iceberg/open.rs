@@ -6,11 +6,12 @@ use super::gather::{Gathered, Gatherer};
 use super::remedy::Remedies;
 use super::state::{IcebergState, load};
 use super::virtual_vector::{GatheredFor, VERSION, VirtualVector};
+use crate::cache::{Cached, Name};
 use crate::error::Error;
 use crate::kernel::Cancel;
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::reader::TableReader;
-use crate::snapshot::{Name, Source, TableSnapshot};
+use crate::snapshot::{Source, TableSnapshot};
 use crate::store::{Body, StoreError};
 use crate::table_ref::TableRef;
 use bytes::Bytes;
@@ -65,12 +66,16 @@ impl TableReader {
             // Concurrent queries wait for one load, and share it even if it is too large for the cache.
             let name = Name::Iceberg(Arc::clone(&state));
             let waiters = match self.cache.get_value_or_guard_async(&name).await {
-                Ok(known) => {
+                Ok(Cached::Iceberg(known)) => {
                     metrics::counter!(
                         "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
                     )
                     .increment(1);
                     return Ok(known);
+                }
+                Ok(_) => {
+                    let what = "the cache has another kind of entry for this table".to_owned();
+                    return Err(Error::Internal { what });
                 }
                 Err(waiters) => waiters,
             };
@@ -87,7 +92,7 @@ impl TableReader {
                 remedies.explain(error)
             })?;
             let snapshot = Arc::new(TableSnapshot::of_iceberg(table, state, loaded));
-            drop(waiters.insert(Arc::clone(&snapshot)));
+            drop(waiters.insert(Cached::Iceberg(Arc::clone(&snapshot))));
             self.measure_cache();
             Ok(snapshot)
         })

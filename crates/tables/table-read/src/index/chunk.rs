@@ -5,6 +5,7 @@ use crate::kernel::{FileBatch, FileRow};
 use crate::totals::Totals;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
@@ -54,12 +55,33 @@ impl FileIndex {
     pub(super) fn memory(&self) -> u64 {
         self.parts.iter().map(Part::memory).sum::<u64>() + 128
     }
+
+    /// The memory of indexes that may share chunks.
+    pub(super) fn memory_of_all<'a>(indexes: impl Iterator<Item = &'a Self>) -> u64 {
+        let mut chunks = HashSet::new();
+        let mut bytes = 0;
+        for index in indexes {
+            let counted = index.parts.iter().filter(|part| !chunks.insert(part.chunk.id));
+            bytes += index.memory() - counted.map(|part| part.chunk.memory()).sum::<u64>();
+        }
+        bytes
+    }
+
+    /// Hands the live files to `give`, chunk after chunk, until it returns `false`. Blocks.
+    pub(crate) fn scan(&self, mut give: impl FnMut(FileBatch) -> bool) -> Result<(), Error> {
+        for part in self.parts.iter().filter(|part| part.totals.n_files > 0) {
+            if !give(part.chunk.decode(|file| part.is_live(file))?) {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Part {
     pub(super) fn memory(&self) -> u64 {
         let removed = self.removed.as_ref().map_or(0, |removed| removed.len());
-        (self.chunk.memory.num_permits() * 1024 + removed + size_of::<Self>()) as u64
+        self.chunk.memory() + (removed + size_of::<Self>()) as u64
     }
 
     pub(super) fn is_live(&self, file: usize) -> bool {
@@ -68,6 +90,10 @@ impl Part {
 }
 
 impl Chunk {
+    fn memory(&self) -> u64 {
+        self.memory.num_permits() as u64 * 1024
+    }
+
     pub(super) fn n_files(&self) -> usize {
         self.hashes.len()
     }

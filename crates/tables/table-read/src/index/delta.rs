@@ -1,84 +1,130 @@
-//! Applies new commits to the index of a Delta table.
+//! Keeps the indexes of a Delta table by version, and derives a missing one by applying commits to an earlier one.
 //!
 //! The result must equal a scan. So anything unusual, such as a removed file that the index lacks or one path in two
-//! encodings, makes a function here return `None`: the next query scans the table.
+//! encodings, makes a function here return `None`, and the table is scanned.
 
 use super::chunk::{FileIndex, Part, decoded_path, path_hash};
-use super::{Builder, FileIndexes};
-use crate::kernel::{Cancel, FileAction, FileBatch, FileRow, read_commit_files};
-use crate::limits::SNAPSHOT_DEADLINE;
+use super::{Builder, FileIndexes, Indexed};
+use crate::iceberg::{Digest, digest};
+use crate::kernel::{Cancel, FileAction, FileBatch, FileRow};
+use crate::limits::{DERIVED_FORWARD_MAX, SNAPSHOT_DEADLINE};
+use crate::log_files::ListedCommit;
 use crate::reader::TableReader;
-use crate::snapshot::{Log, TableSnapshot};
+use crate::snapshot::TableSnapshot;
+use crate::table_ref::TableRef;
 use crate::totals::Totals;
+use crate::versions::{ByVersion, CommitReader};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Limits of one update, which every request for the table's latest version waits for.
-const COMMITS_MAX: u64 = 1_000;
+/// Bytes of the files in the commits that are applied at once.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The indexes of one table may take twice what its newest does, and this part of the cache more.
+const OTHER_VERSIONS_PART: u64 = 4;
 
 /// The added and the removed files of a commit.
 type Commit = Vec<(FileAction, FileBatch)>;
 
-impl TableReader {
-    /// Applies the commits that requests have seen while the index of `scanned` was being built.
-    pub(crate) fn catch_up_index(self: &Arc<Self>, scanned: &Arc<TableSnapshot>) {
-        let latest = self.cache.get(&scanned.name());
-        let Some(latest) = latest.filter(|latest| latest.version > scanned.version) else {
-            return;
-        };
-        let reader = Arc::clone(self);
-        let scanned = Arc::clone(scanned);
-        self.handle.spawn(async move {
-            if reader.is_continued(&scanned).await {
-                reader.update_index(&scanned, &latest).await;
-            }
-        });
+#[derive(Clone)]
+pub(crate) struct VersionIndex {
+    commit: ListedCommit,
+    /// Of the version's protocol and metadata, on which the results of a scan depend.
+    state: Digest,
+    index: Arc<FileIndex>,
+}
+
+fn state_of(snapshot: &TableSnapshot) -> Digest {
+    digest(&(&snapshot.protocol, &snapshot.metadata))
+}
+
+fn key_of_log(table: &TableRef) -> Digest {
+    digest(&("Delta log", table.for_log()))
+}
+
+fn weigh(all: &[&VersionIndex]) -> u64 {
+    FileIndex::memory_of_all(all.iter().map(|version| &*version.index))
+}
+
+impl FileIndexes {
+    fn versions(
+        &self,
+        table: &TableRef,
+        commit: ListedCommit,
+    ) -> Option<Arc<ByVersion<VersionIndex>>> {
+        match self.indexes.get(&key_of_log(table))? {
+            Indexed::Versions { all, .. } if all.revision == commit.revision => Some(all),
+            _ => None,
+        }
     }
 
-    /// Replaces the index of `old`, if there is one, with that of a later version of the same log.
-    pub(crate) async fn update_index(
+    /// Sets the index of a Delta snapshot.
+    pub(crate) fn insert_version(
         &self,
-        old: &TableSnapshot,
-        new: &TableSnapshot,
-    ) -> Option<()> {
-        if old.log().ok()?.revision != new.log().ok()?.revision {
-            return None;
-        }
-        let from = old.units()?.pop()?;
-        let to = new.units()?.pop()?;
-        let index = self.indexes.get(&from);
-        // A concurrent request may have done it.
-        if let Some(updated) = self.indexes.get(&to) {
-            new.learn_from(&[updated]);
-            return Some(());
-        }
-        let index = index?;
-        let is_similar = (&old.protocol, &old.metadata) == (&new.protocol, &new.metadata);
-        let n_commits = new.version.checked_sub(old.version)?;
-        let mut updated = None;
-        if is_similar && n_commits <= COMMITS_MAX {
-            let versions: Vec<u64> = (old.version + 1..=new.version).collect();
-            let log = new.log().ok()?.clone();
-            let indexes = Arc::clone(&self.indexes);
-            let work = move |cancel: &Cancel| {
-                let commits = read(&log, &versions, cancel);
-                Ok(commits.and_then(|commits| apply(&indexes, &index, &commits)))
-            };
-            updated = self.pool.run(SNAPSHOT_DEADLINE, work).await.ok().flatten();
-        }
-        let updated = updated.map(|index| self.indexes.insert(&to, index));
-        self.indexes.indexes.remove(&from.key);
-        self.indexes.report();
-        new.learn_from(&[updated?]);
-        Some(())
+        snapshot: &TableSnapshot,
+        index: FileIndex,
+    ) -> Arc<FileIndex> {
+        let index = Arc::new(index);
+        let Some(commit) = snapshot.commit() else {
+            return index;
+        };
+        let all = self.versions(&snapshot.table, commit);
+        let all = all.unwrap_or_else(|| ByVersion::new(commit.revision, weigh));
+        let bytes_max = 2 * index.memory() + self.table_bytes_max / OTHER_VERSIONS_PART;
+        let version = VersionIndex { commit, state: state_of(snapshot), index: Arc::clone(&index) };
+        let bytes = all.insert(commit.version, version, bytes_max.min(self.table_bytes_max));
+        self.put(key_of_log(&snapshot.table), Indexed::Versions { all, bytes });
+        index
+    }
+
+    /// Frees the indexes of a log that has changed.
+    pub(crate) fn forget_log(&self, table: &TableRef) {
+        self.indexes.remove(&key_of_log(table));
+        self.report();
     }
 }
 
-fn read(log: &Log, versions: &[u64], cancel: &Cancel) -> Option<Vec<Commit>> {
-    let mut commits = vec![Commit::new(); versions.len()];
+impl TableReader {
+    /// Returns the index of a Delta snapshot, if it is cached or can be derived. Errors are left for the scan to report.
+    pub(crate) async fn delta_index(&self, snapshot: &TableSnapshot) -> Option<Arc<FileIndex>> {
+        let commit = snapshot.commit()?;
+        let version = commit.version;
+        let all = self.indexes.versions(&snapshot.table, commit)?;
+        let cached = || {
+            all.with(version, |known| (known.commit == commit).then(|| Arc::clone(&known.index)))
+        };
+        if let Some(known) = cached() {
+            return Some(known);
+        }
+        let base = all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..version)?;
+        if base.state != state_of(snapshot) {
+            return None;
+        }
+        let folder = self.log_of(&snapshot.table);
+        let listed = folder.between(base.commit.version..=version).await.ok()?;
+        if !listed.connects(base.commit, commit) {
+            return None;
+        }
+        let commits = listed.commits[1..].to_vec();
+        if self.room_for_lines(&commits) > 0 {
+            // That caches their lines, here and for streams. A commit whose facts are invalid may still have valid files.
+            let _ = self.commit_facts(snapshot, &commits, SNAPSHOT_DEADLINE).await;
+        }
+        let reader = self.commit_reader(snapshot).ok()?;
+        let indexes = Arc::clone(&self.indexes);
+        let work = move |cancel: &Cancel| {
+            let commits = read(&reader, &commits, cancel);
+            Ok(commits.and_then(|commits| apply(&indexes, &base.index, &commits)))
+        };
+        let derived = self.pool.run(SNAPSHOT_DEADLINE, work).await.ok()??;
+        // A concurrent request may have derived it too.
+        Some(cached().unwrap_or_else(|| self.indexes.insert_version(snapshot, derived)))
+    }
+}
+
+fn read(reader: &CommitReader, listed: &[ListedCommit], cancel: &Cancel) -> Option<Vec<Commit>> {
+    let mut commits = vec![Commit::new(); listed.len()];
     let mut bytes = 0;
-    let read = read_commit_files(&*log.engine, versions, cancel, |at, lines| {
+    let read = reader.read_files(listed, cancel, |at, lines| {
         for action in [FileAction::Add, FileAction::Remove] {
             if let Some(files) = FileBatch::all_of_action(lines, action)? {
                 bytes += files.memory();

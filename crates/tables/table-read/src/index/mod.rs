@@ -1,7 +1,8 @@
 //! The file index: the live files of recently read tables, kept in memory so that a query need not replay the log.
 //!
 //! A complete scan fills an index with compressed chunks of files, in the order of the scan. A Delta table has one
-//! index, which new commits are applied to (`delta`). An Iceberg table has one per manifest, which later snapshots reuse.
+//! index per version, which is derived from an earlier one and shares its chunks (`delta`). An Iceberg table has one per
+//! manifest, or per run of small ones, which later snapshots reuse.
 //! Hints are evaluated on the bounds of single columns, which are extracted from a chunk when a hint first needs them,
 //! so that only chunks with a matching file are decompressed (`cursor`).
 //!
@@ -16,9 +17,11 @@ pub(crate) use builder::Builder;
 pub(crate) use chunk::FileIndex;
 pub(crate) use cursor::IndexCursor;
 
-use crate::iceberg::{Digest, digest};
+use crate::iceberg::Digest;
 use crate::predicate::ColumnBounds;
-use crate::snapshot::{Source, TableSnapshot};
+use crate::snapshot::TableSnapshot;
+use crate::versions::ByVersion;
+use delta::VersionIndex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use std::hash::Hash;
@@ -31,7 +34,7 @@ const INDEXES: usize = 16_384;
 const COLUMNS: usize = 65_536;
 
 pub(crate) struct FileIndexes {
-    indexes: Cache<Digest, Arc<FileIndex>, ByMemory>,
+    indexes: Cache<Digest, Indexed, ByMemory>,
     /// By chunk and column.
     bounds: Cache<(u64, Digest), Arc<ColumnBounds>, ByMemory>,
     /// For all chunks, in KiB: cached, being built, or still held by a response.
@@ -40,10 +43,17 @@ pub(crate) struct FileIndexes {
     table_bytes_max: u64,
 }
 
-/// A part of a snapshot that has an index of its own.
+#[derive(Clone)]
+pub(crate) enum Indexed {
+    /// The index of a [`Unit`].
+    Manifests(Arc<FileIndex>),
+    /// The indexes of a Delta log. They are one entry, so that a chunk which they share is counted once.
+    Versions { all: Arc<ByVersion<VersionIndex>>, bytes: u64 },
+}
+
+/// A part of an Iceberg snapshot that has an index of its own.
 pub(crate) struct Unit {
     pub(crate) key: Digest,
-    /// Of an Iceberg snapshot.
     pub(crate) manifests: Range<usize>,
     /// If the manifest list has that number.
     pub(crate) n_files: Option<u64>,
@@ -52,9 +62,12 @@ pub(crate) struct Unit {
 #[derive(Clone)]
 pub(crate) struct ByMemory;
 
-impl Weighter<Digest, Arc<FileIndex>> for ByMemory {
-    fn weight(&self, _: &Digest, index: &Arc<FileIndex>) -> u64 {
-        index.memory()
+impl Weighter<Digest, Indexed> for ByMemory {
+    fn weight(&self, _: &Digest, indexed: &Indexed) -> u64 {
+        match indexed {
+            Indexed::Manifests(index) => index.memory(),
+            Indexed::Versions { bytes, .. } => *bytes,
+        }
     }
 }
 
@@ -92,23 +105,22 @@ impl FileIndexes {
     }
 
     pub(crate) fn get(&self, unit: &Unit) -> Option<Arc<FileIndex>> {
-        self.indexes.get(&unit.key)
+        match self.indexes.get(&unit.key)? {
+            Indexed::Manifests(index) => Some(index),
+            Indexed::Versions { .. } => None,
+        }
     }
 
     pub(crate) fn insert(&self, unit: &Unit, index: FileIndex) -> Arc<FileIndex> {
         let index = Arc::new(index);
-        self.indexes.insert(unit.key, Arc::clone(&index));
-        // Counts as a use, or a table's next manifest would evict this one from a full cache.
-        self.indexes.get(&unit.key);
-        self.report();
+        self.put(unit.key, Indexed::Manifests(Arc::clone(&index)));
         index
     }
 
-    /// Frees the indexes of a snapshot whose log has changed.
-    pub(crate) fn remove(&self, snapshot: &TableSnapshot) {
-        for unit in snapshot.units().unwrap_or_default() {
-            self.indexes.remove(&unit.key);
-        }
+    fn put(&self, key: Digest, indexed: Indexed) {
+        self.indexes.insert(key, indexed);
+        // Counts as a use, or a table's next manifest would evict this one from a full cache.
+        self.indexes.get(&key);
         self.report();
     }
 
@@ -119,24 +131,6 @@ impl FileIndexes {
 }
 
 impl TableSnapshot {
-    /// Its parts in the order of a scan; `None` for a past version of a Delta table, which is not indexed.
-    pub(crate) fn units(&self) -> Option<Vec<Unit>> {
-        match &self.source {
-            Source::Log(log) => Some(vec![Unit {
-                key: digest(&(
-                    &self.table,
-                    &self.metadata.id,
-                    self.version,
-                    log.head?,
-                    log.revision,
-                )),
-                manifests: 0..0,
-                n_files: None,
-            }]),
-            Source::Iceberg(iceberg, state) => Some(iceberg.units(&self.table, state)),
-        }
-    }
-
     /// Records what its indexes tell about all files.
     pub(crate) fn learn_from(&self, indexes: &[Arc<FileIndex>]) {
         let parts = || indexes.iter().flat_map(|index| &index.parts);

@@ -48,15 +48,9 @@ pub enum CheckpointError {
     Local(io::Error),
 }
 
-pub(crate) fn has_checkpoint(kernel: &KernelSnapshot) -> bool {
-    let segment = kernel.log_segment();
-    segment.checkpoint_version == Some(segment.end_version)
-}
-
 /// The names of all writer features, in the writing of the log.
-pub(crate) fn writer_features(kernel: &KernelSnapshot) -> Vec<String> {
-    let protocol = kernel.table_configuration().protocol();
-    let features = protocol.writer_features().unwrap_or_default();
+pub(crate) fn writer_features(table: &TableConfiguration) -> Vec<String> {
+    let features = table.protocol().writer_features().unwrap_or_default();
     features.iter().map(ToString::to_string).collect()
 }
 
@@ -67,7 +61,7 @@ pub(crate) fn write_checkpoint(
     kernel: &KernelSnapshot,
     file: &LocalFile,
 ) -> Result<CheckpointFile, CheckpointError> {
-    let mut features = writer_features(kernel);
+    let mut features = writer_features(kernel.table_configuration());
     // The kernel needs the columns only to add them to the optional struct statistics.
     if clustering_columns(engine, kernel)?.iter().any(|c| matches!(c, ClusteringColumn::Name(_))) {
         features.retain(|feature| feature != CLUSTERING);

@@ -37,7 +37,7 @@ pub(super) fn clustering_columns(
     engine: &dyn Engine,
     kernel: &KernelSnapshot,
 ) -> Result<Vec<ClusteringColumn>, Error> {
-    if !writer_features(kernel).iter().any(|feature| feature == CLUSTERING) {
+    if !writer_features(kernel.table_configuration()).iter().any(|feature| feature == CLUSTERING) {
         return Ok(Vec::new());
     }
     let Some(json) =

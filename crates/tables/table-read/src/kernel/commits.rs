@@ -62,6 +62,27 @@ pub(crate) struct CommitFacts {
     pub(crate) is_idle_merge: bool,
 }
 
+/// A commit that was parsed.
+#[derive(Clone, Default)]
+pub(crate) struct ParsedCommit {
+    pub(crate) facts: CommitFacts,
+    /// Its lines as [`read_commit_files`] gives them, unless they were too many to keep.
+    pub(crate) lines: Option<Vec<StructArray>>,
+}
+
+impl ParsedCommit {
+    /// Bytes that the columns of a batch of lines take besides their values, about.
+    pub(crate) const BATCH_BYTES: u64 = 16 * 1024;
+
+    pub(crate) fn memory(&self) -> u64 {
+        256 + self.lines.iter().flatten().map(memory_of).sum::<u64>()
+    }
+}
+
+fn memory_of(lines: &StructArray) -> u64 {
+    lines.get_array_memory_size() as u64 + ParsedCommit::BATCH_BYTES
+}
+
 pub(super) fn part<'a>(of: &'a StructArray, name: &'static str) -> Result<&'a StructArray, Error> {
     let found = column(of, name)?.as_struct_opt();
     found.ok_or_else(|| unexpected(name))
@@ -183,7 +204,7 @@ fn version_of(file: &str) -> Option<u64> {
 
 /// The commits of these versions that are there, and when their files were written, in milliseconds since
 /// the epoch.
-pub(crate) fn list_commits(
+pub(super) fn list_commits(
     engine: &dyn Engine,
     versions: RangeInclusive<u64>,
     cancel: &Cancel,
@@ -203,17 +224,32 @@ pub(crate) fn list_commits(
     Ok(commits)
 }
 
-/// What there is to know of commits; one for each of the versions, which must rise.
-pub(crate) fn commit_facts(
+/// Parses the commits of these versions, which must rise. It keeps their lines as long as those take at most `lines_max` bytes.
+pub(crate) fn parse_commits(
     engine: &dyn Engine,
     versions: &[u64],
+    lines_max: u64,
     cancel: &Cancel,
-) -> Result<Vec<CommitFacts>, Error> {
-    let mut facts = vec![CommitFacts::default(); versions.len()];
-    read_commits(engine, versions, facts_schema()?, cancel, |at, actions| {
-        facts[at].note(actions).map(|()| true)
-    })?;
-    Ok(facts)
+) -> Result<Vec<ParsedCommit>, Error> {
+    let keeps_lines = lines_max > 0;
+    let empty = ParsedCommit { lines: keeps_lines.then(Vec::new), ..ParsedCommit::default() };
+    let mut parsed = vec![empty; versions.len()];
+    let mut bytes = 0;
+    let read = read_commits(engine, versions, facts_schema(keeps_lines)?, cancel, |at, actions| {
+        let commit = &mut parsed[at];
+        commit.facts.note(actions)?;
+        bytes += memory_of(actions);
+        match &mut commit.lines {
+            Some(lines) if bytes <= lines_max => lines.push(actions.clone()),
+            lines => *lines = None,
+        }
+        Ok(true)
+    });
+    match read {
+        // The fault may be in a file that nobody lists.
+        Err(Error::InvalidLog { .. }) if keeps_lines => parse_commits(engine, versions, 0, cancel),
+        read => read.map(|()| parsed),
+    }
 }
 
 /// Hands the files of commits to `take`, in lines from which [`FileBatch::of_action`] takes them, until it
@@ -282,24 +318,29 @@ pub(super) fn file_column() -> StructField {
     StructField::create_metadata_column(FILE, MetadataColumnSpec::FilePath)
 }
 
-/// Little of each line: the first look at a commit needs no names of files.
-fn facts_schema() -> Result<SchemaRef, Error> {
+/// The columns of [`CommitFacts`], which need no names of files. `with_files` adds those of [`files_schema`].
+fn facts_schema(with_files: bool) -> Result<SchemaRef, Error> {
     let info = structure([
         long("inCommitTimestamp"),
         text("operation"),
         StructField::nullable("operationMetrics", structure(MERGED_ROWS.map(text))?),
     ])?;
-    let file = structure([
-        StructField::nullable("dataChange", DataType::BOOLEAN),
-        long("size"),
-        StructField::nullable("deletionVector", structure([text("storageType")])?),
-    ])?;
+    let (file, cdc) = if with_files {
+        (file_type()?, file_type()?)
+    } else {
+        let file = structure([
+            StructField::nullable("dataChange", DataType::BOOLEAN),
+            long("size"),
+            StructField::nullable("deletionVector", structure([text("storageType")])?),
+        ])?;
+        (file, structure([text("path")])?)
+    };
     let all = structure([
         file_column(),
         StructField::nullable("commitInfo", info),
         StructField::nullable("protocol", structure([long("minReaderVersion")])?),
         StructField::nullable("metaData", structure([text("id")])?),
-        StructField::nullable("cdc", structure([text("path")])?),
+        StructField::nullable("cdc", cdc),
         StructField::nullable("add", file.clone()),
         StructField::nullable("remove", file),
     ])?;
@@ -307,7 +348,7 @@ fn facts_schema() -> Result<SchemaRef, Error> {
 }
 
 /// The same columns for files of every action: what one of them lacks is null.
-fn files_schema() -> Result<SchemaRef, Error> {
+fn file_type() -> Result<StructType, Error> {
     let texts = || MapType::new(DataType::STRING, DataType::STRING, true);
     let vector = structure([
         text("storageType"),
@@ -316,7 +357,7 @@ fn files_schema() -> Result<SchemaRef, Error> {
         StructField::nullable("sizeInBytes", DataType::INTEGER),
         long("cardinality"),
     ])?;
-    let file = structure([
+    structure([
         text("path"),
         StructField::nullable("partitionValues", texts()),
         long("size"),
@@ -329,7 +370,11 @@ fn files_schema() -> Result<SchemaRef, Error> {
         long("baseRowId"),
         long("defaultRowCommitVersion"),
         text("clusteringProvider"),
-    ])?;
+    ])
+}
+
+fn files_schema() -> Result<SchemaRef, Error> {
+    let file = file_type()?;
     let actions = [FileAction::Add, FileAction::Remove, FileAction::Cdc];
     let actions = actions.map(|action| StructField::nullable(action.as_str(), file.clone()));
     let all = structure(actions.into_iter().chain([file_column()]))?;
@@ -360,7 +405,7 @@ mod tests {
 
     #[test]
     fn columns_that_are_read() {
-        for schema in [facts_schema(), files_schema()] {
+        for schema in [facts_schema(false), facts_schema(true), files_schema()] {
             assert!(schema.unwrap().num_fields() > 3);
         }
     }

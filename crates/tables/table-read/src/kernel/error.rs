@@ -1,7 +1,6 @@
 use crate::error::Error;
 use crate::store::StoreError;
 use delta_kernel::KernelError;
-use delta_kernel::history_manager::error::LogHistoryError;
 use lakeport_types::error_chain;
 
 /// How the kernel's message for a column type that it does not know begins; the type follows in quotes.
@@ -26,21 +25,6 @@ pub(crate) fn explain(error: KernelError) -> Error {
             ));
             Error::Unsupported { what }
         }
-        KernelError::LogHistory(error) => match *error {
-            LogHistoryError::TimestampOutOfRange {
-                timestamp, reason, ..
-            } => Error::NoSuchTimestamp {
-                timestamp,
-                reason: reason.to_owned(),
-            },
-            LogHistoryError::Internal {
-                source: Some(source),
-                ..
-            } => explain(*source),
-            other => Error::InvalidLog {
-                what: other.to_string(),
-            },
-        },
         KernelError::JoinFailure(what) => Error::Internal { what },
         KernelError::ObjectStore(error) => of_found(&error),
         other => of_found(&other),

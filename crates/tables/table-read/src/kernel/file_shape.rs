@@ -66,7 +66,7 @@ impl TryFrom<SerializedShape> for FileShape {
 impl FileShape {
     /// Every column but those that the partition tells, under its physical name.
     pub fn of(snapshot: &TableSnapshot) -> Result<Self, Error> {
-        let configuration = snapshot.log()?.kernel.table_configuration();
+        let configuration = &snapshot.log()?.basis.configuration;
         let columns = &snapshot.schema.columns;
         let partitions: Vec<String> = columns
             .iter()

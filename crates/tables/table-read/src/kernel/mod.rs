@@ -1,6 +1,7 @@
 //! Everything that touches `delta_kernel`, whose minor releases break: the rest of the crate sees
 //! our own types.
 
+mod basis;
 mod cancel;
 mod change_files;
 mod checkpoint;
@@ -24,12 +25,13 @@ mod removed;
 mod scoped_store;
 mod view_files;
 
+pub(crate) use basis::Basis;
 pub use cancel::Cancel;
 pub(crate) use cancel::CancelOnDrop;
 pub use checkpoint::{CheckpointError, CheckpointFile};
 pub use columns::{DeletionVector, FileBatch, FileRow};
 pub use commits::FileAction;
-pub(crate) use commits::{CommitFacts, commit_facts, list_commits, read_commit_files};
+pub(crate) use commits::{CommitFacts, ParsedCommit, parse_commits, read_commit_files};
 pub(crate) use engine::{KernelEngine, build_engine};
 pub(crate) use executor::Executor;
 pub use file_shape::FileShape;
@@ -37,9 +39,7 @@ pub use needed_files::NeededFiles;
 pub(crate) use own_files::{OwnFile, OwnVector};
 pub(crate) use parquet_tasks::{ReadActions, ReadSchema};
 pub(crate) use pool::{KernelPool, guarded};
-pub(crate) use read::{
-    Loaded, checkpoint_of, load, load_later, load_newer, scan_files, version_as_of, version_from,
-};
+pub(crate) use read::{Loaded, load, load_later, scan_files};
 pub use removed::RemovedFile;
 pub use view_files::{VectorContent, ViewFile, ViewVector};
 pub(crate) type KernelSnapshot = delta_kernel::SnapshotRef;

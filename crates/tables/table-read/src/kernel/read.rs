@@ -7,7 +7,6 @@ use crate::error::Error;
 use crate::snapshot::{TableMetadata, TableProtocol};
 use crate::totals::Totals;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
-use delta_kernel::history_manager::{HistoryCommitType, first_version_after, latest_version_as_of};
 use delta_kernel::scan::StatsOptions;
 use delta_kernel::{Engine, Snapshot, SnapshotRef};
 use std::sync::Arc;
@@ -43,16 +42,6 @@ pub(crate) fn load(
     if let Some(version) = version {
         builder = builder.at_version(version);
     }
-    loaded(engine, builder.build(engine).map_err(explain)?)
-}
-
-/// The table's state now, from an earlier one.
-pub(crate) fn load_newer(
-    engine: &dyn Engine,
-    from: SnapshotRef,
-    cancel: &Cancel,
-) -> Result<Loaded, Error> {
-    let builder = Snapshot::builder_from(from).with_cancellation_token(cancel.token());
     loaded(engine, builder.build(engine).map_err(explain)?)
 }
 
@@ -93,31 +82,6 @@ fn check_beginning(kernel: &SnapshotRef) -> Result<(), Error> {
         }
         _ => Ok(()),
     }
-}
-
-/// The version of the checkpoint that a scan of the snapshot starts from.
-pub(crate) fn checkpoint_of(kernel: &SnapshotRef) -> Option<u64> {
-    kernel.log_segment().checkpoint_version
-}
-
-/// The last version at or before a time.
-pub(crate) fn version_as_of(
-    engine: &dyn Engine,
-    latest: &SnapshotRef,
-    timestamp: i64,
-) -> Result<u64, Error> {
-    let found = latest_version_as_of(latest, engine, timestamp, HistoryCommitType::Recreatable);
-    found.map(|commit| commit.version).map_err(explain)
-}
-
-/// The first version at or after a time.
-pub(crate) fn version_from(
-    engine: &dyn Engine,
-    latest: &SnapshotRef,
-    timestamp: i64,
-) -> Result<u64, Error> {
-    let found = first_version_after(latest, engine, timestamp, HistoryCommitType::Recreatable);
-    found.map(|commit| commit.version).map_err(explain)
 }
 
 /// Hands the live files of a snapshot to `give`, batch after batch, until it says no.

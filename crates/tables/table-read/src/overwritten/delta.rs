@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use uuid::Uuid;
 
 /// Checks the files of one request.
@@ -49,24 +49,26 @@ impl TableReader {
                 return Ok(());
             }
             let mut check = self.delta_check(snapshot, head);
-            let id = snapshot.metadata.id.clone();
-            let known = Arc::clone(&self.uniquely_named);
+            let index = self.delta_index(snapshot).await;
             let scan = move |cancel: &Cancel| {
                 check.cancel_with(cancel);
                 let Some(commit) = check.lister_of(version)? else {
                     return Ok(false);
                 };
-                let name = (id, version, commit.since_order);
-                if !check.find_changed(Some(&commit))? && known.get(&name).is_some() {
+                if !check.find_changed(Some(&commit))? && log.has_unique_names.load(Relaxed) {
                     return Ok(false);
                 }
                 let mut found = Ok(false);
-                scan_files(&*log.engine, log.kernel.clone(), cancel, |batch| {
+                let compare = |batch: FileBatch| {
                     found = check.has_overwritten(&batch, version, |_| Ok(Some(commit)));
                     matches!(found, Ok(false))
-                })?;
+                };
+                match index {
+                    Some(index) => index.scan(compare)?,
+                    None => scan_files(&*log.engine, log.kernel()?, cancel, compare)?,
+                }
                 if matches!(found, Ok(false)) && !check.has_reusable_names {
-                    known.insert(name, ());
+                    log.has_unique_names.store(true, Relaxed);
                 }
                 Ok(found? || check.find_reused(&*log.engine, cancel)?.is_some())
             };
@@ -88,18 +90,18 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let (versions, actions) = commits.with_files();
-            if versions.is_empty() {
+            let (listed, actions) = commits.with_files();
+            if listed.is_empty() {
                 return Ok(());
             }
-            let engine = Arc::clone(&commits.first.log()?.engine);
+            let reader = self.commit_reader(&commits.first)?;
             let mut check = self.delta_check(&commits.first, published);
             let scan = move |cancel: &Cancel| {
                 check.cancel_with(cancel);
                 check.find_changed(None)?;
-                read_commit_files(&*engine, &versions, cancel, |at, lines| {
+                reader.read_files(&listed, cancel, |at, lines| {
                     for action in actions[at] {
-                        let version = versions[at];
+                        let version = listed[at].version;
                         let is_removed = *action == FileAction::Remove;
                         let is_read = !is_removed || wanted == ChangesOf::Rows;
                         let Some(batch) = FileBatch::of_action(lines, *action)?.filter(|_| is_read)
@@ -121,8 +123,8 @@ impl TableReader {
                     }
                     Ok(true)
                 })?;
-                match check.find_reused(&*engine, cancel)? {
-                    Some(version) => Err(changes_overwritten(version.max(versions[0]))),
+                match check.find_reused(&*reader.engine, cancel)? {
+                    Some(version) => Err(changes_overwritten(version.max(listed[0].version))),
                     None => Ok(()),
                 }
             };

@@ -95,7 +95,8 @@ async fn commits_are_applied_without_a_scan() {
         commit(version, &actions);
         if draw(3) == 0 {
             let snapshot = indexed.reader.open(&indexed.table, At::Latest).await.unwrap();
-            assert_eq!(snapshot.known_totals().unwrap().n_files, live.len() as u64 + 1);
+            let totals = indexed.reader.totals(&snapshot).await.unwrap();
+            assert_eq!(totals.n_files, live.len() as u64 + 1);
             assert!(listing(&indexed).await == listing(&scanned).await, "{version}");
         }
     }

@@ -16,3 +16,4 @@ mod mutated;
 mod pruning;
 mod slow_clients;
 mod support;
+mod versions;

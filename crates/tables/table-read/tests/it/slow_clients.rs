@@ -4,6 +4,7 @@ use crate::support::{Lake, add, metadata, protocol};
 use lakeport_table_read::{At, Error, FileStream, Settings, TableSnapshot};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use uuid::Uuid;
 
 /// Far more than a scan reads ahead of its client.
@@ -32,6 +33,11 @@ fn one_thread(cache_bytes: u64) -> Lake {
     Lake::with(Settings { threads: 1, cache_bytes, ..Settings::default() })
 }
 
+/// Runs work that needs the only thread, which suspends a scan that waits for its client.
+async fn take_the_thread(lake: &Lake) {
+    assert_eq!(lake.reader.run_blocking(Duration::from_secs(60), |_| Ok(())).await, Ok(()));
+}
+
 /// With a small cache the results that were ready are dropped too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_pauses_frees_its_thread_and_still_gets_every_file_once() {
@@ -43,8 +49,7 @@ async fn a_client_that_pauses_frees_its_thread_and_still_gets_every_file_once() 
         for _ in 0..7 {
             let batch = paused.next().await.unwrap().unwrap();
             paths.extend(batch.rows().map(|row| row.path().to_owned()));
-            // This needs the only thread.
-            assert_eq!(lake.reader.version_from(&lake.table, 0).await, Ok(0));
+            take_the_thread(&lake).await;
         }
         let (rest, end) = drain(paused).await;
         paths.extend(rest);
@@ -59,7 +64,7 @@ async fn a_log_that_is_replaced_during_a_pause_ends_the_stream_with_an_error() {
     let lake = one_thread(1 << 30);
     let snapshot = large_table(&lake).await;
     let paused = lake.reader.files(&snapshot).await.unwrap();
-    assert_eq!(lake.reader.version_from(&lake.table, 0).await, Ok(0));
+    take_the_thread(&lake).await;
     let mut actions = vec![protocol(), metadata()];
     actions.extend((0..N_FILES).rev().map(|n| add(&n.to_string(), "a", n, n)));
     lake.commit(0, &actions);

@@ -1,0 +1,19 @@
+//! Caches every version of a Delta table alike: snapshots, commit times and parsed commits. `index` does the same for files.
+//!
+//! A missing version is derived from the nearest cached one, by parsing only the commits between them. `delta_kernel`
+//! loads it instead if one of those replaces the protocol or the metadata, or if a checkpoint lies between them.
+//!
+//! **Invariants:**
+//! - A cached version is used only after a listing has shown the same [`ListedCommit`](crate::ListedCommit): the same object,
+//!   in a log of which no file was replaced, deleted or released since.
+//! - A version is derived only after one listing has shown both commits and all between them.
+//! - Each read view of a log has its own versions and times. Only parsed commits are shared, by their objects.
+
+mod by_version;
+mod commits;
+mod snapshots;
+mod times;
+
+pub(crate) use by_version::ByVersion;
+pub(crate) use commits::CommitReader;
+pub(crate) use times::{Bound, CommitTimes};

@@ -1,0 +1,283 @@
+//! Every version is cached alike, and gives what a reader without a cache gives.
+
+use crate::support::{EPOCH, Lake, add, load, metadata, metadata_with, protocol, remove};
+use lakeport_table_read::{At, ChangesOf, Error, Settings, TableReader, commit_path};
+use lakeport_types::TimestampMs;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use uuid::Uuid;
+
+const MINUTE: u64 = 60_000;
+const CLIENT: Uuid = Uuid::from_u128(1);
+
+/// A table whose commits each add one file.
+fn table_of(n_commits: u64) -> Lake {
+    let lake = Lake::new();
+    lake.commit(0, &[protocol(), metadata()]);
+    for version in 1..n_commits {
+        append(&lake, version);
+    }
+    lake
+}
+
+fn append(lake: &Lake, version: u64) {
+    lake.commit(
+        version,
+        &[add(&format!("{}.parquet", Uuid::from_u128(version.into())), "a", 0, 9)],
+    );
+}
+
+/// Another reader of the same table, which has no memory for a cache.
+fn uncached(lake: &Lake) -> Lake {
+    let settings = Settings { threads: 2, cache_bytes: 0, ..Settings::default() };
+    let handle = tokio::runtime::Handle::current();
+    let reader = TableReader::new(Arc::clone(&lake.store) as _, settings, handle).unwrap();
+    Lake { store: Arc::clone(&lake.store), reader, table: lake.table.clone() }
+}
+
+fn delete(lake: &Lake, path: &str) {
+    lake.store.delete("lake", &lake.table.key(path));
+}
+
+fn time_of(version: u64) -> i64 {
+    (EPOCH + version * MINUTE).cast_signed()
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Cost {
+    reads: u64,
+    lists: u64,
+}
+
+async fn cost_of(lake: &Lake, work: impl Future<Output = ()>) -> Cost {
+    let reads = lake.store.reads();
+    let lists = lake.store.lists();
+    work.await;
+    Cost { reads: lake.store.reads() - reads, lists: lake.store.lists() - lists }
+}
+
+async fn assert_files(lake: &Lake, at: At, n_files: usize) {
+    assert_eq!(lake.paths(at).await.unwrap().len(), n_files, "{at:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_past_version_costs_one_listing_whatever_is_committed_after_it() {
+    let lake = table_of(40);
+    assert_files(&lake, At::Version(20), 20).await;
+    for version in 40..70 {
+        append(&lake, version);
+        let cost = cost_of(&lake, assert_files(&lake, At::Version(20), 20)).await;
+        assert_eq!(cost, Cost { reads: 0, lists: 1 }, "{version}");
+        lake.paths(At::Latest).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_version_is_derived_from_the_nearest_one() {
+    let lake = table_of(200);
+    assert_files(&lake, At::Version(100), 100).await;
+    // Three commits, and the attempt to read `_last_checkpoint`.
+    assert_eq!(cost_of(&lake, assert_files(&lake, At::Version(103), 103)).await.reads, 4);
+    let earlier = async {
+        let snapshot = lake.reader.open(&lake.table, At::Version(98)).await.unwrap();
+        assert_eq!((snapshot.version, snapshot.timestamp), (98, Some(time_of(98))));
+    };
+    assert_eq!(cost_of(&lake, earlier).await.reads, 3);
+    assert_files(&lake, At::Version(98), 98).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_is_parsed_once_for_its_snapshot_its_index_and_its_changes() {
+    let lake = table_of(300);
+    assert_files(&lake, At::Latest, 299).await;
+    append(&lake, 300);
+    append(&lake, 301);
+    let serve = async {
+        assert_files(&lake, At::Latest, 301).await;
+        let wanted = ChangesOf::Files;
+        let reader = &lake.reader;
+        let commits = reader.commits_for(&lake.table, 300..=301, wanted, CLIENT).await.unwrap();
+        reader.check_changes_not_overwritten(&commits, wanted, None, CLIENT).await.unwrap();
+        let mut changes = reader.changes_for(&commits, CLIENT).await.unwrap();
+        let mut versions = Vec::new();
+        while let Some(change) = changes.next().await {
+            versions.push(change.unwrap().version);
+        }
+        assert_eq!(versions, [300, 301]);
+    };
+    // Each of the two snapshots also looks for `_last_checkpoint`.
+    assert_eq!(cost_of(&lake, serve).await.reads, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_is_found_without_listing_the_log_again() {
+    // A listing of this log has two pages.
+    let lake = table_of(1_500);
+    let find = async |version: u64| {
+        let time = time_of(version);
+        assert_eq!(lake.reader.version_from(&lake.table, time - 1).await, Ok(version));
+        assert_eq!(lake.reader.committed_by(&lake.table, time + 1).await, Ok(Some(version)));
+    };
+    find(7).await;
+    assert_eq!(cost_of(&lake, find(1_200)).await, Cost { reads: 0, lists: 2 });
+    append(&lake, 1_500);
+    assert_eq!(cost_of(&lake, find(1_499)).await.reads, 2);
+    assert_eq!(cost_of(&lake, find(3)).await, Cost { reads: 0, lists: 2 });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleaned_up_version_is_gone_at_once_and_returns_with_its_commits() {
+    let lake = Lake::new();
+    load(&lake, "classic");
+    let early = |version: u64| {
+        let actions = if version == 0 { vec![protocol(), metadata()] } else { Vec::new() };
+        lake.commit_at(version, EPOCH - (4 - version) * MINUTE, &actions);
+    };
+    let time = time_of(0) - (2 * MINUTE).cast_signed();
+    for _ in 0..2 {
+        assert_eq!(lake.reader.committed_by(&lake.table, time).await, Ok(None));
+        let gone = Error::CleanedUp { version: 2, earliest: 4 };
+        assert_eq!(lake.paths(At::Version(2)).await, Err(gone));
+        // Writing a missing file does not change the revision of the log.
+        (0..4).for_each(early);
+        assert_eq!(lake.reader.committed_by(&lake.table, time).await, Ok(Some(2)));
+        assert_files(&lake, At::Version(2), 0).await;
+        delete(&lake, &commit_path(1));
+        assert!(lake.paths(At::Version(2)).await.is_err());
+        for version in [0, 2, 3] {
+            delete(&lake, &commit_path(version));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_that_is_written_late_decides_the_order_of_a_limited_query() {
+    let lake = Lake::new();
+    load(&lake, "classic");
+    let names = ["_last_checkpoint".to_owned(), format!("{:020}.checkpoint.parquet", 4)];
+    let paths = names.map(|name| format!("_delta_log/{name}"));
+    let bytes = paths.clone().map(|path| lake.store.get("lake", &lake.table.key(&path)).unwrap());
+    for path in &paths {
+        delete(&lake, path);
+    }
+    lake.commit(0, &[protocol(), metadata()]);
+    for version in 1..=6 {
+        append(&lake, version);
+    }
+    let first_files = async |lake: &Lake| {
+        let snapshot = lake.reader.open(&lake.table, At::Version(5)).await.unwrap();
+        let mut files = lake.reader.first_files_for(&snapshot, CLIENT).await.unwrap();
+        let mut paths = Vec::new();
+        while let Some(batch) = files.next().await {
+            paths.extend(batch.unwrap().rows().map(|row| row.path().to_owned()));
+        }
+        paths
+    };
+    let before = first_files(&lake).await;
+    // This checkpoint has other files than the commits, which shows where a scan starts.
+    for (path, bytes) in paths.iter().zip(bytes) {
+        lake.put(path, bytes);
+    }
+    let after = first_files(&lake).await;
+    assert_ne!(after, before);
+    assert_eq!(after, first_files(&uncached(&lake)).await);
+}
+
+/// What a version is, with its files in the order of a scan.
+async fn describe(lake: &Lake, at: At) -> Result<String, Error> {
+    let snapshot = lake.reader.open(&lake.table, at).await?;
+    let mut files = lake.reader.files(&snapshot).await?;
+    let mut paths = Vec::new();
+    while let Some(batch) = files.next().await {
+        paths.extend(batch?.rows().map(|row| row.path().to_owned()));
+    }
+    let totals = lake.reader.totals(&snapshot).await?;
+    let state = (snapshot.version, snapshot.timestamp, &snapshot.metadata.configuration);
+    Ok(format!("{state:?} {:?} {totals:?} {paths:?}", snapshot.log()?.head()))
+}
+
+/// Writes random commits.
+struct Writer {
+    state: u64,
+    has_own_times: bool,
+    n_files: u64,
+}
+
+impl Writer {
+    fn draw(&mut self, below: u64) -> u64 {
+        self.state = self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.state >> 33) % below
+    }
+
+    fn commit(&mut self, lake: &Lake, version: u64) {
+        let time = EPOCH + version * MINUTE;
+        let mut actions: Vec<Value> = vec![json!({"commitInfo": {"inCommitTimestamp": time}})];
+        if version == 0 {
+            actions.push(json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 7,
+                "writerFeatures": ["inCommitTimestamp"]}}));
+        }
+        if version == 0 || self.draw(8) == 0 {
+            let properties = json!({"note": self.draw(100).to_string(),
+                "delta.enableInCommitTimestamps": self.has_own_times.to_string()});
+            actions.push(metadata_with(&["p"], properties));
+        }
+        if self.n_files > 0 && self.draw(3) == 0 {
+            actions.push(remove(&self.draw(self.n_files).to_string()));
+        }
+        actions.push(add(&self.n_files.to_string(), "a", 0, 9));
+        self.n_files += 1;
+        // Now and then the clock is behind that of the previous commit.
+        lake.commit_at(version, time + self.draw(2 * MINUTE), &actions);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_never_changes_an_answer() {
+    for seed in 0..4 {
+        let lake = Lake::new();
+        let oracle = uncached(&lake);
+        let mut writer = Writer { state: seed, has_own_times: seed % 2 == 1, n_files: 0 };
+        let mut latest = 0;
+        writer.commit(&lake, 0);
+        for step in 0..80 {
+            match writer.draw(16) {
+                0 => {
+                    let replaced = writer.draw(latest + 1);
+                    writer.commit(&lake, replaced);
+                }
+                1 if latest > 0 => {
+                    delete(&lake, &commit_path(latest));
+                    latest -= 1;
+                }
+                2..8 => {
+                    latest += 1;
+                    writer.commit(&lake, latest);
+                }
+                _ => {}
+            }
+            let time = time_of(writer.draw(latest + 3)) + writer.draw(2).cast_signed() - 1;
+            let all = [At::Latest, At::Version(writer.draw(latest + 2)), At::Timestamp(time)];
+            let at = all[usize::try_from(writer.draw(3)).unwrap()];
+            let found = describe(&lake, at).await;
+            assert_eq!(found, describe(&oracle, at).await, "seed {seed}, step {step}, {at:?}");
+            if step % 4 == 0 {
+                let found = lake.reader.version_from(&lake.table, time).await;
+                assert_eq!(found, oracle.reader.version_from(&lake.table, time).await, "{step}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_is_reopened_only_while_its_log_is_unchanged() {
+    let lake = table_of(5);
+    let reader = &lake.reader;
+    let commit = reader.open(&lake.table, At::Version(4)).await.unwrap().commit().unwrap();
+    append(&lake, 5);
+    let again = reader.reopen(&lake.table, commit).await.unwrap().unwrap();
+    assert_eq!((again.version, again.log().unwrap().head()), (4, None));
+    lake.store.put("lake", &lake.table.key(&commit_path(1)), "", TimestampMs(EPOCH));
+    assert!(reader.reopen(&lake.table, commit).await.unwrap().is_none());
+    assert_files(&lake, At::Version(4), 3).await;
+    assert!(reader.reopen(&lake.table, commit).await.unwrap().is_none());
+}
