@@ -98,6 +98,26 @@ impl DeltaLogs {
         })
     }
 
+    /// Returns the version at which the live log ends, if its writer has taken back `version`.
+    async fn end_before(&self, live: &TableRef, version: u64) -> Result<Option<u64>, Error> {
+        if self.reader.find_commit(live, version).await?.is_some() {
+            return Ok(None);
+        }
+        let latest = if_available(self.reader.open(live, At::Latest).await)?;
+        Ok(latest.map(|latest| latest.version).filter(|latest| *latest < version))
+    }
+
+    /// Whether `then` has a commit of this version, and the later view `now` has another.
+    async fn is_replaced(
+        &self,
+        then: &TableRef,
+        now: &TableRef,
+        version: u64,
+    ) -> Result<bool, Error> {
+        let earlier = self.reader.find_commit(then, version).await?;
+        Ok(earlier.is_some() && earlier != self.reader.find_commit(now, version).await?)
+    }
+
     async fn pinned_head(
         &self,
         id: Uuid,
@@ -130,15 +150,20 @@ impl DeltaLogs {
                 then.log_view = ReadView::UpTo { order, removed_after: life.from };
                 commit = self.reader.find_commit(&then, version).await?;
             }
+            // A writer that has taken the version back replaces the commits before it first.
+            let end = if life.is_last() { self.end_before(live, version).await? } else { None };
             let is_replaced =
-                commit.is_some() && commit != self.reader.find_commit(&whole, version).await?;
+                commit.is_some() && self.is_replaced(&then, &whole, end.unwrap_or(version)).await?;
             // Rules are verified against later versions too, so the whole log is preferred.
             for log in [whole, then].iter().skip(is_replaced.into()) {
                 let found = if_available(self.reader.open(log, At::Version(version)).await)?;
                 if let Some(found) = found.filter(|found| found.metadata.id == published.table_id) {
-                    let selection = Selection::Pinned(published.clone());
-                    let result = Published { selection, life, last_life };
-                    self.known.remember(id, live, &found, result).await?;
+                    // No listing would show the first such replacement.
+                    if end.is_none() || is_replaced {
+                        let selection = Selection::Pinned(published.clone());
+                        let result = Published { selection, life, last_life };
+                        self.known.remember(id, live, &found, result).await?;
+                    }
                     return Ok(Some(Head::of_delta(&found, life, files(life))));
                 }
             }
@@ -249,8 +274,16 @@ impl DeltaLogs {
             {
                 found = if_available(self.reader.open(&other.table, At::Version(visible)).await)?;
             }
-            if let Some(found) = found.filter(is_shared) {
+            if let Some(mut found) = found.filter(is_shared) {
                 let commit = self.reader.find_commit(&found.table, found.version).await?;
+                // A version that was taken back must not be read with the commits that replace those before it.
+                if let Some(commit) = commit.as_ref().filter(|_| life.is_last())
+                    && let Some(end) = self.end_before(live, found.version).await?
+                    && let then = during(live, life.until(commit.modified))
+                    && self.is_replaced(&then, live, end).await?
+                {
+                    found = self.reader.open(&then, At::Version(found.version)).await?;
+                }
                 if let Some(commit) = &commit
                     && life.is_last()
                     && by_time == Some(found.version)
