@@ -16,10 +16,10 @@ use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use lakeport_admin_api::{CONFIRM_HEADER, CONFIRMATION_REQUIRED, PLANNED_ROUTES};
 use lakeport_gateway::{Caller, Gateway, required_revision};
-use lakeport_metadata::Freshness;
 use lakeport_metadata::control::edits::Object;
 use lakeport_metadata::control::limits::COMMAND_BYTES_MAX;
 use lakeport_metadata::control::{ControlMachine, ControlView};
+use lakeport_metadata::{CONFIRMED_MAX, Freshness};
 use lakeport_proto::control::{Edit, Reason, Refused, command, outcome};
 use lakeport_types::ErrorClass;
 use prost::Message;
@@ -41,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) required: Option<u64>,
     pub(crate) rehearsal: Option<Rehearsal>,
     is_confirmed: bool,
+    waits_for_cluster: bool,
 }
 
 tokio::task_local! {
@@ -69,6 +70,17 @@ pub fn confirm(consequence: impl Into<String>) -> Result<(), AdminError> {
     Err(AdminError::new(ErrorClass::PreconditionFailed, CONFIRMATION_REQUIRED, consequence).with_remedy(format!(
         "repeat the request with the header `{CONFIRM_HEADER}: true`, or with --yes in a CLI of this release"
     )))
+}
+
+/// Delays the response, also an error, until no node acts on control state from before the request's changes.
+///
+/// The request waits once, however often this is called, and a plan does not wait. Its later commands need no wait of their
+/// own: every node applies commands in order, so none sees a grant without the changes that came before it.
+pub(crate) fn wait_for_cluster_at_end() {
+    with_context(|context| {
+        context.waits_for_cluster = context.rehearsal.is_none();
+        Some(())
+    });
 }
 
 /// A route that may change something.
@@ -106,8 +118,14 @@ impl Change {
             None
         };
         let is_confirmed = parts.headers.get(CONFIRM_HEADER).is_some_and(|value| value == "true");
-        let context =
-            Context { editor: caller.principal.name(), target, required, rehearsal, is_confirmed };
+        let context = Context {
+            editor: caller.principal.name(),
+            target,
+            required,
+            rehearsal,
+            is_confirmed,
+            waits_for_cluster: false,
+        };
         let run = self.run(&admin, &caller, Request::from_parts(parts, body));
         CONTEXT.scope(RefCell::new(context), Box::pin(run)).await
     }
@@ -120,6 +138,10 @@ impl Change {
     ) -> Result<Response, AdminError> {
         condition::check(admin, caller).await?;
         let response = (self.handler)(request, admin.clone()).await;
+        if with_context(|context| Some(context.waits_for_cluster)) == Some(true) {
+            tracing::debug!(route = self.path, "waiting until every node knows the changes");
+            tokio::time::sleep(CONFIRMED_MAX).await;
+        }
         if matches!(response.status(), StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED) {
             condition::check(admin, caller).await?;
         }

@@ -15,13 +15,12 @@ pub(crate) use describe::Scope;
 use crate::error::AdminError;
 use crate::request::{Origin, submit};
 use crate::router::Admin;
-use crate::shares::edit::STALENESS_MAX;
 use compare::compare;
 use describe::{Description, describe};
 use lakeport_admin_api::{AccessChange, RecipientSpec};
 use lakeport_gateway::audit::{self, Changes};
-use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SchemaSource, SharedTable};
+use lakeport_metadata::{CONFIRMED_MAX, Freshness};
 use lakeport_proto::control::{command, outcome};
 use lakeport_types::TimestampMs;
 
@@ -149,7 +148,7 @@ impl Admin {
         }
         // So that this node's next request sees the change. If the read fails, older views expire by themselves.
         let refresh = self.control(Freshness::Linearizable);
-        let after = tokio::time::timeout(STALENESS_MAX, refresh).await;
+        let after = tokio::time::timeout(CONFIRMED_MAX, refresh).await;
         // The preview was refused, and another command has removed the reason since.
         if difference.is_none()
             && let (Some((before, scope)), Ok(Ok(after))) = (before, after)

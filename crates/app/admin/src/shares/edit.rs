@@ -51,9 +51,6 @@ use uuid::Uuid;
 /// How long one edit looks for a first row that passes each new filter.
 const SAMPLING_MAX: Duration = Duration::from_secs(2);
 
-/// How old the control state can be on which another node acts.
-pub(crate) const STALENESS_MAX: Duration = Duration::from_millis(800);
-
 pub(crate) struct Edit<'a> {
     admin: &'a Admin,
     caller: &'a Caller,
@@ -633,6 +630,10 @@ impl<'a> Edit<'a> {
     /// Applies a [finished](Self::finish) edit, and then discovers successors, and the tables of the sources that it affects.
     pub(crate) async fn commit(mut self, based_on: Option<u64>) -> Result<Report, AdminError> {
         Box::pin(self.prepare_rules()).await?;
+        // This comes before the proposal, because one that ends in an error may have been applied too.
+        if self.protects_files() && self.view.map()?.is_some_and(|map| map.nodes.len() > 1) {
+            crate::request::wait_for_cluster_at_end();
+        }
         self.admin.propose(self.command(based_on), &self.name).await?;
         let mut report = self.report();
         let schemas = self.schemas_to_discover()?;
@@ -655,12 +656,6 @@ impl<'a> Edit<'a> {
         Box::pin(self.estimate_sources(&mut report)).await;
         if self.existing.is_none() && self.pins() {
             Box::pin(self.admin.publish(self.caller, &self.name)).await?;
-        }
-        if self.protects_files()
-            && !crate::plan::is_planning()
-            && self.view.map()?.is_some_and(|map| map.nodes.len() > 1)
-        {
-            tokio::time::sleep(STALENESS_MAX).await;
         }
         Ok(report)
     }
