@@ -43,6 +43,7 @@ pub mod matching;
 mod needs;
 mod numbering;
 mod overwritten;
+mod parallel;
 mod predicate;
 mod published;
 mod reader;

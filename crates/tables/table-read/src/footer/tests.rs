@@ -1,7 +1,9 @@
 #![allow(clippy::disallowed_methods, reason = "reads files with the crate's own reader")]
 
 use super::*;
-use arrow::array::{ArrayRef, Float32Array, Float64Array, RecordBatch};
+use arrow::array::{
+    ArrayRef, Float32Array, Float64Array, Int64Array, RecordBatch, StringArray, StructArray,
+};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
@@ -141,4 +143,43 @@ fn int96_has_no_bounds() {
     let chunk = footer.row_group(0).column(0);
     assert_eq!(chunk.statistics().unwrap().min_bytes_opt(), None);
     assert_eq!(chunk.column_index_offset(), None);
+}
+
+#[test]
+fn row_groups_are_those_of_the_library_on_any_number_of_cores() {
+    let numbers = || (0..30_000_i64).map(|n| n * n % 9_973);
+    let longs: ArrayRef = Arc::new(Int64Array::from_iter_values(numbers()));
+    let texts = numbers().map(|n| (n % 7 > 0).then(|| n.to_string()));
+    let texts: ArrayRef = Arc::new(StringArray::from_iter(texts));
+    let pair = [("long", longs), ("text", texts)];
+    let nested: ArrayRef = Arc::new(StructArray::try_from(pair.to_vec()).unwrap());
+    let rows = RecordBatch::try_from_iter([("nested", nested)].into_iter().chain(pair)).unwrap();
+    let batches = [rows.slice(0, 10), rows.slice(10, 0), rows.slice(10, 29_990)];
+    for (rows_max, bytes_max) in [(None, None), (Some(7_000), None), (Some(20_000), Some(150_000))]
+    {
+        let properties = WriterProperties::builder()
+            .set_max_row_group_row_count(rows_max)
+            .set_max_row_group_bytes(bytes_max)
+            .build();
+        let mut library =
+            ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties.clone())).unwrap();
+        for rows in &batches {
+            library.write(rows).unwrap();
+        }
+        library.flush().unwrap();
+        library.sync().unwrap();
+        for uses_all_cores in [false, true] {
+            let options = ArrowWriterOptions::new().with_properties(properties.clone());
+            let mut writer = RowWriter::new(Vec::new(), rows.schema(), options).unwrap();
+            if uses_all_cores {
+                writer.use_all_cores();
+            }
+            for rows in &batches {
+                writer.write(rows).unwrap();
+            }
+            writer.end_row_group().unwrap();
+            writer.sync().unwrap();
+            assert!(*writer.sink() == *library.inner(), "{rows_max:?} {bytes_max:?}");
+        }
+    }
 }

@@ -168,6 +168,7 @@ struct Files<'a, W> {
     schema: SchemaRef,
     create: Box<dyn FnMut() -> io::Result<W> + 'a>,
     done: Vec<WrittenFile<W>>,
+    uses_all_cores: bool,
 }
 
 #[derive(Default)]
@@ -194,12 +195,20 @@ impl<'a, W: Write + Send + Default> PartitionedWriter<'a, W> {
                 schema: Arc::new(schema.project(&stored)?),
                 create: Box::new(create),
                 done: Vec::new(),
+                uses_all_cores: false,
             },
             stored,
             partitions: BTreeMap::new(),
             n_buffered: 0,
             buffer_bytes: BUFFER_BYTES,
         })
+    }
+
+    /// Encodes the columns on all cores. The files stay the same.
+    #[must_use]
+    pub fn on_all_cores(mut self) -> Self {
+        self.files.uses_all_cores = true;
+        self
     }
 
     pub fn write(&mut self, rows: &RecordBatch) -> Result<(), WriteError> {
@@ -264,6 +273,9 @@ impl<W: Write + Send + Default> Files<'_, W> {
                     Some(file) => file,
                     None => FileWriter::new(self.spec, &self.schema, None, (self.create)()?)?,
                 };
+                if self.uses_all_cores {
+                    file.inner.use_all_cores();
+                }
                 rest = file.fill(&rows, self.spec.file_bytes())?;
                 match rest {
                     Some(_) => self.complete(file, partition)?,
