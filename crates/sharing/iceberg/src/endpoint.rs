@@ -1,8 +1,13 @@
 //! The state of the Iceberg endpoint on one node.
 
+use crate::delta::ConvertedCache;
 use crate::generated::Generated;
 use crate::listings::Listings;
-use crate::served::{HistoryCache, ServedCache, new_cache, new_history_cache};
+use crate::opened::RecentlyOpened;
+use crate::served::{
+    CopyListCache, HistoryCache, ManifestCache, ServedCache, new_cache, new_copy_list_cache,
+    new_history_cache, new_manifest_cache,
+};
 use async_trait::async_trait;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, RetainedFiles};
 use lakeport_fair_queue::FairQueue;
@@ -26,6 +31,14 @@ pub(crate) struct Endpoint {
     pub(crate) conversions: FairQueue,
     /// Caches the file lists of snapshots that are shared without history.
     pub(crate) served: ServedCache,
+    /// Caches the files of those snapshots' manifests, so that the next snapshot reads only its new ones.
+    pub(crate) manifests: ManifestCache,
+    /// Caches the lists of those manifests' copies.
+    pub(crate) copy_lists: CopyListCache,
+    /// Caches what is known of the converted versions of Delta tables.
+    pub(crate) converted: ConvertedCache,
+    /// Remembers the files that credentials have just opened.
+    pub(crate) recently_opened: RecentlyOpened,
     /// Caches the file lists of tables that are shared with all their history.
     pub(crate) histories: HistoryCache,
     /// Holds the manifests that could not be written to the store.
@@ -42,6 +55,10 @@ impl Endpoint {
             reader: Arc::clone(catalog.reader()),
             conversions: FairQueue::new("iceberg_conversions", CONVERSIONS_AT_ONCE),
             served: new_cache(),
+            manifests: new_manifest_cache(catalog.reader().cache_bytes()),
+            copy_lists: new_copy_list_cache(catalog.reader().cache_bytes()),
+            converted: ConvertedCache::new(),
+            recently_opened: RecentlyOpened::new(),
             histories: new_history_cache(),
             generated: Generated::new(),
             listings: Arc::new(Listings::new(Arc::clone(&pipeline))),

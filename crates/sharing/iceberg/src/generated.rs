@@ -1,4 +1,4 @@
-//! Per-node state for manifests that are generated on request because they could not be stored.
+//! Per-node state for manifests that are served under generated names, or could not be stored.
 //!
 //! Their keys are in a [`lakeport_gateway::GENERATED_FOLDER`] and determine their content, so any
 //! node can serve them.
@@ -14,7 +14,9 @@ use tokio::time::Instant;
 /// How long nothing is written to a folder after a write failed. Each attempt reads all of a
 /// table's manifests or footers.
 const WRITE_PAUSE: Duration = Duration::from_secs(30);
-/// How many folders with failed writes are tracked.
+/// How often a node looks for the old manifest copies of a table, which takes a listing of all of them.
+const CLEANUP_PAUSE: Duration = Duration::from_secs(600);
+/// How many folders are tracked, for failed writes and for cleanups.
 const FOLDERS_MAX: usize = 4_096;
 /// The memory budget for generated files that clients are downloading.
 const RESPONSE_BYTES: usize = 256 << 20;
@@ -22,6 +24,7 @@ const RESPONSE_BYTES: usize = 256 << 20;
 pub(crate) struct Generated {
     pub(crate) conversions: Conversions,
     write_failed: Cache<String, Instant>,
+    cleaned_up: Cache<String, Instant>,
     responses: FairQueue,
 }
 
@@ -41,6 +44,7 @@ impl Generated {
         Self {
             conversions: new_conversions(),
             write_failed: Cache::new(FOLDERS_MAX),
+            cleaned_up: Cache::new(FOLDERS_MAX),
             responses: FairQueue::within("iceberg_manifest_bytes", RESPONSE_BYTES),
         }
     }
@@ -55,11 +59,25 @@ impl Generated {
         self.write_failed.insert(folder.url(), Instant::now());
     }
 
+    /// Whether a folder's cleanup is due. If so, it counts as done.
+    pub(crate) fn begins_cleanup(&self, folder: &Location) -> bool {
+        let last = self.cleaned_up.get(&folder.url());
+        let is_due = last.is_none_or(|at| at.elapsed() >= CLEANUP_PAUSE);
+        if is_due {
+            self.cleaned_up.insert(folder.url(), Instant::now());
+        }
+        is_due
+    }
+
+    /// Charges a file of this size to the memory budget.
+    pub(crate) fn reserve(&self, n_bytes: usize) -> Result<Permit, Error> {
+        let busy = || Error::new(Kind::NotNow, "too many generated manifests are being read");
+        self.responses.try_acquire(&Party::current(), n_bytes).ok_or_else(busy)
+    }
+
     /// Charges `bytes` to the memory budget until the response has been sent.
     pub(crate) fn response(&self, bytes: Bytes) -> Result<Bytes, Error> {
-        let memory = self.responses.try_acquire(&Party::current(), bytes.len());
-        let busy = || Error::new(Kind::NotNow, "too many generated manifests are being read");
-        let _memory = memory.ok_or_else(busy)?;
+        let _memory = self.reserve(bytes.len())?;
         Ok(Bytes::from_owner(Response { bytes, _memory }))
     }
 }

@@ -8,10 +8,11 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `routes`, `lists`, `load`, `request` | the REST routes |
-//! | `session_files`, `history_files` | decides which files vended credentials open, and generates those that are not stored |
+//! | `session_files`, `history_files`, `opened` | decides which files vended credentials open, and generates those that are not stored |
 //! | `forms`, `replacements`, `client` | asks the pipeline which files of an unrestricted table are replaced by a splice or a copy |
 //! | `current` | the manifests of an Iceberg table without its history |
 //! | `converted`, `delta`, `delta_version` | Iceberg metadata for a Delta table |
+//! | `merging` | decides which generated manifests are merged |
 //! | `restricted` | the copies of a table with a column list, masks or filters, and of a Delta table that can't be converted |
 //! | `chain`, `streams` | the snapshots that streams follow |
 //!
@@ -32,8 +33,10 @@ mod history_files;
 mod listings;
 mod lists;
 mod load;
+mod merging;
 mod metadata_file;
 mod names;
+mod opened;
 mod published;
 mod replacements;
 mod request;

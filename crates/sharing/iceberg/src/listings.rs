@@ -1,5 +1,6 @@
 //! The cache of generated manifests, and the limits on generating them.
 
+use crate::opened::OpenedFiles;
 use crate::replacements::Replacements;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -54,6 +55,8 @@ pub(crate) struct Listing {
     pub(crate) reachable: IcebergFiles,
     /// The replaced files of an unrestricted table.
     pub(crate) replacements: Arc<Replacements>,
+    /// Whether the rewrite cache lacks the entry of a copy that was prepared.
+    pub(crate) lacks_entries: bool,
     pub(crate) made: Instant,
 }
 
@@ -68,6 +71,7 @@ impl Listing {
             own_files: HashSet::new(),
             reachable: IcebergFiles::default(),
             replacements: Arc::default(),
+            lacks_entries: false,
             made: Instant::now(),
         }
     }
@@ -83,6 +87,12 @@ impl Listing {
         self.path_bytes += path.len();
         self.copies.insert(name.to_owned(), path.to_owned());
         Ok((uri_of(name), row.size(), row.stats().unwrap_or_default().to_owned()))
+    }
+}
+
+impl OpenedFiles for Listing {
+    fn has_file(&self, key: &str) -> bool {
+        self.reachable.contains(key) || self.own_files.contains(&blake3::hash(key.as_bytes()))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The files of an unrestricted table that recipients get as a splice or a copy, or not at all.
 
+use crate::opened::OpenedFiles;
 use lakeport_catalog::protocol::name_of;
 use lakeport_gateway::{GENERATED_FOLDER, split_generated};
 use lakeport_iceberg_format::{FileError, ManifestCopier, Substitute, TableMetadata};
@@ -122,6 +123,16 @@ impl Replacements {
         Some(&self.files[self.by_name[found]].replacement.as_ref()?.path)
     }
 
+    /// Hashes the forms of the affected files among those with these fingerprints.
+    pub(crate) fn hash_forms(&self, sources: &[u64], hasher: &mut blake3::Hasher) {
+        for source in sources {
+            if let Ok(at) = self.files.binary_search_by_key(source, |file| file.source) {
+                let name = self.files[at].name();
+                hasher.update(&source.to_le_bytes()).update(name.as_bytes()).update(b"/");
+            }
+        }
+    }
+
     /// Makes the copies of an Iceberg table's manifests list the replacements.
     pub(crate) fn apply_to(self: &Arc<Self>, copier: &mut ManifestCopier, table: &TableMetadata) {
         let replacements = Arc::clone(self);
@@ -144,6 +155,12 @@ impl Replacements {
                 None => Substitute::Spliced { path, size },
             })
         });
+    }
+}
+
+impl OpenedFiles for Replacements {
+    fn replacement(&self, name: &str) -> Option<&str> {
+        self.path_of(name)
     }
 }
 

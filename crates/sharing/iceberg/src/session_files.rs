@@ -2,33 +2,31 @@
 
 use crate::chain::SnapshotChain;
 use crate::client::{pinned_snapshot, pinned_version};
-use crate::current::{
-    ManifestCopies, Origin, ServedSnapshot, folder_of, refusing_list, served, site,
-};
+use crate::current::{ManifestCopies, ServedSnapshot, folder_of, refusing_list, schema_in, site};
 use crate::delta::{DeltaTable, generated_version, unreadable};
 use crate::delta_version::DeltaSource;
 use crate::endpoint::Endpoint;
 use crate::errors::{explain, no_such_file};
 use crate::forms::{FileForms, SourceVersion};
-use crate::replacements::replacement_name;
+use crate::opened::{Basis, Credentials, FileSets, OpenedFiles};
+use crate::replacements::{Replacements, replacement_name};
 use crate::{history_files, metadata_file, published, restricted, streams};
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_catalog::extension::{Error, Kind, Loaded, Location, Warehouse};
-use lakeport_catalog::protocol::{if_readable, name_of};
-use lakeport_fair_queue::Party;
+use lakeport_catalog::protocol::if_readable;
 use lakeport_gateway::{
     CurrentFiles, GeneratedFile, Grant, is_generated_metadata, is_served_from_copies,
-    split_generated,
 };
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_object::BucketHandle;
 use lakeport_sharing_history::{Reader, granted_at, has_snapshot_chain};
 use lakeport_sharing_pipeline::Granted;
-use lakeport_table_read::{At, Error as TableError, StoreError};
+use lakeport_sharing_policy::delta_table_ref;
+use lakeport_table_read::{At, Error as TableError, IcebergState, StoreError};
 use lakeport_types::{ErrorClass, HasClass};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// How many recent snapshots older credentials also open, because an engine may reload the table
 /// and keep its credentials.
@@ -45,6 +43,24 @@ fn snapshots_since(table: &TableMetadata, pin: i64) -> Vec<i64> {
     ids.chain(table.current_snapshot_id()).collect()
 }
 
+/// Every key that the gateway admits for a Delta table: manifests, and the names that the store has made for their entries.
+struct AllVersions;
+
+impl OpenedFiles for AllVersions {
+    fn has_file(&self, _: &str) -> bool {
+        true
+    }
+}
+
+/// The manifests that are generated in memory for these versions of a Delta table.
+struct GeneratedManifests(Vec<u64>);
+
+impl OpenedFiles for GeneratedManifests {
+    fn has_file(&self, key: &str) -> bool {
+        generated_version(key).is_some_and(|version| self.0.contains(&version))
+    }
+}
+
 /// A request with the credentials for an unrestricted table.
 struct Session<'a> {
     api: &'a Endpoint,
@@ -56,6 +72,8 @@ struct Session<'a> {
 /// The latest metadata of an Iceberg table, and its place in the store.
 struct IcebergTable {
     loaded: Arc<Loaded<TableMetadata>>,
+    /// The published version, if its share holds commits back.
+    published: Option<IcebergState>,
     bucket: BucketHandle,
     location: Location,
 }
@@ -86,20 +104,23 @@ impl<'a> Session<'a> {
         let loaded = published::table(self.api, self.view, shared, &warehouse, &row).await?;
         let bucket = self.api.catalog.bucket(&warehouse).await?;
         let location = Location::parse(loaded.metadata.location())?;
-        Ok(IcebergTable { loaded, bucket, location })
+        let published = published::state(self.api, self.view, shared, At::Latest).await?;
+        Ok(IcebergTable { loaded, published, bucket, location })
     }
 
     async fn chain(&self) -> Result<Option<SnapshotChain>, Error> {
         streams::of_grant(self.api, self.view, self.grant, &self.forms, At::Latest).await
     }
 
-    /// Returns the ids of the snapshots of an Iceberg table that the credentials open.
-    async fn pinned_snapshots(&self, table: &TableMetadata) -> Result<Vec<i64>, Error> {
-        let pin = pinned_snapshot(table, self.grant.commit_order);
-        Ok(match published::state(self.api, self.view, &self.forms.table, At::Latest).await? {
+    /// Returns the snapshots of an Iceberg table that the credentials open.
+    fn pinned_snapshots<'t>(&self, table: &'t IcebergTable) -> Vec<&'t Snapshot> {
+        let metadata = &table.loaded.metadata;
+        let pin = pinned_snapshot(metadata, self.grant.commit_order);
+        let ids = match &table.published {
             Some(state) => [pin].into_iter().chain(state.snapshot_id).collect(),
-            None => snapshots_since(table, pin),
-        })
+            None => snapshots_since(metadata, pin),
+        };
+        ids.into_iter().filter_map(|id| metadata.snapshot(id)).collect()
     }
 
     /// Returns the versions of a Delta table that the credentials open.
@@ -123,67 +144,87 @@ impl<'a> Session<'a> {
         Ok(if_readable(Box::pin(opened).await)?.flatten())
     }
 
-    /// Whether a shared snapshot outside the recipient's chain names this key.
-    async fn is_named(&self, key: &str) -> Result<bool, Error> {
-        if let Some(table) = self.delta_table() {
-            return Box::pin(self.is_named_by_delta(table, key)).await;
+    /// Returns `None` if the live log of a Delta table can't be read, although its published version may be.
+    async fn basis(&self) -> Option<Basis> {
+        let shared = &self.forms.table;
+        let mut log = Weak::new();
+        if let TableSource::Delta { bucket, location } = &shared.source {
+            let live = delta_table_ref(bucket, location, &shared.options);
+            log = Arc::downgrade(&self.api.reader.open(&live, At::Latest).await.ok()?);
         }
-        if self.forms.table.has_all_versions() {
-            return Box::pin(history_files::contains(self.api, self.view, &self.forms.table, key))
-                .await;
-        }
-        let table = self.iceberg_table().await?;
-        let metadata = &table.loaded.metadata;
-        // A generated copy is allowed like the stored one.
-        let stored = split_generated(key)
-            .and_then(|(folder, rest)| Some(format!("{folder}/{}", rest.split_once('/')?.1)));
-        let key = stored.as_deref().unwrap_or(key);
-        for id in self.pinned_snapshots(metadata).await? {
-            if let Some(snapshot) = metadata.snapshot(id)
-                && self.served(&table, snapshot).await?.is_some_and(|served| served.has_file(key))
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Some(Basis { control_index: self.view.index(), log })
     }
 
-    async fn is_named_by_delta(&self, table: DeltaTable, key: &str) -> Result<bool, Error> {
-        let api = self.api;
-        let source = DeltaSource::open(api, table.clone(), &self.forms).await?;
-        // The gateway admits only manifests, and names that the store has made for their entries.
-        if self.forms.table.has_all_versions() {
+    fn recent(&self, basis: Option<&Basis>) -> FileSets {
+        let get = |basis: &Basis| self.api.recently_opened.get(Credentials::of(self.grant), basis);
+        basis.map(get).unwrap_or_default()
+    }
+
+    fn remember(&self, basis: Option<&Basis>, files: Arc<dyn OpenedFiles>) {
+        if let Some(basis) = basis {
+            self.api.recently_opened.add(Credentials::of(self.grant), basis, files);
+        }
+    }
+
+    /// Whether the credentials open the stored file or the manifest with this key.
+    async fn opens(&self, key: &str) -> Result<bool, Error> {
+        let shared = &self.forms.table;
+        if shared.has_all_versions() && matches!(shared.source, TableSource::Uniform(_)) {
+            let is_named = Box::pin(history_files::contains(self.api, self.view, shared, key));
+            if if_readable(is_named.await)? == Some(true) {
+                return Ok(true);
+            }
+        }
+        let basis = self.basis().await;
+        if self.recent(basis.as_ref()).iter().any(|files| files.has_file(key)) {
             return Ok(true);
         }
-        let versions = self.pinned_versions(&source);
-        if let Some(generated) = generated_version(key) {
-            return Ok(versions.contains(&generated));
+        let mut found = if_readable(Box::pin(self.version_files_with(key)).await)?.flatten();
+        if found.is_none() {
+            found = if_readable(Box::pin(self.chain_files_with(key)).await)?.flatten();
         }
-        let bucket = table.handle(&api.catalog).await?;
-        let location = table.converted_folder()?;
-        let mut unwritten = Vec::new();
-        for number in versions {
-            let Some(version) = if_readable(source.version(api, number).await)? else {
-                continue;
+        let Some(files) = found else {
+            return Ok(false);
+        };
+        self.remember(basis.as_ref(), files);
+        Ok(true)
+    }
+
+    /// Finds the files of a version outside the recipient's chain that has this key, among those that the credentials open.
+    async fn version_files_with(&self, key: &str) -> Result<Option<Arc<dyn OpenedFiles>>, Error> {
+        let has_all_versions = self.forms.table.has_all_versions();
+        if let Some(table) = self.delta_table() {
+            let source = DeltaSource::open(self.api, table, &self.forms).await?;
+            if has_all_versions {
+                return Ok(Some(Arc::new(AllVersions)));
+            }
+            let versions = self.pinned_versions(&source);
+            return match generated_version(key) {
+                Some(version) if !versions.contains(&version) => Ok(None),
+                Some(_) => Ok(Some(Arc::new(GeneratedManifests(versions)))),
+                None => Box::pin(source.naming(self.api, &versions, key)).await,
             };
-            let record = version.stored_record(api, &bucket).await.ok().flatten();
-            let Some(list) = record.as_ref().and_then(|record| record.manifest_list()) else {
-                unwritten.push(version);
-                continue;
-            };
-            let served = served(api, site(api, &bucket, &location), list, Origin::Converted).await;
-            if if_readable(served)?.is_some_and(|served| served.contains(name_of(key))) {
-                return Ok(true);
+        }
+        if has_all_versions {
+            return Ok(None);
+        }
+        let table = self.iceberg_table().await?;
+        for snapshot in self.pinned_snapshots(&table) {
+            if let Some(served) = self.served(&table, snapshot).await?
+                && served.has_file(key)
+            {
+                return Ok(Some(Arc::new(served)));
             }
         }
-        // Any node may have converted these versions in memory, without storing anything.
-        for version in unwritten.iter().filter(|_| key.ends_with(".parquet")) {
-            let conversion = if_readable(version.conversion(api).await)?;
-            if conversion.is_some_and(|conversion| conversion.has_data_file(key)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(None)
+    }
+
+    async fn chain_files_with(&self, key: &str) -> Result<Option<Arc<dyn OpenedFiles>>, Error> {
+        let Some(chain) = self.chain().await? else {
+            return Ok(None);
+        };
+        let found = chain.files_with(key).await.map_err(explain)?;
+        Ok(found.map(|listing| listing as Arc<dyn OpenedFiles>))
     }
 
     /// Finds the version that has the replacement with this name, among those that the credentials open.
@@ -203,10 +244,8 @@ impl<'a> Session<'a> {
             }
         } else if !self.forms.table.has_all_versions() {
             let table = self.iceberg_table().await?;
-            let metadata = &table.loaded.metadata;
-            for id in self.pinned_snapshots(metadata).await? {
-                if let Some(snapshot) = metadata.snapshot(id)
-                    && let Some(served) = self.served(&table, snapshot).await?
+            for snapshot in self.pinned_snapshots(&table) {
+                if let Some(served) = self.served(&table, snapshot).await?
                     && let Some(replaced) = served.replaced
                     && replaced.files.path_of(name).is_some()
                 {
@@ -220,6 +259,25 @@ impl<'a> Session<'a> {
     /// Returns the path that downloads a replacement, if the credentials open it. `relists` first
     /// restores the entries that the rewrite cache has lost.
     async fn path_of(&self, name: &str, relists: bool) -> Result<Option<String>, Error> {
+        let basis = self.basis().await;
+        let recent = self.recent(basis.as_ref().filter(|_| !relists));
+        if let Some(path) = recent.iter().find_map(|files| files.replacement(name)) {
+            return Ok(Some(path.to_owned()));
+        }
+        let Some(files) = Box::pin(self.replacements_with(name, relists)).await? else {
+            return Ok(None);
+        };
+        let path = files.path_of(name).map(str::to_owned);
+        self.remember(basis.as_ref(), files);
+        Ok(path)
+    }
+
+    /// Finds the replacements of a version or an append that the credentials open, and that has one with this name.
+    async fn replacements_with(
+        &self,
+        name: &str,
+        relists: bool,
+    ) -> Result<Option<Arc<Replacements>>, Error> {
         if let Some(version) = Box::pin(self.version_with(name)).await? {
             let forms = &self.forms;
             let files = if relists {
@@ -227,10 +285,10 @@ impl<'a> Session<'a> {
             } else {
                 forms.replacements(&version).await
             };
-            return Ok(files.map_err(explain)?.path_of(name).map(str::to_owned));
+            return files.map(Some).map_err(explain);
         }
         match self.chain().await? {
-            Some(chain) => chain.replacement(name, relists).await.map_err(explain),
+            Some(chain) => chain.replacements_with(name, relists).await.map_err(explain),
             None => Ok(None),
         }
     }
@@ -279,19 +337,28 @@ impl<'a> Session<'a> {
             let conversion = source.version(api, number).await?.conversion(api).await?;
             return conversion.file(key).ok_or_else(no_such_file);
         }
+        Box::pin(self.manifest_copy(key)).await
+    }
+
+    /// Returns a copy of an Iceberg table's manifests, or their list.
+    async fn manifest_copy(&self, key: &str) -> Result<Bytes, Error> {
+        let Self { api, view, .. } = *self;
         let found = self.iceberg_table().await?;
-        let table = &found.loaded.metadata;
-        let (folder, _) = split_generated(key).ok_or_else(no_such_file)?;
-        let source = table.snapshots().iter().find_map(|snapshot| {
+        let source = self.pinned_snapshots(&found).into_iter().find_map(|snapshot| {
             let list = snapshot.manifest_list()?;
             let own = folder_of(&found.location, list).ok()?;
-            folder.starts_with(own.key()).then_some((snapshot, list))
+            key.starts_with(own.key()).then_some((snapshot, list))
         });
         let (snapshot, list) = source.ok_or_else(no_such_file)?;
+        // A manifest's header has a schema, which must not be an unpublished one.
+        let last_schema = found.published.as_ref().map_or(i32::MAX, |state| state.schema_id);
+        let last_schema = last_schema.max(snapshot.schema_id.unwrap_or(0));
+        let schema_id = schema_in(key).filter(|id| *id <= last_schema).ok_or_else(no_such_file)?;
         let served = &self.served(&found, snapshot).await?.ok_or_else(no_such_file)?;
         let site = site(api, &found.bucket, &found.location);
-        let _permit = api.conversions.acquire(&Party::current(), 1).await;
-        Ok(ManifestCopies { site, table, snapshot, list, served }.generate(key).await?.into())
+        let table = &found.loaded.metadata;
+        let copies = ManifestCopies { api, view, site, table, schema_id, snapshot, list, served };
+        Box::pin(copies.generate(key)).await
     }
 }
 
@@ -322,16 +389,7 @@ impl CurrentFiles for Endpoint {
             return Some(true);
         }
         let session = Session::new(self, view, grant, table);
-        if if_readable(Box::pin(session.is_named(key)).await).ok()? == Some(true) {
-            return Some(true);
-        }
-        let is_in_chain = async {
-            match session.chain().await? {
-                Some(chain) => chain.has_file(key).await.map_err(explain),
-                None => Ok(false),
-            }
-        };
-        Some(if_readable(is_in_chain.await).ok()? == Some(true))
+        session.opens(key).await.ok()
     }
 
     async fn generate(

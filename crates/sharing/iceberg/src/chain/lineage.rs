@@ -197,8 +197,12 @@ impl Lineage {
         chain.generate(&[base], name).await
     }
 
-    /// Whether a served snapshot refers to the file with this key.
-    pub(super) async fn has_file(&self, chain: &SnapshotChain, key: &str) -> Result<bool, Error> {
+    /// Finds the files of some served snapshots that include the one with this key.
+    pub(super) async fn files_with(
+        &self,
+        chain: &SnapshotChain,
+        key: &str,
+    ) -> Result<Option<Arc<Listing>>, Error> {
         for part in self
             .served(chain.links(), chain.table.has_all_versions())
             .chunks(SNAPSHOTS_PER_LISTING)
@@ -216,9 +220,9 @@ impl Lineage {
             let id = std::array::from_fn(|at| hash.as_bytes()[at]);
             let listing = chain.listings.get_or_list(id, false, KEPT, || Box::pin(list)).await?;
             if listing.reachable.contains(key) {
-                return Ok(true);
+                return Ok(Some(listing));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }

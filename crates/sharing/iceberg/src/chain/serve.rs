@@ -6,7 +6,8 @@ use super::links::{self, Append, hash_of};
 use super::state::{Head, PREFIX, SnapshotChain, Source, is_append, state_at};
 use crate::errors::is_transient;
 use crate::forms::FileForms;
-use crate::listings::KEPT;
+use crate::listings::{KEPT, Listing};
+use crate::replacements::Replacements;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::TableMetadata;
@@ -133,36 +134,40 @@ impl SnapshotChain {
         self.replace(kept.to_vec()).await.map(drop)
     }
 
-    /// Whether the chain of a table without restrictions refers to the stored file with this key.
-    pub(crate) fn has_file<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+    /// Finds the part of an unrestricted table's chain that refers to the stored file with this key.
+    pub(crate) fn files_with<'a>(
+        &'a self,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Arc<Listing>>, Error>> {
         Box::pin(async move {
             if let Some(lineage) = &self.lineage {
-                return lineage.has_file(self, key).await;
+                return lineage.files_with(self, key).await;
             }
             let hash = blake3::hash(key.as_bytes());
             for append in self.appends().into_iter().rev() {
-                if self.listing(append, KEPT).await?.own_files.contains(&hash) {
-                    return Ok(true);
+                let listing = self.listing(append, KEPT).await?;
+                if listing.own_files.contains(&hash) {
+                    return Ok(Some(listing));
                 }
             }
-            Ok(false)
+            Ok(None)
         })
     }
 
-    /// Returns the path that downloads the replacement with this name, if an append lists it.
-    /// `relists` first restores the entries that the rewrite cache has lost.
-    pub(crate) async fn replacement(
+    /// Finds the replacements of an append that lists the one with this name. `relists` first
+    /// restores the entries that the rewrite cache has lost.
+    pub(crate) async fn replacements_with(
         &self,
         name: &str,
         relists: bool,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<Arc<Replacements>>, Error> {
         for append in self.appends().into_iter().rev().filter(|_| self.lineage.is_none()) {
             let mut listing = self.listing(append, KEPT).await?;
             if listing.replacements.path_of(name).is_some() {
                 if relists {
                     listing = self.listing(append, Duration::ZERO).await?;
                 }
-                return Ok(listing.replacements.path_of(name).map(str::to_owned));
+                return Ok(Some(Arc::clone(&listing.replacements)));
             }
         }
         Ok(None)

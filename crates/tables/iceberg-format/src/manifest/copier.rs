@@ -12,9 +12,6 @@ use std::io::Read;
 /// Whether a manifest lists delete files, its partition spec's id, and its partition type.
 type ManifestKind = (bool, i32, String);
 
-/// Manifests are merged up to this size, which is the default target of Iceberg's writers.
-const MERGED_BYTES: i64 = 8 << 20;
-
 /// The file that a copy lists in place of a stored one.
 pub enum Substitute {
     /// The stored file itself.
@@ -48,6 +45,7 @@ pub struct ManifestCopier {
     specs: BTreeMap<i32, String>,
     snapshot_id: i64,
     adds_files: bool,
+    inherits_snapshot_id: bool,
     sync: [u8; 16],
     skipped: Option<i64>,
     withholding: Option<Withholding>,
@@ -108,6 +106,9 @@ impl Withholding {
 }
 
 impl ManifestCopier {
+    /// Manifests are merged up to this size, which is the default target of Iceberg's writers.
+    pub const MERGED_BYTES: i64 = 8 << 20;
+
     /// With `adds_files`, the entries are `ADDED` by the snapshot. Otherwise they are `EXISTING`.
     pub fn new(table: &TableMetadata, snapshot_id: i64, adds_files: bool, sync: [u8; 16]) -> Self {
         let specs = table.partition_specs().iter().map(|spec| {
@@ -121,11 +122,17 @@ impl ManifestCopier {
             specs: specs.collect(),
             snapshot_id,
             adds_files,
+            inherits_snapshot_id: false,
             sync,
             skipped: None,
             withholding: None,
             open: None,
         }
+    }
+
+    /// Makes added entries inherit their snapshot id from the manifest list, so that the bytes of a copy don't depend on it.
+    pub fn inherit_snapshot_id(&mut self) {
+        self.inherits_snapshot_id = true;
     }
 
     /// Leaves out the entries that this snapshot added.
@@ -165,7 +172,7 @@ impl ManifestCopier {
             None => self.begin(listed, kind)?,
             Some(mut open) => {
                 let len = open.source.len.saturating_add(listed.len);
-                if open.kind != kind || len > MERGED_BYTES {
+                if open.kind != kind || len > Self::MERGED_BYTES {
                     self.open = Some(open);
                     return Ok(false);
                 }
@@ -207,11 +214,11 @@ impl ManifestCopier {
             partition_type: &kind.2,
             snapshot_id: original_id.unwrap_or(self.snapshot_id),
         };
-        Ok(OpenCopy {
-            writer: ManifestWriter::new(&head, self.sync)?,
-            kind,
-            source: listed.clone(),
-        })
+        let mut writer = ManifestWriter::new(&head, self.sync)?;
+        if self.inherits_snapshot_id {
+            writer.inherit_snapshot_id();
+        }
+        Ok(OpenCopy { writer, kind, source: listed.clone() })
     }
 
     /// Ends the open copy, and returns it with its entry for a manifest list, which lacks the path.
