@@ -176,18 +176,50 @@ impl IcebergCopies {
             let source = self.pipeline.reader.totals(view.source()).await?;
             let is_busy = self.listings.is_copying();
             if is_busy || source.n_files > QUICK_FILES_MAX || source.bytes > QUICK_BYTES_MAX {
-                let listing = async {
+                let prepare = async {
                     loop {
-                        match self.listing(KEPT).await {
+                        match self.prepare().await {
                             Err(Error::Deadline) => {}
-                            listing => break listing,
+                            prepared => break prepared,
                         }
                     }
                 };
-                timeout(TIMEOUT, Box::pin(listing)).await.map_err(|_| Error::Deadline)??;
+                timeout(TIMEOUT, Box::pin(prepare)).await.map_err(|_| Error::Deadline)??;
             }
             Ok(())
         })
+    }
+
+    /// Makes the missing copies, once for concurrent loads. The manifests are left to the first scan, because each version
+    /// has its own, and a stream never reads them.
+    async fn prepare(&self) -> Result<(), Error> {
+        let id = self.source.listing_id(&format!("prepared {}", self.listing_name()));
+        let make = || Box::pin(self.clone().make_copies()) as _;
+        if self.listings.get_or_list(id, true, KEPT, make).await?.lacks_entries {
+            // Only the listing keeps such entries, so the scan would have to compute them again.
+            self.listing(KEPT).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a listing without files. Stops at the first copy whose entry could not be stored.
+    async fn make_copies(self) -> Result<Listing, Error> {
+        let view = self.source.view(None).await?;
+        let mut sources = Some(self.source.files(self.recipient, false).await?);
+        let folder_bytes = self.names.uri(&self.load, "").len();
+        let mut bytes = 0;
+        while let Some(copies) = next_copies(&view, &mut sources).await? {
+            for row in copies.iter().flat_map(|listed| listed.batch.rows()) {
+                let path = row.rewritten_path().unwrap_or_default();
+                if path.contains('/') {
+                    return Ok(Listing { lacks_entries: true, ..Listing::new() });
+                }
+                // A listing has the name twice: in the copy's URI, and as its path.
+                bytes += folder_bytes + 2 * path.len() + row.stats().map_or(0, str::len);
+            }
+            check_size(bytes)?;
+        }
+        Ok(Listing::new())
     }
 
     /// Returns a keyed hash of all that determines the rows and the order of the copies.
@@ -202,8 +234,12 @@ impl IcebergCopies {
         Ok(std::array::from_fn(|at| hash.as_bytes()[at]))
     }
 
+    fn listing_name(&self) -> String {
+        format!("{} {}", self.names.uri(&self.load, ""), self.incarnation)
+    }
+
     fn listing_id(&self) -> ListingId {
-        self.source.listing_id(&format!("{} {}", self.names.uri(&self.load, ""), self.incarnation))
+        self.source.listing_id(&self.listing_name())
     }
 
     async fn listing(&self, age_max: Duration) -> Result<Arc<Listing>, Error> {
