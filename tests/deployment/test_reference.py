@@ -19,6 +19,7 @@ from harness.store import wait_for
 pytestmark = [pytest.mark.release_only, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 SPARK = {name: os.environ.get(name, "") for name in ("LAKEPORT_SPARK_JARS", "SPARK_HOME", "JAVA_HOME", "PYTHONPATH")}
 needs_spark = pytest.mark.skipif(not SPARK["LAKEPORT_SPARK_JARS"], reason="needs SPARK4_JARS")
+AT_HOLDER, AT_OTHER = (f'lakeport_sharing_bytes_sent_total{{at="{at}"}}' for at in ("holder", "other"))
 CLIENTS = ["pandas", "pyiceberg", pytest.param("spark", marks=needs_spark)]
 ORDERS, CUSTOMER = "sales.shop.orders o_orderkey o_comment", "sales.shop.customer c_custkey c_phone"
 MASKED = "regexp_replace(left(c_phone, -4), '[0-9]', 'n', 'g') || right(c_phone, 4)"
@@ -77,6 +78,13 @@ def test_the_partner_reaches_one_port_and_the_balancer_one(site):
     assert [host.run(probe).split() for host in (site.partner, site.dmz, site.ops)] == [[], ["9443"], ["9000", "9001", "9010", "9443"]]
 
 
+def test_the_dmz_has_no_key_and_passes_the_nodes_certificate_on(site):
+    assert site.dmz.run("grep -rl 'PRIVATE KEY' /etc/haproxy --exclude-dir=.upper --exclude-dir=.work . || true") == ""
+    served = site.partner.run("openssl s_client -connect share.example.com:443 2>/dev/null | openssl x509")
+    assert served == (site.ops.home / "share.crt").read_text()
+    assert re.search(r"holders.*file URLs can name their holders", site.printed)
+
+
 def test_every_staff_credential_is_refused_outside(site):
     inside = PRIVATE_CA | {"PYTHONPATH": str(HERE.parent), "AWS_CA_BUNDLE": "ca.crt"}
     held = site.ops.run("""python3 - <<EOF
@@ -102,14 +110,15 @@ def test_a_client_cannot_claim_an_allowed_address(site):
     request = ("curl -s -o /dev/null -w '%{http_code}' -H \"Authorization: Bearer $(jq -r .bearerToken acme.share)\" "
                "https://share.example.com/_delta-sharing/v1/shares -H 'X-Forwarded-For: ")
     assert site.partner.run(f"{request}192.0.2.1'") == "200"
-    # This client is even one of the trusted proxies.
-    assert site.ops.run(f"{request}{PARTNER_ADDRESS}'") == "403"
+    site.ops.run("scp acme.share offsite:")
+    assert site.offsite.run(f"{request}{PARTNER_ADDRESS}'") == "403"
 
 
 def test_prometheus_sees_all_nodes_and_that_downloads_reach_their_holders(site):
+    with reader(site, "pandas") as read:
+        assert read(ORDERS) == shop(site)[ORDERS]
     wait_for(lambda: query(site, "sum(up)") == [4], "all nodes are scraped")
-    assert query(site, 'sum(lakeport_sharing_bytes_sent_total{at="holder"})')[0] > 0
-    assert query(site, 'lakeport_sharing_bytes_sent_total{at="other"} > 0') == []
+    wait_for(lambda: query(site, f"sum({AT_HOLDER}) > 0"), "the download is scraped", 90)
 
 
 def test_the_copy_in_s3_is_complete(site):
@@ -159,8 +168,12 @@ EOF""", PRIVATE_CA)
 @pytest.mark.parametrize("client", CLIENTS)
 def test_partners_read_and_engines_append_while_a_node_is_killed(site, client):
     expected = shop(site)
+    site.wait_for_holder_hosts()
     with reader(site, client) as read:
+        at_holder, at_other = site.metric(AT_HOLDER), site.metric(AT_OTHER)
         assert {request: read(request) for request in expected} == expected
+        # Iceberg clients read through the S3 API, at any node.
+        assert (site.metric(AT_HOLDER) != at_holder, site.metric(AT_OTHER)) == (client != "pyiceberg", at_other)
         read_across_a_crash(site, read, expected, client)
 
 
@@ -197,5 +210,12 @@ def test_large_tables_are_read_while_a_node_is_killed(site, tpch, client):
         read_across_a_crash(site, read, expected, client)
 
 
-def test_an_alert_precedes_the_expiry_of_the_balancers_certificate(site):
+def test_an_alert_precedes_the_expiry_of_the_public_certificate(site):
     wait_for(lambda: query(site, 'ALERTS{alertname="LakeportPublicCertificateExpiring"}'), "the alert is pending", 240)
+
+
+def test_the_balancer_can_terminate_tls_instead(site):
+    """It is the last test, because it leaves the balancer so."""
+    site.terminate_tls()
+    with reader(site, "pandas") as read:
+        assert {request: read(request) for request in shop(site)} == shop(site)

@@ -61,8 +61,7 @@ def restore(site):
 
 
 def test_a_stream_gets_every_row_once_or_an_error(site):
-    site.dmz.run(f"""sed -i '/^frontend lakeport$/a\\    http-request set-header User-Agent {UNITY}' /etc/haproxy/haproxy.cfg
-                     systemctl restart haproxy""")
+    site.terminate_tls(f"http-request set-header User-Agent {UNITY}")
     site.ops.run("lakeport mb here/events")
     write(site, "append(range(20)); append(range(20, 40))")
     site.ops.run("""lakeport share create here/feed s events:delta:events:t --history on \\

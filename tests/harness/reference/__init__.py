@@ -26,7 +26,25 @@ class Deployment(Network):
             if place == "At the partner":
                 shutil.copy(self.ops.home / "acme.share", self.partner.home)
             printed += [host.run(f"exec 2>&1\n{script}", OFFSITE) for host in places[place]]
+        self.wait_for_holder_hosts()
         return "".join(printed)
+
+    def metric(self, name: str) -> list[float]:
+        """The value of one series on each node."""
+        pages = [node.run("curl -fsk https://localhost:9000/_lakeport/metrics") for node in self.nodes]
+        return [sum(float(line.split()[-1]) for line in page.splitlines() if line.startswith(f"{name} ")) for page in pages]
+
+    def wait_for_holder_hosts(self) -> None:
+        wait_for(lambda: all(self.metric("lakeport_sharing_holder_hosts")), "file URLs name their holders", 90)
+
+    def terminate_tls(self, rule: str = "") -> None:
+        """Replaces the public balancer with one that terminates TLS, and has this further rule."""
+        options = "--public --certificate /etc/haproxy/share.pem --tls-name share.example.com"
+        config = self.ops.run(f"lakeport admin lb-config haproxy here {options}")
+        self.dmz.run("""install -D -m 644 ../offsite/ca.crt /etc/lakeport/ca.crt
+                        cat ../ops/share.crt ../ops/share.key > /etc/haproxy/share.pem
+                        echo "$CONFIG" > /etc/haproxy/haproxy.cfg && systemctl restart haproxy""",
+                     {"CONFIG": config.replace("\nfrontend lakeport\n", f"\nfrontend lakeport\n    {rule}\n")})
 
     def provide_prerequisites(self) -> None:
         """A CA that all hosts trust, with a certificate that expires in ten days; an S3 service; the files to import."""
@@ -34,8 +52,9 @@ class Deployment(Network):
         self.offsite.run(f"""
             {new} -subj /CN=public -addext keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt
             {new} -subj /CN=share -CA ca.crt -CAkey ca.key -keyout private.key -out public.crt \\
-              -addext subjectAltName=DNS:share.example.com,DNS:s3.example.net -addext basicConstraints=critical,CA:FALSE
-            cat public.crt private.key > {self.dmz.home}/share.pem
+              -addext subjectAltName='DNS:share.example.com,DNS:*.share.example.com,DNS:s3.example.net' \\
+              -addext basicConstraints=critical,CA:FALSE
+            cp public.crt {self.ops.home}/share.crt && cp private.key {self.ops.home}/share.key
             mkdir -p data/copies
             MINIO_ROOT_USER=$OFFSITE_ACCESS_KEY MINIO_ROOT_PASSWORD=$OFFSITE_SECRET_KEY MINIO_UPDATE=off \\
               daemon minio minio server data --address :443 --certs-dir .""", OFFSITE)

@@ -67,7 +67,8 @@ class Network:
     def connect(self) -> None:
         self.inside.run("ip link add lan type bridge && ip address add 10.0.0.1/24 dev lan && ip link set lan up")
         names = ["s3.example.net", "lake.example.net", *(f"{node.name}.lake.example.net" for node in self.nodes)]
-        dns = [f"{PUBLIC_ADDRESS} share.example.com"]
+        # A hosts file has no wildcards.
+        dns = [f"{PUBLIC_ADDRESS} {label}share.example.com" for label in ("", *(f"holder-{n}." for n in range(1, len(self.nodes) + 1)))]
         for n, (host, name) in enumerate(zip([self.offsite, self.ops, *self.nodes], names, strict=True), 9):
             link(self.inside, host.name, host, "eth0")
             self.inside.run(f"ip link set {host.name} master lan")

@@ -1,4 +1,4 @@
-# Stand-ins for the commands that need a package mirror, SSH or systemd.
+# Stand-ins for the commands that need a package mirror, SSH or systemd, or that would change the machine.
 
 # Puts a file of this machine where a package has it, and where users other than root can read it.
 place() { mkdir -p "$(dirname "$2")" && touch "$2" && mount --bind "$1" "$2"; }
@@ -12,6 +12,7 @@ apt() {
         # A build may link RocksDB from there. This is the host's own copy of the folder.
         [ ! -d /root/.cache ] || chmod o+x /root/.cache
         install -D -t /usr/share/lakeport/monitoring "$REPOSITORY/deploy/monitoring/alerts.yml"
+        install -D -m 644 -t /usr/share/lakeport/systemd "$REPOSITORY"/deploy/systemd/90-*.conf
         mkdir -p /etc/lakeport && sh "$REPOSITORY/deploy/package/postinst" configure ;;
       haproxy | prometheus)
         getent passwd "$package" || useradd --system "$package"
@@ -26,6 +27,16 @@ apt() {
 scp() {
   local host=${*: -1}
   cp -p "${@:1:$#-1}" "../${host%:}/"
+}
+
+# sysctl --load FILE. Only the settings of the host's network namespace are applied: the others belong to the whole machine.
+sysctl() {
+  local name value
+  while read -r name _ value; do
+    # A namespace may use only the algorithms that the machine allows.
+    [ "$value" != bbr ] || grep -qw bbr /proc/sys/net/ipv4/tcp_allowed_congestion_control || continue
+    echo "$value" >"/proc/sys/${name//.//}"
+  done < <(grep '^net\.ipv4\.' "$2")
 }
 
 # daemon NAME COMMAND...
