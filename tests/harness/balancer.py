@@ -75,10 +75,11 @@ class Authority:
     def openssl(self, *args):
         subprocess.run(["openssl", *args], cwd=self.home, check=True, capture_output=True)
 
-    def issue(self, certs):
-        """Puts a new pair into `certs` as an operator's tool would: by renaming."""
+    def issue(self, certs, names=()):
+        """Puts a new pair into `certs` as an operator's tool would: by renaming. It is valid for loopback, and for `names`."""
         self.n += 1
-        (self.home / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
+        more = "".join(f",DNS:{name}" for name in names)
+        (self.home / "ext").write_text(f"subjectAltName=DNS:localhost,IP:127.0.0.1{more}\nbasicConstraints=CA:FALSE\n")
         self.openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "new.key",
                      "-out", "new.csr", "-subj", f"/CN=server {self.n}")
         self.openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-set_serial", str(self.n),
@@ -89,16 +90,12 @@ class Authority:
         return self.n
 
 
-class TlsBalancer(Balancer):
-    def __init__(self, home, node, authority):
-        super().__init__(home, "haproxy", node)
-        self.endpoint, self.authority = f"https://127.0.0.1:{self.port}", authority
-        authority.issue(home)
-        (home / "both.pem").write_text((home / "public.crt").read_text() + (home / "private.key").read_text())
+class HttpsBalancer(Balancer):
+    """An HAProxy behind which clients find a certificate of `authority`. With the option `--public` it passes TLS through."""
 
-    def configuration(self):
-        options = ["--address", f"127.0.0.1:{self.port}", "--certificate", str(self.home / "both.pem")]
-        return self.node.cli("admin", "lb-config", "haproxy", "it", *options).stdout
+    def __init__(self, home, node, authority, options):
+        super().__init__(home, "haproxy", node, options=options)
+        self.endpoint, self.authority = f"https://127.0.0.1:{self.port}", authority
 
     def get(self, path):
         try:
@@ -106,3 +103,12 @@ class TlsBalancer(Balancer):
         except requests.RequestException:
             return 0, ""
         return answer.status_code, answer.text
+
+
+class TlsBalancer(HttpsBalancer):
+    """Terminates TLS."""
+
+    def __init__(self, home, node, authority, options=()):
+        super().__init__(home, node, authority, ["--certificate", str(home / "both.pem"), *options])
+        authority.issue(home)
+        (home / "both.pem").write_text((home / "public.crt").read_text() + (home / "private.key").read_text())
