@@ -1,9 +1,8 @@
 //! Gives compaction the same deleted rows and column names that queries find, from the same caches.
 
-use super::deletes::{Applicable, DeleteIndex, DeleteTarget};
-use super::equality::KeyColumns;
+use super::deletes::{Applicable, DeleteTarget};
 use super::files::Files;
-use super::gather::{DeleteCaches, Gatherer, RecentKeys};
+use super::gather::DeleteCaches;
 use super::state::shared_names;
 use crate::error::Error;
 use lakeport_iceberg_format::{DeletedRows, TableMetadata};
@@ -18,14 +17,10 @@ impl DeleteReader {
     pub fn by_position(
         &self,
         files: &Files,
-        index: &DeleteIndex,
-        columns: &KeyColumns,
         target: &DeleteTarget<'_>,
         deletes: &Applicable,
     ) -> Result<DeletedRows, Error> {
-        let gatherer =
-            Gatherer { files, index, columns, caches: &self.0, recent: RecentKeys::default() };
-        gatherer.by_position(target, deletes)
+        self.0.by_position(files, target, deletes)
     }
 
     /// The names by which recipients find columns in the table's data files, by field id. New files must use them too.

@@ -1,12 +1,14 @@
 //! Which deletes apply to which data file.
 
 use super::equality::KeyColumn;
+use super::file_schema::digest;
 use super::files::{Files, explain};
 use crate::error::Error;
 use crate::limits::DELETE_FILES_MAX;
 use lakeport_iceberg_format::{
     DataFile, DeletedAs, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey, SimpleType,
 };
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -17,6 +19,9 @@ const ENTRIES_BYTES_MAX: usize = DELETE_FILES_MAX * 768;
 
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct DeleteFile {
+    /// Names the set of only this file. Workers don't get it.
+    #[serde(skip)]
+    pub(super) id: SetId,
     pub uri: Box<str>,
     pub(crate) size: u64,
     pub sequence_number: i64,
@@ -28,6 +33,27 @@ pub struct DeleteFile {
     ranges: Vec<Range>,
     scope: Scope,
     is_global: bool,
+}
+
+/// Names a set of delete files, whatever their order: the sum of their digests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct SetId(u128);
+
+impl SetId {
+    /// The sets must be disjoint.
+    pub(super) fn union(self, other: Self) -> Self {
+        Self(self.0.wrapping_add(other.0))
+    }
+}
+
+pub(super) fn set_id<'a>(files: impl IntoIterator<Item = &'a Arc<DeleteFile>>) -> SetId {
+    files.into_iter().fold(SetId::default(), |id, file| id.union(file.id))
+}
+
+/// Whether a delete manifest can apply to data files whose lowest sequence number is `oldest`. Deletes apply to no file that
+/// is younger than they are, and zero is also a missing sequence number.
+pub(super) fn may_apply(manifest: &ManifestFile, oldest: i64) -> bool {
+    manifest.sequence_number == 0 || manifest.sequence_number >= oldest
 }
 
 /// What a column of a delete file holds.
@@ -55,6 +81,20 @@ pub struct DeleteTarget<'a> {
     pub sequence_number: i64,
     pub spec_id: i32,
     pub partition: PartitionKey,
+}
+
+impl<'a> DeleteTarget<'a> {
+    pub(super) fn of_entry(entry: &Entry<'a>, spec_id: i32) -> Result<Self, Error> {
+        let file = &entry.file;
+        Ok(Self {
+            uri: file.path,
+            size: file.size,
+            n_records: file.n_records,
+            sequence_number: entry.sequence_number,
+            spec_id,
+            partition: file.partition().map_err(|error| explain(file.path, error))?,
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -249,7 +289,7 @@ impl DeleteIndex {
     }
 
     /// All equality deletes for the same files as this one that compare the same columns, older ones
-    /// too.
+    /// too. The youngest comes first.
     pub(crate) fn siblings(&self, file: &DeleteFile) -> Vec<Arc<DeleteFile>> {
         let all = if file.is_global {
             Some(&self.everywhere)
@@ -257,7 +297,9 @@ impl DeleteIndex {
             self.by_partition.get(&file.scope).map(|group| &group.equalities)
         };
         let is_same = |f: &&Arc<DeleteFile>| f.columns == file.columns;
-        all.into_iter().flatten().filter(is_same).cloned().collect()
+        let mut siblings: Vec<_> = all.into_iter().flatten().filter(is_same).cloned().collect();
+        siblings.sort_by_key(|file| Reverse(file.sequence_number));
+        siblings
     }
 }
 
@@ -265,6 +307,15 @@ impl DeleteFile {
     /// Whether it is for the whole table, not for one partition.
     pub fn is_global(&self) -> bool {
         self.is_global
+    }
+
+    pub(super) fn is_equality(&self) -> bool {
+        !self.columns.is_empty()
+    }
+
+    /// Whether two equality delete files that apply to one data file are [siblings](DeleteIndex::siblings).
+    pub(super) fn is_sibling(&self, other: &Self) -> bool {
+        self.is_global == other.is_global && self.columns == other.columns
     }
 
     /// Whether a value of the data file may be equal to one of the delete file, in every column.
@@ -315,8 +366,12 @@ impl DeleteFile {
                 .zip(find(&file.upper_bounds, *column))
                 .map(|(low, high)| Bounds { low: low.into(), high: high.into() }),
         };
-        let columns: BTreeSet<i32> = file.equality_ids.iter().copied().collect();
+        let is_equality = file.content == FileContent::EqualityDeletes;
+        let columns = file.equality_ids.iter().copied().filter(|_| is_equality);
+        let columns: BTreeSet<i32> = columns.collect();
+        let offset = file.vector.map(|vector| vector.offset);
         Self {
+            id: SetId(u128::from_le_bytes(digest(&(file.path, offset, entry.sequence_number)))),
             uri: file.path.into(),
             size: file.size,
             sequence_number: entry.sequence_number,

@@ -19,6 +19,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[cfg(test)]
 mod tests;
 
+/// Rows of [`Found::later`], which take 16 MiB.
+const LATER_ROWS_MAX: usize = 1 << 20;
+
 /// A column whose values are compared.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct KeyColumn {
@@ -46,10 +49,30 @@ pub struct Told<'a> {
 #[derive(Debug)]
 pub struct DeletedKeys {
     ages: HashMap<Box<[u8]>, i64>,
+    /// Deletions up to this age are not told apart.
+    since: i64,
+    /// For a value that is deleted again after `since`, its other ages in descending order. At most the last one is up to
+    /// `since`.
+    earlier: HashMap<Box<[u8]>, Vec<i64>>,
     /// The types that they are compared in; empty until the first delete file is open.
     kinds: Vec<DataType>,
     bytes: usize,
     of_all: Arc<KeyBytes>,
+}
+
+/// The deleted rows of a data file.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Found {
+    /// Those that were deleted up to the age that [`DeletedKeys::read`] was given.
+    pub(super) rows: DeletedRows,
+    pub(super) later: Vec<LaterRow>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct LaterRow {
+    pub(super) position: u64,
+    /// That of the oldest delete file that removes it.
+    pub(super) sequence_number: i64,
 }
 
 /// Bytes that deleted values take in all queries together.
@@ -63,14 +86,17 @@ impl Drop for DeletedKeys {
 }
 
 impl DeletedKeys {
-    /// Gathers the values of delete files that compare the same columns. Workers decode the files.
-    pub(crate) fn read(
+    /// Gathers the values of delete files that compare the same columns, the youngest file first. The deletions after the
+    /// sequence number `since` are told apart. Workers decode the files.
+    pub(super) fn read(
         files: &Files,
         deletes: &[Arc<DeleteFile>],
+        since: i64,
         columns: &KeyColumns,
         of_all: Arc<KeyBytes>,
     ) -> Result<Self, Error> {
         let mut this = Self::empty(of_all);
+        this.since = since;
         let told = Told::default();
         for file in deletes {
             let settled = std::mem::take(&mut this.kinds);
@@ -110,15 +136,49 @@ impl DeletedKeys {
     }
 
     fn empty(of_all: Arc<KeyBytes>) -> Self {
-        Self { ages: HashMap::new(), kinds: Vec::new(), bytes: 0, of_all }
+        Self {
+            ages: HashMap::new(),
+            since: i64::MAX,
+            earlier: HashMap::new(),
+            kinds: Vec::new(),
+            bytes: 0,
+            of_all,
+        }
     }
 
+    /// If an age is after `since`, all must come in descending order.
     fn add(&mut self, key: &[u8], age: i64) -> Result<(), Error> {
-        if let Some(known) = self.ages.get_mut(key) {
-            *known = age.max(*known);
+        let entry_bytes = key.len() + 64;
+        let Some(youngest) = self.ages.get_mut(key) else {
+            self.charge(entry_bytes)?;
+            self.ages.insert(key.into(), age);
+            return Ok(());
+        };
+        if *youngest <= self.since || *youngest == age {
+            *youngest = age.max(*youngest);
             return Ok(());
         }
-        let bytes = key.len() + 64;
+        let Some(earlier) = self.earlier.get_mut(key) else {
+            self.charge(entry_bytes + 64)?;
+            self.earlier.insert(key.into(), vec![age]);
+            return Ok(());
+        };
+        if earlier.last().is_some_and(|last| *last <= self.since || *last == age) {
+            return Ok(());
+        }
+        earlier.push(age);
+        self.charge(2 * size_of::<i64>())
+    }
+
+    /// The age of the first deletion of a value after `age`. If that is up to `since`, it may return another such one.
+    fn first_after(&self, key: &[u8], age: i64) -> Option<i64> {
+        let youngest = self.ages.get(key).copied().filter(|youngest| *youngest > age)?;
+        let earlier = self.earlier.get(key).map_or(&[][..], Vec::as_slice);
+        let later = &earlier[..earlier.partition_point(|earlier| *earlier > age)];
+        Some(later.last().copied().unwrap_or(youngest))
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), Error> {
         self.bytes += bytes;
         let in_all = self.of_all.0.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if in_all > 2 * DELETED_KEYS_BYTES_MAX {
@@ -128,7 +188,6 @@ impl DeletedKeys {
             let what = "it has too many equality deletes to apply while sharing; compacting it removes them";
             return Err(Error::Unsupported { what: what.to_owned() });
         }
-        self.ages.insert(key.into(), age);
         Ok(())
     }
 
@@ -152,18 +211,18 @@ impl DeletedKeys {
         while let Some(rows) = keys.next()? {
             rows.iter().try_for_each(|row| search.add(row.as_ref()))?;
         }
-        Ok(search.found)
+        Ok(search.found.rows)
     }
 
     /// As [`Self::find_in`], for the node: a worker decodes the file.
-    pub(crate) fn find_by_worker(
+    pub(super) fn find_by_worker(
         &self,
         files: &Files,
         target: &DeleteTarget<'_>,
         compared: &BTreeSet<i32>,
         columns: &KeyColumns,
         told: &Told<'_>,
-    ) -> Result<DeletedRows, Error> {
+    ) -> Result<Found, Error> {
         let mut search = Search::new(self, target);
         let keys = self.keys_of(target, compared, columns, told);
         keys.read_in_worker(files, |key| search.add(key))?;
@@ -188,7 +247,7 @@ struct Search<'a> {
     /// The data sequence number of the file.
     age: i64,
     n_rows: u64,
-    found: DeletedRows,
+    found: Found,
 }
 
 impl<'a> Search<'a> {
@@ -196,16 +255,25 @@ impl<'a> Search<'a> {
     const CHECKED_ROWS: u64 = 1 << 20;
 
     fn new(deleted: &'a DeletedKeys, target: &DeleteTarget<'_>) -> Self {
-        Self { deleted, age: target.sequence_number, n_rows: 0, found: DeletedRows::default() }
+        Self { deleted, age: target.sequence_number, n_rows: 0, found: Found::default() }
     }
 
     fn add(&mut self, key: &[u8]) -> Result<(), Error> {
-        if self.deleted.ages.get(key).is_some_and(|age| *age > self.age) {
-            self.found.insert(self.n_rows);
+        match self.deleted.first_after(key, self.age) {
+            None => {}
+            Some(age) if age <= self.deleted.since => self.found.rows.insert(self.n_rows),
+            Some(_) if self.found.later.len() == LATER_ROWS_MAX => {
+                let what =
+                    format!("a data file loses more than {LATER_ROWS_MAX} rows in one range");
+                return Err(Error::Unsupported { what });
+            }
+            Some(sequence_number) => {
+                self.found.later.push(LaterRow { position: self.n_rows, sequence_number });
+            }
         }
         self.n_rows += 1;
         if self.n_rows.is_multiple_of(Self::CHECKED_ROWS)
-            && self.found.memory() as u64 > VECTOR_BYTES_MAX
+            && self.found.rows.memory() as u64 > VECTOR_BYTES_MAX
         {
             let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
             return Err(Error::Unsupported { what });

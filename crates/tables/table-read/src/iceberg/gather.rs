@@ -1,11 +1,13 @@
 //! All deletes of a data file as one deletion vector.
 
 use super::appends::AppendCache;
-use super::deletes::{Applicable, DeleteFile, DeleteIndex, DeleteTarget};
-use super::equality::{DeletedKeys, KeyBytes, KeyColumns};
+use super::deletes::{Applicable, DeleteFile, DeleteIndex, DeleteTarget, SetId, set_id};
+use super::equality::{DeletedKeys, Found, KeyBytes, KeyColumns};
 use super::fallbacks::Fallbacks;
+use super::file_schema::{Digest, digest};
 use super::files::{Files, explain, explain_store};
 use super::inventory::InventoryCaches;
+use super::lookahead::{Levels, Lookahead, Timeline};
 use super::positions::Positions;
 use crate::error::Error;
 use crate::limits::{
@@ -15,7 +17,7 @@ use bytes::Bytes;
 use lakeport_iceberg_format::{DataFile, DeletedRows};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -43,7 +45,8 @@ pub(crate) enum Gathered {
 /// of them holds for every snapshot.
 pub(crate) struct DeleteCaches {
     positions: Cache<String, Arc<Positions>, ByMemory>,
-    vectors: Cache<[u8; 32], Gathered, ByMemory>,
+    vectors: Cache<Digest, Gathered, ByMemory>,
+    timelines: Cache<Digest, Arc<Timeline>, ByMemory>,
     /// Bytes that deleted values take now, in all queries.
     keys: Arc<KeyBytes>,
     pub(super) inventories: InventoryCaches,
@@ -59,8 +62,14 @@ impl Weighter<String, Arc<Positions>> for ByMemory {
     }
 }
 
-impl Weighter<[u8; 32], Gathered> for ByMemory {
-    fn weight(&self, _: &[u8; 32], gathered: &Gathered) -> u64 {
+impl Weighter<Digest, Arc<Timeline>> for ByMemory {
+    fn weight(&self, _: &Digest, timeline: &Arc<Timeline>) -> u64 {
+        timeline.memory() as u64 + 256
+    }
+}
+
+impl Weighter<Digest, Gathered> for ByMemory {
+    fn weight(&self, _: &Digest, gathered: &Gathered) -> u64 {
         let bytes = match gathered {
             Gathered::Nothing => 0,
             Gathered::Inline { text, .. } => text.len(),
@@ -71,19 +80,42 @@ impl Weighter<[u8; 32], Gathered> for ByMemory {
 }
 
 impl DeleteCaches {
-    /// Positions, vectors and manifests get `bytes` each.
+    /// Vectors get `bytes`. Positions, manifests and timelines together get twice that.
     pub(crate) fn new(bytes: u64) -> Self {
         Self {
-            positions: cache(bytes),
+            positions: cache(bytes / 4 * 3),
             vectors: cache(bytes),
+            timelines: cache(bytes / 2),
             keys: Arc::default(),
-            inventories: InventoryCaches::new(bytes),
+            inventories: InventoryCaches::new(bytes / 4 * 3),
             appends: AppendCache::new(),
         }
     }
+
+    /// The rows of a data file that its deletion vector and position deletes remove.
+    pub(super) fn by_position(
+        &self,
+        files: &Files,
+        target: &DeleteTarget<'_>,
+        deletes: &Applicable,
+    ) -> Result<DeletedRows, Error> {
+        let mut rows = match &deletes.vector {
+            Some(vector) => read_vector(files, vector)?,
+            None => DeletedRows::default(),
+        };
+        for file in &deletes.positions {
+            check_size(file)?;
+            let read = || Positions::read(files, file).map(Arc::new);
+            let positions = self.positions.get_or_insert_with(&*file.uri, read)?;
+            if let Some(positions) = positions.of(target.uri) {
+                rows |= positions;
+            }
+        }
+        Ok(rows)
+    }
 }
 
-/// In one piece: a delete file may take a good part of the whole.
+/// Makes a cache with one shard, because a delete file may take a good part of it.
 fn cache<K: Eq + Hash, V: Clone>(bytes: u64) -> Cache<K, V, ByMemory>
 where
     ByMemory: Weighter<K, V>,
@@ -101,113 +133,136 @@ where
     )
 }
 
-/// Gathers the deletes of data files of one snapshot.
-pub(crate) struct Gatherer<'a> {
-    pub(crate) files: &'a Files,
-    pub(crate) index: &'a DeleteIndex,
-    pub(crate) columns: &'a KeyColumns,
-    pub(crate) caches: &'a DeleteCaches,
-    /// Deleted values of the partitions that files were of before, the last one last.
-    pub(crate) recent: RecentKeys,
+/// Gathers the deletes of data files of one table.
+pub(super) struct Gatherer<'a> {
+    files: &'a Files,
+    columns: &'a KeyColumns,
+    fallbacks: &'a Fallbacks,
+    caches: &'a DeleteCaches,
+    /// The deleted values that were used recently, the latest last.
+    recent: VecDeque<(Digest, Arc<DeletedKeys>)>,
+    /// Set if the vectors of other versions are wanted too.
+    pub(super) lookahead: Option<Lookahead>,
 }
 
-/// Deleted values by the delete files that they are from.
-pub(crate) type RecentKeys = VecDeque<([u8; 32], Arc<DeletedKeys>)>;
+impl<'a> Gatherer<'a> {
+    pub(super) fn new(
+        files: &'a Files,
+        columns: &'a KeyColumns,
+        fallbacks: &'a Fallbacks,
+        caches: &'a DeleteCaches,
+    ) -> Self {
+        Self { files, columns, fallbacks, caches, recent: VecDeque::new(), lookahead: None }
+    }
 
-impl Gatherer<'_> {
-    /// What `deletes` take from a data file. With the statistics of the file, delete files that can't
-    /// have anything of it are not read.
-    pub(crate) fn gather(
+    /// Returns what `deletes`, which are from `index`, take from a data file. With the statistics of the file, delete
+    /// files that can't have anything of it are not read.
+    pub(super) fn gather(
         &mut self,
+        index: &DeleteIndex,
         target: &DeleteTarget<'_>,
         deletes: &Applicable,
         statistics: Option<&DataFile<'_>>,
-        fallbacks: &Fallbacks,
     ) -> Result<Gathered, Error> {
-        let may_match = |file: &&Arc<DeleteFile>| {
-            statistics.is_none_or(|statistics| file.may_match(statistics, self.columns))
-        };
-        let equalities: Vec<_> = deletes.equalities.iter().filter(may_match).collect();
+        // One scan of the data file serves all siblings, so one of them stands for the others.
+        let mut equalities = Vec::<&DeleteFile>::new();
+        for file in &deletes.equalities {
+            if !equalities.iter().any(|other| other.is_sibling(file))
+                && statistics.is_none_or(|statistics| file.may_match(statistics, self.columns))
+            {
+                equalities.push(file);
+            }
+        }
         if deletes.vector.is_none() && deletes.positions.is_empty() && equalities.is_empty() {
             return Ok(Gathered::Nothing);
         }
-        let name = name_of(target, deletes, fallbacks);
+        let all = deletes.vector.iter().chain(&deletes.positions).chain(&deletes.equalities);
+        // A later commit may add another file under the same name.
+        let data_file = (target.uri, target.sequence_number, self.fallbacks.mapping_digest);
         let caches = self.caches;
-        caches.vectors.get_or_insert_with(&name, || {
-            let rows = self.rows(target, deletes, &equalities, fallbacks)?;
+        caches.vectors.get_or_insert_with(&digest(&(data_file, set_id(all))), || {
+            let mut rows = caches.by_position(self.files, target, deletes)?;
+            for file in equalities {
+                let own = set_id(deletes.equalities.iter().filter(|other| other.is_sibling(file)));
+                let timeline = self.timeline(target, file, Some(own));
+                rows |= &match timeline.and_then(|timeline| timeline.rows_of(own)) {
+                    Some(known) => known,
+                    None => self.search(target, file, &index.siblings(file), i64::MAX)?.rows,
+                };
+            }
             Gathered::new(rows, target.n_records)
         })
     }
 
-    /// What is deleted of a data file by the position of its rows.
-    pub(crate) fn by_position(
-        &self,
-        target: &DeleteTarget<'_>,
-        deletes: &Applicable,
-    ) -> Result<DeletedRows, Error> {
-        let mut rows = match &deletes.vector {
-            Some(vector) => self.stored(vector)?,
-            None => DeletedRows::default(),
-        };
-        for file in &deletes.positions {
-            check_size(file)?;
-            let read = || Positions::read(self.files, file).map(Arc::new);
-            let positions = self.caches.positions.get_or_insert_with(&*file.uri, read)?;
-            if let Some(positions) = positions.of(target.uri) {
-                rows |= positions;
-            }
-        }
-        Ok(rows)
+    /// Whether an equality delete file of the lookahead's snapshot may remove a row that no older one does.
+    pub(super) fn may_delete_more(&mut self, target: &DeleteTarget<'_>, file: &DeleteFile) -> bool {
+        let timeline = self.timeline(target, file, None);
+        timeline.is_none_or(|timeline| timeline.may_delete_more_at(file.sequence_number))
     }
 
-    fn rows(
+    /// Returns the timeline of a data file for the siblings of `file`. None is made that would not answer for `wanted`.
+    ///
+    /// A failure only ends the lookahead: a version must not fail for the size or the damage of later delete files.
+    fn timeline(
         &mut self,
         target: &DeleteTarget<'_>,
-        deletes: &Applicable,
-        equalities: &[&Arc<DeleteFile>],
-        fallbacks: &Fallbacks,
-    ) -> Result<DeletedRows, Error> {
-        let mut rows = self.by_position(target, deletes)?;
-        let mut done: Vec<(&BTreeSet<i32>, bool)> = Vec::new();
-        for file in equalities {
-            // One look at the data file serves all deletes that compare the same columns.
-            if done.contains(&(&file.columns, file.is_global())) {
-                continue;
-            }
-            done.push((&file.columns, file.is_global()));
-            let keys = self.keys(file)?;
-            let told = fallbacks.told(target, file.columns.iter().copied(), self.columns);
-            rows |= &keys.find_by_worker(self.files, target, &file.columns, self.columns, &told)?;
+        file: &DeleteFile,
+        wanted: Option<SetId>,
+    ) -> Option<Arc<Timeline>> {
+        let name = self.lookahead.as_ref()?.name_for(target)?;
+        let name = digest(&(name, &file.columns, file.is_global(), self.fallbacks.mapping_digest));
+        let caches = self.caches;
+        if let Some(known) = caches.timelines.get(&name) {
+            return Some(known);
         }
-        Ok(rows)
+        let mut lookahead = self.lookahead.take()?;
+        let since = lookahead.since;
+        let made = lookahead.siblings(self.files, file).and_then(|siblings| {
+            let levels = Levels::new(&siblings, target.sequence_number, since);
+            if wanted.is_some_and(|wanted| levels.position(wanted).is_none()) {
+                return Ok(None);
+            }
+            let make = || {
+                let found = self.search(target, file, &siblings, since)?;
+                Timeline::new(levels, found).map(Arc::new)
+            };
+            caches.timelines.get_or_insert_with(&name, make).map(Some)
+        });
+        match &made {
+            Ok(_) => self.lookahead = Some(lookahead),
+            Err(error) => tracing::debug!(%error, "each version's equality deletes need a scan"),
+        }
+        made.ok().flatten()
     }
 
-    /// A deletion vector as the table's writer made it.
-    fn stored(&self, file: &DeleteFile) -> Result<DeletedRows, Error> {
-        let Some(blob) = file.vector.filter(|blob| blob.len <= VECTOR_BYTES_MAX) else {
-            let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
-            return Err(Error::Unsupported { what });
-        };
-        let key = self.files.key(&file.uri)?;
-        let range = blob.offset..blob.offset.saturating_add(blob.len);
-        let record = self.files.read(key, range).map_err(explain_store)?;
-        DeletedRows::from_blob(&record).map_err(|error| explain(&file.uri, error))
+    /// Scans a data file for the values that the siblings of `file` delete.
+    fn search(
+        &mut self,
+        target: &DeleteTarget<'_>,
+        file: &DeleteFile,
+        siblings: &[Arc<DeleteFile>],
+        since: i64,
+    ) -> Result<Found, Error> {
+        let keys = self.keys(siblings, since)?;
+        let told = self.fallbacks.told(target, file.columns.iter().copied(), self.columns);
+        keys.find_by_worker(self.files, target, &file.columns, self.columns, &told)
     }
 
-    /// The values that are deleted by this file and its siblings. Files of one partition follow each
-    /// other, or those of a few take turns, so the last ones are kept.
-    fn keys(&mut self, file: &DeleteFile) -> Result<Arc<DeletedKeys>, Error> {
-        let siblings = self.index.siblings(file);
+    /// Returns the values that these files delete. Files of one partition follow each other, or those of a few take
+    /// turns, so the last ones are kept.
+    fn keys(
+        &mut self,
+        siblings: &[Arc<DeleteFile>],
+        since: i64,
+    ) -> Result<Arc<DeletedKeys>, Error> {
         siblings.iter().try_for_each(|file| check_size(file))?;
-        let mut name = blake3::Hasher::new();
-        siblings.iter().for_each(|file| add_name(&mut name, file));
-        let name = *name.finalize().as_bytes();
+        let name = digest(&(set_id(siblings), since));
         let known = self.recent.iter().position(|(n, _)| *n == name);
         let keys = match known.and_then(|at| self.recent.remove(at)) {
             Some((_, keys)) => keys,
             None => {
                 let budget = Arc::clone(&self.caches.keys);
-                Arc::new(DeletedKeys::read(self.files, &siblings, self.columns, budget)?)
+                Arc::new(DeletedKeys::read(self.files, siblings, since, self.columns, budget)?)
             }
         };
         self.recent.push_back((name, Arc::clone(&keys)));
@@ -228,27 +283,16 @@ fn check_size(file: &DeleteFile) -> Result<(), Error> {
     Err(Error::Unsupported { what })
 }
 
-/// Names what these deletes take from a data file, the same for every snapshot that has them all.
-fn name_of(target: &DeleteTarget<'_>, deletes: &Applicable, fallbacks: &Fallbacks) -> [u8; 32] {
-    let mut name = blake3::Hasher::new();
-    let uri = target.uri;
-    // A later commit may add another file under the same name.
-    name.update(&target.sequence_number.to_le_bytes());
-    name.update(&fallbacks.mapping_digest);
-    name.update(&(uri.len() as u64).to_le_bytes());
-    name.update(uri.as_bytes());
-    let all = deletes.vector.iter().chain(&deletes.positions);
-    all.chain(&deletes.equalities).for_each(|file| add_name(&mut name, file));
-    *name.finalize().as_bytes()
-}
-
-fn add_name(name: &mut blake3::Hasher, file: &DeleteFile) {
-    let offset = file.vector.map_or(0, |vector| vector.offset);
-    for number in [offset, file.uri.len() as u64] {
-        name.update(&number.to_le_bytes());
-    }
-    name.update(&file.sequence_number.to_le_bytes());
-    name.update(file.uri.as_bytes());
+/// Reads a deletion vector that the table's writer made.
+fn read_vector(files: &Files, file: &DeleteFile) -> Result<DeletedRows, Error> {
+    let Some(blob) = file.vector.filter(|blob| blob.len <= VECTOR_BYTES_MAX) else {
+        let what = format!("a deletion vector of more than {VECTOR_BYTES_MAX} bytes");
+        return Err(Error::Unsupported { what });
+    };
+    let key = files.key(&file.uri)?;
+    let range = blob.offset..blob.offset.saturating_add(blob.len);
+    let record = files.read(key, range).map_err(explain_store)?;
+    DeletedRows::from_blob(&record).map_err(|error| explain(&file.uri, error))
 }
 
 impl Gathered {

@@ -10,6 +10,7 @@ use super::placement::{PartitionCheck, Placement};
 use super::remedy::Remedies;
 use crate::dropped::{PathSet, decoded_path_hash};
 use crate::error::Error;
+use crate::overwritten::has_uuid_in_name;
 use lakeport_iceberg_format::{
     DataFile, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey,
 };
@@ -69,6 +70,8 @@ pub(super) struct Inventory {
     pub(super) bytes: u64,
     /// Paths of the manifests that list a file without field ids.
     pub(super) manifests_without_ids: HashSet<String>,
+    /// Whether a file has no UUID in its name, so that a writer may use the name again.
+    pub(super) has_reusable_names: bool,
 }
 
 /// Footers and manifests that were read before.
@@ -114,6 +117,7 @@ impl Inventory {
             if one.groups().any(|group| group.schema.lacks_ids) {
                 all.manifests_without_ids.insert(manifest.path.clone());
             }
+            all.has_reusable_names |= one.has_reusable_names;
             all.n_files += one.n_files;
             all.bytes = all.bytes.saturating_add(one.bytes);
             for group in one.groups() {
@@ -408,6 +412,7 @@ impl<'a> Reader<'a> {
                 .or_default()
                 .push(decoded_path_hash(path.as_bytes()));
         }
+        inventory.has_reusable_names |= !has_uuid_in_name(&entry.file.key);
         inventory.n_files += 1;
         inventory.bytes = inventory.bytes.saturating_add(entry.file.size);
         let values = entry.partition.values().unwrap_or_default().into_iter();

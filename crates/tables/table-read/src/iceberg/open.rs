@@ -2,7 +2,8 @@
 
 use super::deletes::DeleteTarget;
 use super::files::Files;
-use super::gather::{Gathered, Gatherer};
+use super::gather::Gathered;
+use super::lookahead::Lookahead;
 use super::remedy::Remedies;
 use super::state::{IcebergState, load};
 use super::virtual_vector::{GatheredFor, VERSION, VirtualVector};
@@ -218,15 +219,14 @@ impl TableReader {
                 spec_id: file.spec_id,
                 partition: file.partition,
             };
-            let mut gatherer = Gatherer {
-                files: &files,
-                index: &iceberg.deletes,
-                columns: &iceberg.columns,
-                caches: &caches,
-                recent: Default::default(),
-            };
+            let mut gatherer = iceberg.gatherer(&files, &caches);
+            // A reader of changes wants the file's vectors of other versions too, in any order.
+            let table = &iceberg.facts.table;
+            let current = table.current_snapshot().filter(|_| iceberg.remedies.is_past);
+            let age = target.sequence_number;
+            gatherer.lookahead = current.map(|last| Lookahead::new(table, last.clone(), age, age));
             let applicable = iceberg.deletes.of(&target)?;
-            match gatherer.gather(&target, &applicable, None, &iceberg.fallbacks)? {
+            match gatherer.gather(&iceberg.deletes, &target, &applicable, None)? {
                 Gathered::Record { record, .. } => Ok(record),
                 Gathered::Nothing | Gathered::Inline { .. } => {
                     Err(Error::from(StoreError::NotFound { key: file.key }))

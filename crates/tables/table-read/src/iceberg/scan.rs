@@ -1,21 +1,18 @@
 //! The live data files of a snapshot, in the form in which those of a Delta log come.
 
 use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget};
-use super::file_schema::digest;
 use super::files::{Files, explain};
 use super::for_view::{IcebergOrigin, ORIGIN_TAG};
 use super::gather::{DeleteCaches, Gathered, Gatherer};
 use super::inventory::{check, is_listed};
-use super::state::{IcebergSnapshot, IcebergState};
+use super::state::IcebergSnapshot;
 use super::virtual_vector::{GatheredFor, VirtualVector};
 use crate::error::Error;
-use crate::index::Unit;
 use crate::kernel::{FileBatch, OwnFile, OwnVector};
 use crate::limits::BATCH_ROWS;
-use crate::table_ref::TableRef;
 use lakeport_iceberg_format::{DataFile, Entry, ManifestFile, ManifestReader};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,32 +25,12 @@ const IN_PATHS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'=');
 
 impl IcebergSnapshot {
-    /// Its parts for the file index. A key covers all that [`scan`] depends on but the snapshot's time, so a later
-    /// snapshot finds the manifests that it shares with this one. Deletes apply across manifests, and make it one part.
-    pub(crate) fn units(&self, table: &TableRef, state: &IcebergState) -> Vec<Unit> {
-        if !self.deletes.is_empty() {
-            return vec![Unit {
-                key: digest(state),
-                manifests: 0..self.manifests.len(),
-                n_files: None,
-            }];
-        }
-        let columns = format!("{:?}", (&self.stats, &self.layout.partitions));
-        let stale: BTreeSet<_> = self.layout.stale_metrics.iter().collect();
-        let partitions = (&self.partition_keys, self.fallbacks.identities_digest());
-        let is_for_view = self.facts.has_origins;
-        let layout = digest(&(table, state.uuid, columns, stale, partitions, is_for_view));
-        let unit = |(at, manifest): (usize, &ManifestFile)| {
-            let lacks_ids = self.manifests_without_ids.contains(&manifest.path);
-            let listed = (manifest.spec_id, manifest.added_snapshot_id, lacks_ids);
-            Unit {
-                key: digest(&(layout, &manifest.path, listed)),
-                manifests: at..at + 1,
-                n_files: manifest.n_live_files,
-            }
-        };
-        let manifests = self.manifests.iter().enumerate();
-        manifests.filter(|(_, m)| !m.is_empty()).map(unit).collect()
+    pub(super) fn gatherer<'a>(
+        &'a self,
+        files: &'a Files,
+        caches: &'a DeleteCaches,
+    ) -> Gatherer<'a> {
+        Gatherer::new(files, &self.columns, &self.fallbacks, caches)
     }
 }
 
@@ -76,7 +53,7 @@ pub(crate) fn scan(
         deletes: &snapshot.deletes,
         is_wanted: &|_, _| true,
     };
-    let scanned = scan_part(files, snapshot, &whole, caches, give);
+    let scanned = scan_part(files, snapshot, &whole, &mut snapshot.gatherer(files, caches), give);
     let scanned = scanned.map_err(|error| snapshot.remedies.explain(error));
     if let Err(error @ (Error::Unsupported { .. } | Error::Inaccessible { .. })) = &scanned {
         snapshot.refusal.get_or_init(|| error.clone());
@@ -99,21 +76,10 @@ pub(super) fn scan_part(
     files: &Files,
     snapshot: &IcebergSnapshot,
     part: &Part<'_>,
-    caches: &DeleteCaches,
+    gatherer: &mut Gatherer<'_>,
     mut give: impl FnMut(FileBatch) -> bool,
 ) -> Result<(), Error> {
-    let mut scan = Scan {
-        files,
-        snapshot,
-        part,
-        gatherer: Gatherer {
-            files,
-            index: part.deletes,
-            columns: &snapshot.columns,
-            caches,
-            recent: Default::default(),
-        },
-    };
+    let mut scan = Scan { files, snapshot, part, gatherer };
     let mut batch = Batch::default();
     for manifest in part.manifests.iter().filter(|m| !m.is_empty()) {
         let explain = |error| explain(&manifest.path, error);
@@ -192,14 +158,14 @@ fn remove_metrics(file: &mut DataFile<'_>, columns: &HashSet<i32>) {
     }
 }
 
-struct Scan<'a> {
+struct Scan<'a, 'g> {
     files: &'a Files,
     snapshot: &'a IcebergSnapshot,
     part: &'a Part<'a>,
-    gatherer: Gatherer<'a>,
+    gatherer: &'a mut Gatherer<'g>,
 }
 
-impl Scan<'_> {
+impl Scan<'_, '_> {
     fn partition_values(
         &self,
         file: &DataFile<'_>,
@@ -246,15 +212,7 @@ impl Scan<'_> {
             return Ok(None);
         }
         let file = &entry.file;
-        let partition = file.partition().map_err(|error| explain(file.path, error))?;
-        let target = DeleteTarget {
-            uri: file.path,
-            size: file.size,
-            n_records: file.n_records,
-            sequence_number: entry.sequence_number,
-            spec_id,
-            partition,
-        };
+        let target = DeleteTarget::of_entry(entry, spec_id)?;
         let applicable = deletes.of(&target)?;
         let may_match = |deletes: &Arc<DeleteFile>| deletes.may_match(file, &self.snapshot.columns);
         if let Some(vector) = &applicable.vector
@@ -270,9 +228,7 @@ impl Scan<'_> {
             let len = blob.len.saturating_sub(AROUND_VECTOR);
             return OwnVector::virtual_one(&stored, len, vector.n_records).map(Some);
         }
-        let gathered =
-            self.gatherer.gather(&target, &applicable, Some(file), &self.snapshot.fallbacks)?;
-        match gathered {
+        match self.gatherer.gather(deletes, &target, &applicable, Some(file))? {
             Gathered::Nothing => Ok(None),
             Gathered::Inline { text, len, n_rows } => {
                 OwnVector::inline(text.to_string(), len as u64, n_rows).map(Some)

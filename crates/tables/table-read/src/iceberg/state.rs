@@ -129,17 +129,17 @@ pub(crate) fn load(
     state: &IcebergState,
     caches: &DeleteCaches,
 ) -> Result<LoadedIceberg, Error> {
-    load_with(files, state, caches, &OtherFiles::default())
+    load_with(files, state, state.read_metadata(files)?, caches, &OtherFiles::default())
 }
 
-/// As [`load`]. The totals include the other files.
+/// As [`load`], with the table's newest metadata. The totals include the other files.
 pub(super) fn load_with(
     files: &Files,
     state: &IcebergState,
+    table: IcebergMetadata,
     caches: &DeleteCaches,
     other: &OtherFiles,
 ) -> Result<LoadedIceberg, Error> {
-    let table = state.read_metadata(files)?;
     if table.uuid().is_some_and(|uuid| uuid != state.uuid) {
         let what = "its metadata file belongs to another table".to_owned();
         return Err(Error::invalid_metadata(what));
@@ -189,6 +189,7 @@ pub(super) fn load_with(
         if is_for_rewrite && fallbacks.mapping.is_some() { Vec::new() } else { translated.stats };
     let may_need_delta_format = state.used != IcebergUse::Rewritten
         && (!deletes.is_empty() || may_need_delta_format(&table));
+    let has_unique_names = !is_for_rewrite && !inventory.has_reusable_names;
     Ok(LoadedIceberg {
         schema: TableSchema::parse(&translated.metadata)?,
         protocol: translated.protocol,
@@ -210,7 +211,7 @@ pub(super) fn load_with(
             },
             with_other_manifests: (!other.manifests.is_empty()).then_some(all),
             refusal: OnceLock::new(),
-            has_unique_names: OnceLock::new(),
+            has_unique_names: if has_unique_names { OnceLock::from(()) } else { OnceLock::new() },
             may_need_delta_format,
             manifests,
             deletes,

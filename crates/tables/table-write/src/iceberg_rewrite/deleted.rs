@@ -42,13 +42,7 @@ pub(super) fn deleted_rows(
     let targets: Vec<DeleteTarget<'_>> = targets.collect();
     for (index, target) in targets.iter().enumerate() {
         let found = survey.deletes.of(target).and_then(|deletes| {
-            let found = delete_reader.by_position(
-                files,
-                &survey.deletes,
-                &survey.columns,
-                target,
-                &deletes,
-            )?;
+            let found = delete_reader.by_position(files, target, &deletes)?;
             for file in deletes.equalities {
                 let scope = (!file.is_global()).then(|| (target.spec_id, target.partition.clone()));
                 let group = by_value.entry((file.columns.clone(), scope)).or_default();

@@ -309,9 +309,7 @@ impl Look<'_> {
         {
             return Ok(at_most);
         }
-        let index = &self.survey.deletes;
-        let columns = &self.survey.columns;
-        match self.delete_reader.by_position(self.files, index, columns, target, deletes) {
+        match self.delete_reader.by_position(self.files, target, deletes) {
             // The file becomes due, and the attempt to rewrite it reports the error.
             Err(error) if is_about_files(&error) => Ok(at_most),
             rows => Ok(rows?.len()),

@@ -8,6 +8,8 @@ use arrow::array::{Int64Array, RecordBatch, StringArray};
 use lakeport_iceberg_format::{Json, PartitionKey};
 use lakeport_types::TimestampMs;
 use parquet::arrow::ArrowWriter;
+use proptest::collection::vec;
+use proptest::{prop_assert_eq, proptest};
 use tokio::runtime::Runtime;
 
 const ID: i32 = 1;
@@ -98,10 +100,8 @@ fn files_that_do_not_name_their_columns() {
             partition: PartitionKey::default(),
         };
         let found = deleted.find_in(&folder.files, &target, &compared, &columns, told);
-        assert_eq!(
-            deleted.find_by_worker(&folder.files, &target, &compared, &columns, told),
-            found
-        );
+        let by_worker = deleted.find_by_worker(&folder.files, &target, &compared, &columns, told);
+        assert_eq!(by_worker.map(|found| found.rows), found);
         found.map(|rows| rows.iter().collect::<Vec<u64>>())
     };
     let regions = || ("region", texts(&["emea", "emea", "apac"]));
@@ -119,4 +119,36 @@ fn files_that_do_not_name_their_columns() {
     let others = mapping.without(&|id| id == REGION);
     let apac = told(Some(&others), Some("apac"));
     assert_eq!(find(vec![ids(), regions()], &apac), Ok(vec![2]));
+}
+
+proptest! {
+    #[test]
+    fn each_row_has_the_first_sequence_number_that_deletes_it(
+        deletions in vec((0..8_i64, 0..6_u8), 0..40),
+        keys in vec(0..7_u8, 0..12),
+        age in 0..8_i64,
+        since in 0..9_i64,
+    ) {
+        let mut deletions = deletions;
+        deletions.sort_unstable_by(|a, b| b.cmp(a));
+        let mut deleted = DeletedKeys::empty(Arc::default());
+        deleted.since = since;
+        for (number, key) in &deletions {
+            deleted.add(&[*key], *number).unwrap();
+        }
+        let mut search = Search { deleted: &deleted, age, n_rows: 0, found: Found::default() };
+        let mut expected = Found::default();
+        for (position, key) in (0..).zip(keys) {
+            search.add(&[key]).unwrap();
+            let own = deletions.iter().filter(|(number, other)| *other == key && *number > age);
+            match own.map(|(number, _)| *number).min() {
+                Some(number) if number <= since => expected.rows.insert(position),
+                Some(sequence_number) => {
+                    expected.later.push(LaterRow { position, sequence_number });
+                }
+                None => {}
+            }
+        }
+        prop_assert_eq!(search.found, expected);
+    }
 }

@@ -2,10 +2,11 @@
 
 use super::story::{Lake, Story};
 use crate::support::EPOCH;
-use lakeport_table_read::{Changed, ChangesOf, Error, FileAction, FileRow};
+use lakeport_table_read::{Changed, ChangesOf, Commits, Error, FileAction, FileRow};
 use lakeport_types::TimestampMs;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// A path, and how many of its rows are deleted.
@@ -27,12 +28,11 @@ async fn files(lake: &Lake, story: &Story, version: usize) -> BTreeSet<File> {
     files
 }
 
-/// Each file with its version, and whether that added it.
-async fn changes(
+async fn commits(
     lake: &Lake,
     story: &Story,
     versions: RangeInclusive<usize>,
-) -> Result<BTreeSet<(u64, bool, File)>, Error> {
+) -> Result<Arc<Commits>, Error> {
     let state = |version| story.state_from_now(version);
     let before = versions.start().checked_sub(1).map(state);
     let reader = &lake.reader;
@@ -45,8 +45,20 @@ async fn changes(
         ChangesOf::Rows,
         Uuid::nil(),
     );
-    let commits = commits.await?;
-    let mut stream = reader.changes_for(&commits, Uuid::nil()).await?;
+    commits.await
+}
+
+async fn changes(
+    lake: &Lake,
+    story: &Story,
+    versions: RangeInclusive<usize>,
+) -> Result<BTreeSet<(u64, bool, File)>, Error> {
+    listed(lake, &commits(lake, story, versions).await?).await
+}
+
+/// Each file with its version, and whether that added it.
+async fn listed(lake: &Lake, commits: &Arc<Commits>) -> Result<BTreeSet<(u64, bool, File)>, Error> {
+    let mut stream = lake.reader.changes_for(commits, Uuid::nil()).await?;
     let mut found = BTreeSet::new();
     while let Some(change) = stream.next().await.transpose()? {
         if let Changed::Files(action, batch) = change.what {
@@ -77,8 +89,32 @@ async fn changes_are_the_differences_between_snapshots() {
             all.extend(expected);
         }
         assert!(all.len() > 2, "{name}");
-        assert_eq!(changes(&lake, &story, 1..=last).await.unwrap(), all, "{name}");
+        for first in 1..last {
+            for end in first + 1..=last {
+                let mut expected = all.clone();
+                expected.retain(|(version, ..)| (first as u64..=end as u64).contains(version));
+                for lake in [&lake, &lake.reopened()] {
+                    let found = changes(lake, &story, first..=end).await.unwrap();
+                    assert_eq!(found, expected, "{name}, versions {first} to {end}");
+                }
+            }
+        }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_are_listed_without_reading_a_manifest_list_again() {
+    let lake = Lake::new();
+    let story = lake.story("equalities");
+    let last = story.versions.len() - 1;
+    let expected = changes(&lake, &story, 1..=last).await.unwrap();
+    let lake = lake.reopened();
+    let commits = commits(&lake, &story, 1..=last).await.unwrap();
+    let mut lists = lake.store.keys("lake", "ns/equalities/metadata/");
+    lists.retain(|key| key.contains("/snap-") || key.ends_with("-list.avro"));
+    assert_eq!(lists.len(), 4);
+    lists.iter().for_each(|key| lake.store.corrupt("lake", key));
+    assert_eq!(listed(&lake, &commits).await.unwrap(), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

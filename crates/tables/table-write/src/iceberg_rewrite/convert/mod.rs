@@ -77,8 +77,7 @@ pub fn files_with_new_deletes<'a>(
             let target = target_of(&survey.files[at]);
             let mut deletes = index.of(&target)?;
             deletes.positions.retain(|file| file.sequence_number > survey.sequence_number);
-            let rows =
-                delete_reader.by_position(&files, &index, &survey.columns, &target, &deletes)?;
+            let rows = delete_reader.by_position(&files, &target, &deletes)?;
             named.extend((!rows.is_empty()).then_some(at));
         }
         Ok(named)

@@ -61,8 +61,7 @@ pub(super) fn convert(
             Ok(mut rows) => {
                 let own = survey.own_deletes(at)?;
                 let target = target_of(file);
-                let mut own =
-                    reader.by_position(files, &data.deletes, &data.columns, &target, &own)?;
+                let mut own = reader.by_position(files, &target, &own)?;
                 own.truncate(file.n_records);
                 rows.truncate(file.n_records);
                 if rows.len() == own.len() {
