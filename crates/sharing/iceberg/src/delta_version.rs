@@ -33,8 +33,8 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(50);
 /// The feature level from which versions share manifests. Earlier releases delete a version's manifests with it.
 const SHARED_MANIFESTS_LEVEL: u32 = 21;
 
-/// How long before its use as an earlier one a conversion may have read a footer: its time limit, plus
-/// the lifetime of one in memory and a margin for clock skew.
+/// How long before its record was written a conversion may have read a footer: its time limit, plus a
+/// margin for clock skew.
 const FOOTER_AGE_MAX_MS: u64 = 2 * 3_600_000;
 
 const PAGE: u32 = 1_000;
@@ -314,9 +314,8 @@ impl DeltaVersion {
             let table = self.converted.clone().reproducible();
             let base = Conversion::earlier(conversions, &self.location, &table);
             let earlier = match &base {
-                Some(base) => {
-                    self.earlier(api, &base.record, &base.manifests, api.catalog.now().0).await?
-                }
+                // A held-back share reads retained objects, so an overwrite of any age matters.
+                Some(base) => self.earlier(api, &base.record, &base.manifests, 0).await?,
                 None => Earlier::default(),
             };
             let written = Arc::new(InMemory::default());
@@ -371,7 +370,10 @@ impl DeltaVersion {
         drop(view);
         let base = Box::pin(self.folder(api, &bucket).earlier(&self.converted)).await?;
         let earlier = match &base {
-            Some(base) => self.earlier(api, &base.record, &base.manifests, base.written_ms).await?,
+            Some(base) => {
+                let read_ms = base.written_ms.saturating_sub(FOOTER_AGE_MAX_MS);
+                self.earlier(api, &base.record, &base.manifests, read_ms).await?
+            }
             None => Earlier::default(),
         };
         // The manifests inherit the encryption of their sources: the log and the earlier manifests.
@@ -422,15 +424,14 @@ impl DeltaVersion {
         record.keep(&api.catalog, &bucket, &self.file, &commit).await
     }
 
-    /// Returns what this version takes over from a conversion that was complete at `converted_ms`.
+    /// Returns what this version takes over from a conversion whose entries were valid at `read_ms`.
     async fn earlier(
         &self,
         api: &Endpoint,
         record: &Record,
         manifests: &[Manifest],
-        converted_ms: u64,
+        read_ms: u64,
     ) -> Result<Earlier, Error> {
-        let read_ms = converted_ms.saturating_sub(FOOTER_AGE_MAX_MS);
         let overwritten = self.table.overwritten_since(&api.catalog, read_ms).await?;
         let name_mapping = record.name_mapping().map(str::to_owned);
         Ok(Earlier { manifests: manifests.to_vec(), name_mapping, overwritten })
