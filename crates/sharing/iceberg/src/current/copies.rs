@@ -358,7 +358,7 @@ impl ManifestCopies<'_> {
     /// Returns the list entry of a run that needs no new copy.
     async fn existing(&self, layout: Layout, run: &Run) -> Option<ListedManifest> {
         let location = run.stored_at.as_ref().filter(|_| layout == Layout::Shared)?;
-        find_entry(self.site, location, &run.sources[0].listed).await
+        find_entry(self.site, location, &run.sources[0].listed, self.api.catalog.now().0).await
     }
 
     /// Builds the manifest list. It has the lengths of the copies, so the missing ones are generated and stored.

@@ -2,7 +2,9 @@
 
 use super::snapshot::FOLDER;
 use bytes::Bytes;
-use lakeport_catalog::extension::{Error, Location, MANIFESTS_MAX, Site, delete_exact_version};
+use lakeport_catalog::extension::{
+    Eraser, Error, Location, MANIFESTS_MAX, Site, delete_exact_version,
+};
 use lakeport_catalog::protocol::key_in;
 use lakeport_gateway::SESSION_TTL;
 use lakeport_iceberg_format::{ListedManifest, ManifestCounts, ManifestFile};
@@ -17,6 +19,8 @@ use std::time::Duration;
 /// How long copies are kept after newer ones were written: the lifetime of credentials, plus a
 /// margin for clock skew.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
+/// How long new snapshots share a copy. Then it is written again, with the encryption that its sources have by then.
+const SHARED_FOR: Duration = Duration::from_hours(24);
 /// The name of the user metadata that holds a copy's [`ListEntry`].
 const LIST_ENTRY: &str = "lakeport-list-entry";
 /// The size of a listing's page, which is also the engine's limit for one batch delete.
@@ -78,9 +82,13 @@ pub(super) async fn find_entry(
     site: Site<'_>,
     location: &Location,
     source: &ListedManifest,
+    now_ms: u64,
 ) -> Option<ListedManifest> {
     let request = GetRequest::new(site.bucket, object_key(location.key()).ok()?);
     let info = site.engine.head(&request).await.ok()?.info;
+    if Duration::from_millis(now_ms.saturating_sub(info.modified.0)) > SHARED_FOR {
+        return None;
+    }
     let (_, json) = info.user_metadata.iter().find(|(name, _)| name == LIST_ENTRY)?;
     Some(serde_json::from_str::<ListEntry>(json).ok()?.listed(info.size, source))
 }
@@ -116,7 +124,15 @@ pub(super) async fn put(
     let entry = entry.and_then(|entry| serde_json::to_string(&entry).ok());
     request.meta.user_metadata.extend(entry.map(|json| (LIST_ENTRY.to_owned(), json)));
     let written = engine.put_exempt(request, body_of(bytes), Exemption::Bookkeeping);
-    written.await.map(drop).map_err(failed)
+    let written = written.await.map_err(failed)?;
+    let eraser = Eraser { engine, bucket, owner: site.owner };
+    let former = 0..=written.commit_order.saturating_sub(1);
+    if eraser.keeps_versions()
+        && let Err(error) = Box::pin(eraser.file(location.key(), former)).await
+    {
+        tracing::warn!(%error, "failed to delete old versions of a manifest copy");
+    }
+    Ok(())
 }
 
 /// Lists a folder, and stops after the page that exceeds [`MANIFESTS_MAX`] objects.
