@@ -28,6 +28,11 @@ OWN_CGROUP = $(if $(and $(wildcard /sys/fs/cgroup/cgroup.controllers),$(wildcard
 bench-isolation: build venv balancers last-release ## Hostile files and greedy recipients on four nodes under a memory limit; fails if a target is missed (as root)
 	@AWS_EC2_METADATA_DISABLED=true $(OWN_CGROUP) "$(VENV)/bin/python" benches/bench.py isolation $(BESIDE_LAST_RELEASE) $(BENCH)
 
+bench-breadth: build venv balancers ## CPU time of sharing requests, the balancer and imports beside their baselines; fails if a target is missed (as root)
+	@deploy/setup.sh curl iproute2
+	@AWS_EC2_METADATA_DISABLED=true unshare --net sh -c 'ip link set lo up && exec "$$@"' - \
+	  "$(VENV)/bin/python" benches/bench.py breadth --binary "$(BIN)" --tools "$(CARGO_TARGET_DIR)/release" $(BENCH)
+
 bench-tools: build venv
 	$(call say,building the load generator and the micro-benchmarks)
 	@cargo build --release --locked --manifest-path benches/Cargo.toml

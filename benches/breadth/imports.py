@@ -1,0 +1,65 @@
+"""`lakeport table import` of CSV and JSON, beside DuckDB's conversion of the same file to Parquet."""
+
+import io
+import uuid
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import duckdb
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from model.server import checked
+from runner.context import Context, Fault
+from sharing import sales
+from targets.figures import Figure
+
+from breadth.meter import Probe, Request, compared, each, scaled
+from breadth.site import NAMESPACE, WAREHOUSE, Site, expect
+
+N_ROWS, RATIO_MAX = 500_000, 1.5
+COLUMNS = 'id, product, left(note, 12) AS note, amount, to_timestamp(1700000000 + id) AS "at"'
+
+
+def connect() -> duckdb.DuckDBPyConnection:
+    return duckdb.connect(config={"autoinstall_known_extensions": False})
+
+
+def comparable(rows: pa.Table) -> pa.Table:
+    """The amounts become cents, since an import may store them as decimals."""
+    cents = pc.round(pc.multiply(rows["amount"].cast(pa.float64()), 100)).cast(pa.int64())
+    return pa.table({"id": rows["id"].cast(pa.int64()), "product": rows["product"].cast(pa.int64()), "note": rows["note"].cast(pa.string()),
+                     "cents": cents, "at": rows["at"].cast(pa.timestamp("us", "UTC"))}).sort_by("id")
+
+
+def import_of(site: Site, file: Path, rows: pa.Table) -> Request:
+    name = f"t{uuid.uuid4().hex[:8]}"
+
+    def check(_: object) -> None:
+        loaded = checked(site.catalog("GET", f"/{WAREHOUSE}/namespaces/{NAMESPACE}/tables/{name}")).json()
+        keys = site.sizes(WAREHOUSE, loaded["metadata"]["location"].removeprefix(f"s3://{WAREHOUSE}/") + "/")
+        found = pa.concat_tables(pq.read_table(io.BytesIO(site.get(f"/{WAREHOUSE}/{key}"))) for key in keys if key.endswith(".parquet"))
+        if not comparable(found).equals(rows):
+            raise Fault(f"the table has other rows than {file.name}")
+
+    return Request(lambda: site.cli("table", "import", str(file), f"it/{WAREHOUSE}/{NAMESPACE}/{name}"), check, is_local=True)
+
+
+def conversion_of(connection: duckdb.DuckDBPyConnection, file: Path, n_rows: int) -> Request:
+    sql = f"COPY (FROM '{file}') TO '{file}.parquet' (FORMAT parquet, COMPRESSION zstd)"
+    return Request(lambda: connection.execute(sql).fetchall(), lambda found: expect(found, [(n_rows,)], "DuckDB's rows"), is_local=True)
+
+
+def measure(context: Context, site: Site) -> Iterator[Figure]:
+    n_rows = scaled(context, N_ROWS)
+    with connect() as connection:
+        connection.register("sales", sales.rows(0, n_rows, 20))
+        connection.execute(f"SET TimeZone = 'UTC'; CREATE TABLE source AS SELECT {COLUMNS} FROM sales")
+        rows = comparable(connection.execute("FROM source").to_arrow_table())
+        for kind in "csv", "json":
+            file = site.home / f"source.{kind}"
+            connection.execute(f"COPY source TO '{file}' (FORMAT {kind})")
+            sides = {"Lakeport": each(site, partial(import_of, site, file, rows), 1),
+                     "DuckDB": each(site, partial(conversion_of, connection, file, n_rows), 1)}
+            yield from compared(site, f"{n_rows:,} rows", [Probe(kind.upper(), sides, RATIO_MAX)])

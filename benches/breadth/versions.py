@@ -1,0 +1,97 @@
+"""Versions of a Delta table other than the latest: those of pinned and delayed shares, past ones, and the changes of streams."""
+
+import itertools
+import time
+from collections.abc import Callable, Iterator
+
+from runner.context import Context
+from targets.figures import Figure
+
+from breadth.delta import DeltaTable, LargeLog
+from breadth.meter import Probe, Request, after, after_restart, at_two_sizes, compared, each, repeated, scaled
+from breadth.share import DELAYED, PINNED, Share
+from breadth.site import Site
+
+N_COMMITS, USUAL_COMMITS, USUAL_FILES = 1_000, 100, 5_000
+QUERY_MAX, VERSION_MAX, FILE_READ_MAX = 1.5, 2.0, 1.2
+
+
+def published_probes(table: DeltaTable) -> Iterator[Probe]:
+    site, shares = table.site, {"pinned": Share(table, PINNED), "delayed": Share(table, DELAYED), "immediate": Share(table)}
+
+    def behind_the_writer(name: str, request: Callable[[Share], Request], at_most: float) -> Probe:
+        return Probe(name, {side: repeated(site, request(share), table.append) for side, share in shares.items()}, at_most)
+
+    def after_a_commit(name: str, request: Callable[[Share], Request], at_most: float) -> Probe:
+        sides = {side: after(site, table.append, request(share)) for side, share in shares.items()}
+        return Probe(f"{name} after a commit", sides, at_most)
+
+    for name, request, at_most in ("query", Share.query, QUERY_MAX), ("version", Share.latest_version, VERSION_MAX):
+        yield behind_the_writer(name, request, at_most)
+        yield after_a_commit(name, request, at_most)
+    yield behind_the_writer("read of a file at the Iceberg endpoint", Share.file_read, FILE_READ_MAX)
+    for share in shares.values():
+        share.remove()
+
+
+def published(context: Context, site: Site) -> Iterator[Figure]:
+    n_commits = scaled(context, N_COMMITS)
+    for has_checkpoints in True, False:
+        size = f"{n_commits:,} commits {'with' if has_checkpoints else 'without'} checkpoints"
+        yield from compared(site, size, published_probes(DeltaTable.of_commits(site, n_commits, has_checkpoints)))
+
+
+def history_probes(site: Site, n_commits: int) -> Iterator[Probe]:
+    table = DeltaTable.of_commits(site, n_commits)
+    share, pinned, past = Share(table), Share(table, PINNED), n_commits * 9 // 10
+    # Requests name whole seconds.
+    moment = int(time.time()) + 1
+    time.sleep(1.1)
+    table.append()
+    yield Probe("version", {"at a time": repeated(site, share.version_since(moment, table.version)),
+                            "latest": repeated(site, share.latest_version())})
+    yield Probe("metadata", {"past version": repeated(site, share.metadata(past)), "pinned": repeated(site, pinned.metadata()),
+                             "latest": repeated(site, share.metadata())})
+    yield Probe("query", {"past version": repeated(site, share.query(past)), "latest": repeated(site, share.query())})
+    unseen = itertools.cycle(range(past - 1, 0, -2))
+    yield Probe("first query", {"past version": each(site, lambda: share.query(next(unseen))),
+                                "after a commit": after(site, table.append, share.query())})
+    yield Probe("download", {"pinned": repeated(site, pinned.download()), "immediate": repeated(site, share.download())})
+
+    def two_commits() -> None:
+        table.append()
+        table.append()
+
+    yield Probe("two new commits", {"stream": after(site, two_commits, share.changes(2, is_stream=True)),
+                                    "change feed": after(site, two_commits, share.changes(2)),
+                                    "deltalake's update": after(site, two_commits, table.library_update())})
+    yield Probe("all commits", {"change feed": repeated(site, share.changes(len(table.commits))),
+                                "the owner's GETs": repeated(site, table.owners_log_download())})
+    yield Probe("after a commit", {"Iceberg load": after(site, table.append, share.load()),
+                                   "query": after(site, table.append, share.query())})
+    yield Probe("after a restart", {"query": after_restart(site, share.query()), "deltalake": after_restart(site, table.library_listing())})
+    share.remove()
+    pinned.remove()
+
+
+def history(_: Context, site: Site) -> Iterator[Figure]:
+    return at_two_sizes(site, USUAL_COMMITS, "commits", history_probes)
+
+
+def hint_probes(site: Site, n_files: int) -> Iterator[Probe]:
+    table = LargeLog(site, n_files)
+    share, pinned, past = Share(table), Share(table, PINNED), table.version - 1
+    table.append()
+
+    def one_file(of: Share, version: int | None = None) -> Request:
+        return of.query(version, "n = 7500", [table.name_of(7)])
+
+    yield Probe("query of one file", {"pinned": repeated(site, one_file(pinned)), "past version": repeated(site, one_file(share, past)),
+                                      "immediate": repeated(site, one_file(share))})
+    yield Probe("metadata", {"pinned": repeated(site, pinned.metadata()), "immediate": repeated(site, share.metadata())})
+    share.remove()
+    pinned.remove()
+
+
+def hints(_: Context, site: Site) -> Iterator[Figure]:
+    return at_two_sizes(site, USUAL_FILES, "files", hint_probes)
