@@ -1,5 +1,6 @@
 """An owner shares a table with all tenants under one rule, while writers, jobs and operators go on."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -7,7 +8,7 @@ from typing import Any
 
 from ..data import ICEBERG, TENANTS, Row, Table, markers_of
 from ..invariants.recipient import REVOKED_WITHIN_S
-from ..invariants.routes import Recipient
+from ..invariants.routes import Recipient, Result
 from ..markers import search
 from ..owners import dry_run, expect_widening
 from ..server import checked, describe, eventually, succeeded
@@ -38,6 +39,8 @@ class Rule:
     is_of_ref: bool = False
     recipients: dict[str, Recipient] = field(default_factory=dict)
     tenants: dict[str, str | None] = field(default_factory=dict)
+    # The live rows of each version that recipients have read as the latest.
+    versions: dict[int, list[Row]] = field(default_factory=dict)
 
     def admin(self, method: str, path: str, body: Any = None, gained: str | None = None) -> Any:
         plan = dry_run(self.world, method, path, body)
@@ -130,11 +133,15 @@ class Rule:
             recipient.server, tenant = world.server, None if self.is_hidden else self.tenants[name]
             expected, allowed = (markers_of((row for row in some if row.cells["tenant"] == tenant), columns) for some in rows)
             ask = partial(recipient.ask, "s", "t", is_delta=world.now % 2 == 0)
-            latest = [ask("query", {}), recipient.iceberg("s", "t")]
+            # The second query finds what the first one has cached.
+            latest = [ask("query", {}), ask("query", {}), recipient.iceberg("s", "t")]
             for result in latest:
                 world.counts["reads under a rule"] += not result.error
                 if bool(result.error) == bool(tenant) or sorted(result.rows) != sorted(expected):
                     world.report("share-differs", f"{result.route}: {result.error or world.explain(expected ^ set(result.rows))}")
+            if not latest[0].error:
+                self.check_earlier_version(ask, latest[0].version, tenant, columns)
+                self.versions[latest[0].version] = list(rows[0])
             others = [ask("query", {"version": latest[0].version + 1}), ask("query", {"startingVersion": 0}),
                       ask("changes?startingVersion=1")]
             for result in latest + others:
@@ -147,6 +154,18 @@ class Rule:
             world.counts["samples in the portal"] += succeeded(sample)
             if withheld := search(sample.data) - expected:
                 world.report("withheld-row", f"the portal's sample for {name} gave {world.explain(withheld)}")
+
+    def check_earlier_version(self, ask: Callable[..., Result], latest: int, tenant: str | None, columns: set[str]) -> None:
+        """It has the rows that it had as the latest, under the present rule. Without history or its files, it is refused."""
+        world, earlier = self.world, [version for version in self.versions if version < latest]
+        if not earlier:
+            return
+        version = earlier[world.now % len(earlier)]
+        expected = markers_of((row for row in self.versions[version] if row.cells["tenant"] == tenant), columns)
+        if not (result := ask("query", {"version": version})).error:
+            world.counts["earlier versions read under a rule"] += 1
+            if sorted(result.rows) != sorted(expected):
+                world.report("share-differs", f"{result.route}: {world.explain(expected ^ set(result.rows))}")
 
 
 @action(1, is_basic=True)
