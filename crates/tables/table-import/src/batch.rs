@@ -4,6 +4,7 @@
 //! column that `--type` names.
 
 use super::Progress;
+use super::ahead::Weighed;
 use super::columns::{UUID_BYTES, type_name};
 use super::hive::Partition;
 use super::notes::Notes;
@@ -31,6 +32,12 @@ pub(crate) const BATCH_ROWS: usize = 8_192;
 pub(crate) struct Batch {
     pub(crate) n_rows: usize,
     pub(crate) columns: Vec<(String, ArrayRef)>,
+}
+
+impl Weighed for Batch {
+    fn n_bytes(&self) -> usize {
+        self.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum()
+    }
 }
 
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Batch) -> Result<(), ImportError>;

@@ -8,6 +8,7 @@
 //!
 //! **Invariant:** nothing is uploaded before every file is checked and every question is answered (`notes`), and one commit makes all rows visible.
 
+mod ahead;
 mod batch;
 mod clients;
 mod columns;

@@ -220,10 +220,11 @@ impl Preparation {
         to: &Destination<'_>,
     ) -> Result<PartitionedWriter<'_, LocalFile>, WriteError> {
         let mut numbers = 0_u64..;
-        PartitionedWriter::new(&self.spec, &to.schema, move || {
+        let writer = PartitionedWriter::new(&self.spec, &to.schema, move || {
             let name = format!("{prefix}-{}.parquet", numbers.next().unwrap_or_default());
             LocalFile::named(self.scratch.join(name))
-        })
+        })?;
+        Ok(writer.on_all_cores())
     }
 
     fn write_spec(&self, columns: &[Column]) -> Result<WriteSpec, ImportError> {

@@ -1,21 +1,25 @@
 //! The two passes over a CSV file, or over the CSV copy of a sheet.
 
+mod columns;
 mod rows;
 mod totals;
 
 use super::decode::{Decoded, encoding_of};
 use super::layout::{self, Layout, Sample, is_typed};
 use super::profile::Position;
+use super::record::{Block, Record};
 use super::shape::Fields;
-use super::tokens::{Dialect, Escape, Record};
+use super::tokens::{Dialect, Escape};
 use super::values::Values;
 use super::{BATCH_BYTES, Fault, Origin, TextOptions, xlsx};
 use crate::ImportError;
 use crate::Progress;
-use crate::batch::{BATCH_ROWS, Batch, Destination, Sink};
+use crate::ahead::ahead;
+use crate::batch::{BATCH_ROWS, Destination, Sink};
 use crate::inputs::{Input, InputFormat};
 use crate::notes::Notes;
 use crate::problem::{Answer, Problem, printable};
+use columns::{Converted, Piece, Profiled};
 use encoding_rs::Encoding;
 use lakeport_diagnostics::{Advice, counted};
 use lakeport_table_read::LocalFile;
@@ -51,8 +55,10 @@ struct Scan<'a> {
     names: Vec<String>,
     /// What became of duplicate names.
     renamed: Vec<String>,
-    /// For each field of a row, its index in `fields` and whether it is known to be a column.
-    slots: Vec<(usize, bool)>,
+    /// For each field of a row, whether it is a column.
+    are_columns: Vec<bool>,
+    /// The rows that are not profiled yet.
+    block: Block,
     n_rows: u64,
     header_has_quotes: bool,
     swallowed: Option<Swallowed>,
@@ -114,7 +120,7 @@ impl CsvFile {
             notes.warn_about(&input.name, Advice::ColumnsDiffer, text);
         }
         let columns = scan.names.into_iter().enumerate();
-        let columns = columns.filter(|(at, _)| scan.slots[*at].1).collect();
+        let columns = columns.filter(|(at, _)| scan.are_columns[*at]).collect();
         *fields = scan.fields;
         let layout = scan.layout;
         let n_rows = scan.n_rows;
@@ -157,37 +163,44 @@ impl CsvFile {
             progress: self.sheet.is_none().then_some(to.progress),
         };
         let mut rows = Rows::open(pass, &self.layout).map_err(of_fault)?;
-        let mut columns = Vec::with_capacity(self.columns.len());
-        for (_, name) in &self.columns {
+        let n_columns = self.columns.len();
+        let mut converted = Vec::with_capacity(n_columns);
+        for (at, name) in &self.columns {
             let (field, readings) = to.column(name).map_err(in_file)?;
-            columns.push(Values::new(field.data_type(), readings.scalar(), to.options));
+            let values = Values::new(field.data_type(), readings.scalar(), to.options);
+            converted.push(Converted { at: *at, name, values });
         }
         let mut record = Record::default();
+        let mut block = Block::default();
+        let mut n_left = self.n_rows;
+        // These count the rows and bytes of the open batch.
         let mut n_rows = 0;
         let mut n_bytes = 0;
-        for n_left in (0..self.n_rows).rev() {
-            if !rows.next(&mut record).map_err(of_fault)? {
-                break;
+        let split = move || -> Result<Option<Piece>, Problem> {
+            let mut ends_batch = false;
+            while !ends_batch
+                && !block.is_full()
+                && n_left > 0
+                && rows.next(&mut record).map_err(Fault::into_problem)?
+            {
+                block.push(&record, n_columns);
+                n_left -= 1;
+                n_rows += 1;
+                n_bytes += record.n_bytes(n_columns);
+                ends_batch = n_rows == BATCH_ROWS || n_bytes >= BATCH_BYTES || n_left == 0;
             }
-            for ((at, name), values) in self.columns.iter().zip(&mut columns) {
-                if *at >= record.len() {
-                    values.push_null();
-                    continue;
-                }
-                let position = || format!("line {}, column '{name}'", record.line);
-                let pushed = values.push(record.cell(*at));
-                pushed.map_err(|problem| in_file(problem.at(position())))?;
+            if ends_batch {
+                n_rows = 0;
+                n_bytes = 0;
             }
-            n_rows += 1;
-            n_bytes += record.n_bytes() + columns.len() * size_of::<i64>();
-            if n_rows == BATCH_ROWS || n_bytes >= BATCH_BYTES || n_left == 0 {
-                let arrays = columns.iter_mut().map(Values::finish);
-                let arrays: Vec<_> = arrays.collect::<Result<_, _>>().map_err(in_file)?;
-                let columns = self.names().map(str::to_owned).zip(arrays).collect();
-                sink(Batch { n_rows, columns })?;
-                (n_rows, n_bytes) = (0, 0);
-            }
-        }
+            Ok(block.take().map(|block| Piece { block, ends_batch }))
+        };
+        ahead(split, |mut pieces| {
+            let convert = move || columns::convert(&mut converted, &mut pieces);
+            ahead(convert, |mut batches| {
+                batches.try_for_each(|batch| sink(batch.map_err(in_file)?))
+            })
+        })?;
         if self.sheet.is_some() {
             to.progress.add(input.size);
         }
@@ -206,16 +219,19 @@ impl<'a> Pass<'a> {
             let mut scan = Scan {
                 pass: self,
                 layout: Layout { dialect, ..layout.clone() },
-                fields: fields.clone(),
+                fields: Fields::default(),
                 names: Vec::new(),
                 renamed: Vec::new(),
-                slots: Vec::new(),
+                are_columns: Vec::new(),
+                block: Block::default(),
                 n_rows: 0,
                 header_has_quotes: false,
                 swallowed: None,
                 odd_rows: totals::OddRows::default(),
             };
-            (scan.run(), scan)
+            let mut copy = fields.clone();
+            let done = scan.run(&mut copy);
+            (done, Scan { fields: copy, ..scan })
         };
         let escape = Escape::Backslash;
         let quote = None;
@@ -250,22 +266,56 @@ impl<'a> Pass<'a> {
 }
 
 impl Scan<'_> {
-    fn run(&mut self) -> Result<(), Fault> {
-        let options = self.pass.options;
+    fn run(&mut self, fields: &mut Fields) -> Result<(), Fault> {
+        let Pass { input, options, .. } = self.pass;
         let mut rows = Rows::open(self.pass, &self.layout)?;
         let Some(first) = rows.first().cloned() else {
             return Ok(());
         };
         self.header_has_quotes = (0..first.len()).any(|at| first.cell(at).origin == Origin::Quoted);
-        for (name, is_named) in rows.names(&mut self.renamed)? {
-            self.slots.push((self.fields.index_of(&name), is_named));
-            self.names.push(name);
-        }
-        // The last rows are held back until it is known whether they are a footer.
-        let n_held = options.skip_footer.unwrap_or(totals::FOOTER_ROWS_MAX);
+        let (names, are_named): (Vec<_>, Vec<_>) =
+            rows.names(&mut self.renamed)?.into_iter().unzip();
+        let indices = Vec::from_iter(names.iter().map(|name| fields.index_of(name, 0)));
+        self.names = names;
+        let shapes = fields.select(&indices).into_iter().zip(are_named).enumerate();
+        let profiled = shapes.map(|(at, (shape, is_column))| Profiled { at, shape, is_column });
+        let mut profiled = Vec::from_iter(profiled);
+        let dialect = self.layout.dialect;
+        let delimiter = (!dialect.is_sheet).then_some(dialect.delimiter);
+        let file = Position { file: &input.name, line: 0, delimiter };
         let mut held = VecDeque::new();
+        let split = || self.next_block(&mut rows, &mut held);
+        ahead(split, |blocks| -> Result<(), Fault> {
+            for block in blocks {
+                columns::profile(&mut profiled, &block?, file, options);
+            }
+            Ok(())
+        })?;
+        if options.skip_footer.is_none() {
+            let question = self.add_last(held.make_contiguous(), &mut rows)?;
+            self.layout.questions.extend(question);
+        }
+        if let Some(block) = self.block.take() {
+            columns::profile(&mut profiled, &block, file, options);
+        }
+        self.are_columns = profiled.iter().map(|field| field.is_column).collect();
+        if !options.keeps_all_rows && self.layout.questions.is_empty() {
+            let question = self.odd_rows.question(self.n_rows, options.skip_footer.is_some());
+            self.layout.questions.extend(question);
+        }
+        self.layout.notes.extend(rows.notes());
+        Ok(())
+    }
+
+    /// Reads and checks the next rows. The last ones stay in `held` until it is known whether they are a footer.
+    fn next_block(
+        &mut self,
+        rows: &mut Rows<'_>,
+        held: &mut VecDeque<Record>,
+    ) -> Result<Option<Block>, Fault> {
+        let n_held = self.pass.options.skip_footer.unwrap_or(totals::FOOTER_ROWS_MAX);
         let mut record = Record::default();
-        while rows.next(&mut record)? {
+        while !self.block.is_full() && rows.next(&mut record)? {
             held.push_back(std::mem::take(&mut record));
             if held.len() > n_held {
                 record = held.pop_front().unwrap_or_default();
@@ -273,16 +323,7 @@ impl Scan<'_> {
                 self.add(&record);
             }
         }
-        if options.skip_footer.is_none() {
-            let question = self.add_last(held.make_contiguous(), &mut rows)?;
-            self.layout.questions.extend(question);
-        }
-        if !options.keeps_all_rows && self.layout.questions.is_empty() {
-            let question = self.odd_rows.question(self.n_rows, options.skip_footer.is_some());
-            self.layout.questions.extend(question);
-        }
-        self.layout.notes.extend(rows.notes());
-        Ok(())
+        Ok(self.block.take())
     }
 
     /// Adds the last rows of the file, except for a total and the notes below it. Asks if others may be a footer.
@@ -321,22 +362,7 @@ impl Scan<'_> {
     fn add(&mut self, record: &Record) {
         self.odd_rows.add(record, self.n_rows);
         self.n_rows += 1;
-        let dialect = self.layout.dialect;
-        let position = Position {
-            file: &self.pass.input.name,
-            line: record.line,
-            delimiter: (!dialect.is_sheet).then_some(dialect.delimiter),
-        };
-        for (at, (index, is_column)) in self.slots.iter_mut().enumerate() {
-            let cell = record.cell(at);
-            *is_column = *is_column || !cell.text.trim().is_empty();
-            if let Some(profile) = self.fields.at(*index).profile() {
-                profile.add(cell, position, self.pass.options);
-                if dialect.is_sheet && !self.pass.options.is_null(cell) {
-                    profile.add_shown(record.shown_cell(at).0, cell.text, position);
-                }
-            }
-        }
+        self.block.push(record, self.names.len());
         let is_open = self.pass.options.quote.is_none() && self.swallowed.is_none();
         if record.last_line > record.line && is_open {
             self.check_swallowed_rows(record);

@@ -35,11 +35,11 @@ impl Read for Counted<'_> {
 fn decompressed<'a>(
     file: &LocalFile,
     progress: Option<&'a dyn Progress>,
-) -> io::Result<Box<dyn BufRead + 'a>> {
+) -> io::Result<Box<dyn BufRead + Send + 'a>> {
     let file = file.reader(0).into_inner();
     let mut input = BufReader::with_capacity(CHUNK_BYTES, Counted { file, progress });
     let start = input.fill_buf()?;
-    let input: Box<dyn Read + 'a> = if start.starts_with(GZIP) {
+    let input: Box<dyn Read + Send + 'a> = if start.starts_with(GZIP) {
         Box::new(MultiGzDecoder::new(input))
     } else if start.starts_with(ZSTD) {
         Box::new(zstd::Decoder::with_buffer(input)?)
@@ -98,13 +98,13 @@ fn is_utf8(file: &LocalFile) -> Result<bool, Problem> {
     let mut text = Decoded::open(file, UTF_8, None)?;
     let mut has_letter = false;
     loop {
-        let chunk = match text.fill_buf() {
-            Ok([]) => return Ok(true),
+        let chunk = match text.peek() {
+            Ok("") => return Ok(true),
             Ok(chunk) => chunk,
             Err(error) if undecodable(&error).is_some() => return Ok(false),
             Err(error) => return Err(Problem::damaged(error)),
         };
-        for byte in chunk {
+        for byte in chunk.bytes() {
             match byte {
                 b'\r' | b'\n' if has_letter => return Ok(true),
                 0x1b if !has_letter => return Ok(false),
@@ -116,11 +116,45 @@ fn is_utf8(file: &LocalFile) -> Result<bool, Problem> {
     }
 }
 
-/// Valid UTF-8. The text before an undecodable byte is delivered first, so that the reader knows the line of the error.
+/// Text that arrives in chunks. Unlike the bytes of a [`BufRead`], they are known to be UTF-8.
+pub(super) trait Text {
+    /// Returns the next chunk, which is empty at the end.
+    fn peek(&mut self) -> io::Result<&str>;
+
+    /// Marks so many bytes of that chunk as read.
+    fn consume(&mut self, n: usize);
+}
+
+impl Text for &str {
+    fn peek(&mut self) -> io::Result<&str> {
+        Ok(*self)
+    }
+
+    fn consume(&mut self, n: usize) {
+        *self = &self[n..];
+    }
+}
+
+/// A text with a chunk boundary after every character.
+#[cfg(test)]
+pub(super) struct Characters<'a>(pub(super) &'a str);
+
+#[cfg(test)]
+impl Text for Characters<'_> {
+    fn peek(&mut self) -> io::Result<&str> {
+        Ok(&self.0[..self.0.ceil_char_boundary(1)])
+    }
+
+    fn consume(&mut self, n: usize) {
+        self.0 = &self.0[n..];
+    }
+}
+
+/// The text of a file. The text before an undecodable byte is delivered first, so that the reader knows the line of the error.
 pub(super) struct Decoded<'a> {
-    input: Box<dyn BufRead + 'a>,
+    input: Box<dyn BufRead + Send + 'a>,
     decoder: Decoder,
-    text: Vec<u8>,
+    text: String,
     start: usize,
     end: usize,
     state: State,
@@ -151,7 +185,7 @@ impl<'a> Decoded<'a> {
         Ok(Self {
             input: decompressed(file, progress).map_err(Problem::damaged)?,
             decoder: encoding.new_decoder_with_bom_removal(),
-            text: vec![0; CHUNK_BYTES],
+            text: "\0".repeat(CHUNK_BYTES),
             start: 0,
             end: 0,
             state: State::Open,
@@ -162,7 +196,7 @@ impl<'a> Decoded<'a> {
         let bytes = self.input.fill_buf()?;
         let is_last = bytes.is_empty();
         let (result, n_read, n_written) =
-            self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
+            self.decoder.decode_to_str_without_replacement(bytes, &mut self.text, is_last);
         self.input.consume(n_read);
         (self.start, self.end) = (0, n_written);
         self.state = match result {
@@ -174,8 +208,8 @@ impl<'a> Decoded<'a> {
     }
 }
 
-impl BufRead for Decoded<'_> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+impl Text for Decoded<'_> {
+    fn peek(&mut self) -> io::Result<&str> {
         while self.start == self.end && self.state == State::Open {
             self.decode_more()?;
         }
@@ -188,14 +222,6 @@ impl BufRead for Decoded<'_> {
 
     fn consume(&mut self, n: usize) {
         self.start += n;
-    }
-}
-
-impl Read for Decoded<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let n = self.fill_buf()?.read(buffer)?;
-        self.consume(n);
-        Ok(n)
     }
 }
 
@@ -212,9 +238,16 @@ mod tests {
         let file = LocalFile::at(temporary.path().into());
         let encoding = encoding_of(&file, "a", options, &Notes::default())?;
         let mut text = String::new();
-        let read = Decoded::open(&file, encoding, None)?.read_to_string(&mut text);
-        read.map_err(|error| Fault::reading(&error, 1).into_problem())?;
-        Ok(text)
+        let mut input = Decoded::open(&file, encoding, None)?;
+        loop {
+            let chunk = input.peek().map_err(|error| Fault::reading(&error, 1).into_problem())?;
+            if chunk.is_empty() {
+                return Ok(text);
+            }
+            text.push_str(chunk);
+            let n_used = chunk.len();
+            input.consume(n_used);
+        }
     }
 
     fn given(encoding: &'static Encoding) -> TextOptions {

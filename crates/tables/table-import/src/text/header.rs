@@ -2,7 +2,7 @@
 
 use super::TextOptions;
 use super::layout::{Class, class, column_class, is_typed};
-use super::tokens::Record;
+use super::record::Record;
 use crate::columns::fold_case;
 use crate::problem::{Answer, Problem, printable};
 

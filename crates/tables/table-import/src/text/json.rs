@@ -1,28 +1,34 @@
 //! The two passes over a JSON file. Numbers are converted from their text, so no digit passes through a double.
 
 mod arrays;
+mod blocks;
+mod lexer;
 mod records;
 
 use super::decode::{Decoded, encoding_of};
+use super::names::Names;
 use super::profile::Position;
-use super::shape::{Fields, Shape};
-use super::{BATCH_BYTES, Cell, Fault, Origin, TextOptions};
+use super::shape::{Fields, Readings, Shape};
+use super::{BATCH_BYTES, BLOCK_BYTES, Cell, Origin, TextOptions, threads_for};
 use crate::ImportError;
 use crate::Progress;
+use crate::ahead::{Weighed, ahead};
 use crate::batch::{BATCH_ROWS, Batch, Destination, Sink};
 use crate::inputs::Input;
 use crate::notes::Notes;
 use crate::problem::{Answer, Problem, printable};
 use arrays::{Converter, Item};
+use arrow::datatypes::DataType;
+use blocks::{Block, Blocks, Entry};
 use encoding_rs::Encoding;
-use records::{Record, Records};
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use lakeport_table_read::low_level::in_parallel;
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use std::collections::HashSet;
+use std::borrow::Cow;
 use std::fmt;
 
-/// Most distinct keys of the records, and of a nested object. Objects with more use their keys as data.
-const KEYS_MAX: usize = 10_000;
+/// Most distinct keys of a nested object. Objects with more use their keys as data.
 const NESTED_KEYS_MAX: usize = 500;
 
 /// A JSON file after the first pass.
@@ -36,13 +42,17 @@ pub(crate) struct JsonFile {
 enum Node<'a> {
     Null,
     Literal(&'a str),
-    String(String),
+    String(Cow<'a, str>),
     Array(Vec<&'a RawValue>),
-    Object(Vec<(String, &'a RawValue)>),
+    Object(Vec<(Key<'a>, &'a RawValue)>),
 }
 
+/// A key, which is copied only if it has escapes.
+#[derive(Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+
 /// The members of an object in the file's order, duplicates included.
-struct Members<'a>(Vec<(String, &'a RawValue)>);
+struct Members<'a>(Vec<(Key<'a>, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -66,14 +76,26 @@ impl<'de> Visitor<'de> for Members<'de> {
 }
 
 impl<'a> Node<'a> {
-    fn of(value: &'a RawValue) -> Result<Self, Problem> {
-        let text = value.get();
-        let node = match text.as_bytes().first() {
-            Some(b'n') => Ok(Self::Null),
-            Some(b'"') => serde_json::from_str(text).map(Self::String),
-            Some(b'[') => serde_json::from_str(text).map(Self::Array),
-            Some(b'{') => serde_json::from_str(text).map(|Members(all)| Self::Object(all)),
+    /// Takes apart the text of a valid value.
+    #[inline]
+    fn of(text: &'a str) -> Result<Self, Problem> {
+        match text.as_bytes() {
+            [b'n', ..] => Ok(Self::Null),
+            [b'"', inner @ .., _] if memchr::memchr(b'\\', inner).is_none() => {
+                Ok(Self::String(Cow::Borrowed(&text[1..text.len() - 1])))
+            }
+            [b'"' | b'[' | b'{', ..] => Self::decode(text),
             _ => Ok(Self::Literal(text)),
+        }
+    }
+
+    fn decode(text: &'a str) -> Result<Self, Problem> {
+        let node = match text.as_bytes().first() {
+            Some(b'"') => {
+                serde_json::from_str::<String>(text).map(|text| Self::String(text.into()))
+            }
+            Some(b'[') => serde_json::from_str(text).map(Self::Array),
+            _ => serde_json::from_str(text).map(|Members(all)| Self::Object(all)),
         };
         node.map_err(|error| {
             let message = format!("invalid JSON value {}: {error}", printable(text));
@@ -84,7 +106,7 @@ impl<'a> Node<'a> {
     fn cell(&self) -> Option<Cell<'_>> {
         let (text, origin) = match self {
             Self::Literal(text) => (*text, Origin::Literal),
-            Self::String(text) => (text.as_str(), Origin::String),
+            Self::String(text) => (&**text, Origin::String),
             _ => return None,
         };
         Some(Cell { text, origin })
@@ -92,7 +114,7 @@ impl<'a> Node<'a> {
 }
 
 /// Whether an object may be a whole table: it has only objects and arrays, as pandas writes by default, or an array of them.
-fn holds_rows(record: &RawValue) -> bool {
+fn holds_rows(record: &str) -> bool {
     let is_nested = |value: &RawValue| value.get().starts_with(['{', '[']);
     let Ok(Node::Object(members)) = Node::of(record) else {
         return false;
@@ -105,35 +127,67 @@ fn holds_rows(record: &RawValue) -> bool {
         || members.iter().any(|(_, value)| has_rows(value))
 }
 
-/// Adds one record to the shapes.
+fn duplicate_key(key: &str) -> Problem {
+    let message = format!("duplicate key '{}' (names are case-insensitive)", printable(key));
+    Problem::new(message, "rename or remove one of the two")
+}
+
+/// Adds values to their shapes.
+#[derive(Clone, Copy)]
 struct Observer<'a> {
     position: Position<'a>,
     options: &'a TextOptions,
 }
 
 impl Observer<'_> {
-    /// Returns each member's index in `fields`.
+    /// Adds the columns of a block to their shapes. Of several errors, it returns the first in the file.
+    fn block(self, shapes: Vec<&mut Shape>, block: &Block) -> Result<(), Problem> {
+        let mut columns = Vec::from_iter(shapes.into_iter().zip(&block.columns));
+        let faults = in_parallel(&mut columns, threads_for(block), |(shape, entries)| {
+            self.column(shape, entries, block)
+        });
+        let first = faults.into_iter().flatten().min_by_key(|(start, _)| *start);
+        first.map_or(Ok(()), |(_, problem)| Err(problem))
+    }
+
+    /// Stops at the first invalid value, and returns its position in the block and the error.
+    fn column(
+        mut self,
+        shape: &mut Shape,
+        entries: &[Entry],
+        block: &Block,
+    ) -> Option<(usize, Problem)> {
+        for entry in entries {
+            let line = block.lines[entry.row];
+            self.position.line = line;
+            if let Err(problem) = self.value(shape, &block.text[entry.value.clone()]) {
+                return Some((entry.value.start, problem.at(format_args!("line {line}"))));
+            }
+        }
+        None
+    }
+
     fn members(
         &self,
         fields: &mut Fields,
-        members: &[(String, &RawValue)],
-    ) -> Result<Vec<usize>, Problem> {
-        let mut indices = Vec::with_capacity(members.len());
-        let mut seen = HashSet::new();
-        for (key, value) in members {
-            let index = fields.index_of(key);
-            if !seen.insert(index) {
-                let message =
-                    format!("duplicate key '{}' (names are case-insensitive)", printable(key));
-                return Err(Problem::new(message, "rename or remove one of the two"));
+        members: &[(Key<'_>, &RawValue)],
+    ) -> Result<(), Problem> {
+        let mut seen = Vec::with_capacity(members.len());
+        // No key so far has this index or a greater one.
+        let mut unseen = 0;
+        for (Key(key), value) in members {
+            let index = fields.index_of(key, unseen);
+            if index < unseen && seen.contains(&index) {
+                return Err(duplicate_key(key));
             }
-            self.value(fields.at(index), value)?;
-            indices.push(index);
+            seen.push(index);
+            unseen = unseen.max(index + 1);
+            self.value(fields.at(index), value.get())?;
         }
-        Ok(indices)
+        Ok(())
     }
 
-    fn value(&self, shape: &mut Shape, value: &RawValue) -> Result<(), Problem> {
+    fn value(&self, shape: &mut Shape, value: &str) -> Result<(), Problem> {
         let node = Node::of(value)?;
         let Position { file, line, .. } = self.position;
         let irregular = |why: &str| Shape::Irregular(format!("{why} ({file}, line {line})"));
@@ -155,11 +209,11 @@ impl Observer<'_> {
             }
             (Node::Array(items), _, Shape::List(element)) => {
                 for item in items {
-                    self.value(element, item)?;
+                    self.value(element, item.get())?;
                 }
             }
             (Node::Object(members), _, Shape::Struct(fields)) => {
-                let has_names = members.iter().all(|(key, _)| !key.is_empty());
+                let has_names = members.iter().all(|(key, _)| !key.0.is_empty());
                 if !has_names || self.members(fields, members).is_err() {
                     *shape =
                         irregular("an object has an empty or duplicate key, or an invalid value");
@@ -186,17 +240,24 @@ impl JsonFile {
     ) -> Result<Self, Problem> {
         options.stored.report(false, notes);
         let encoding = encoding_of(&input.file, &input.name, options, notes)?;
-        let mut records = Records::new(Decoded::open(&input.file, encoding, Some(progress))?);
-        let mut file = Self { encoding, names: Vec::new(), n_rows: 0 };
-        let mut known = HashSet::new();
-        let mut may_hold_rows = false;
-        while let Some(Record { line, value }) = records.next().map_err(Fault::into_problem)? {
-            may_hold_rows = file.n_rows == 0 && !records.is_in_array && holds_rows(&value);
-            let position = Position { file: &input.name, line, delimiter: None };
-            let observer = Observer { position, options };
-            let added = file.add(&value, &observer, fields, &mut known);
-            added.map_err(|problem| problem.at(format_args!("line {line}")))?;
-        }
+        let text = Decoded::open(&input.file, encoding, Some(progress))?;
+        let mut reader = Blocks::new(text, Names::default());
+        let position = Position { file: &input.name, line: 0, delimiter: None };
+        let observer = Observer { position, options };
+        let mut names = Vec::new();
+        let split = || reader.read(|block| block.n_bytes() >= BLOCK_BYTES);
+        ahead(split, |blocks| -> Result<(), Problem> {
+            // Each key of the file has its index in `fields` here.
+            let mut indices = Vec::new();
+            for block in blocks {
+                let mut block = block?;
+                indices.extend(block.new_keys.iter().map(|key| fields.index_of(key, 0)));
+                names.append(&mut block.new_keys);
+                observer.block(fields.select(&indices), &block)?;
+            }
+            Ok(())
+        })?;
+        let Blocks { records, n_rows, may_hold_rows, .. } = reader;
         let is_by_line = matches!(input.extension().as_str(), "jsonl" | "ndjson");
         if may_hold_rows && !is_by_line && !options.keeps_all_rows {
             let question = Problem::question(
@@ -218,33 +279,7 @@ impl JsonFile {
                 notes.info_about(&input.name, format!("NaN (line {line}) is read as null"));
             }
         }
-        Ok(file)
-    }
-
-    fn add(
-        &mut self,
-        record: &RawValue,
-        observer: &Observer<'_>,
-        fields: &mut Fields,
-        known: &mut HashSet<usize>,
-    ) -> Result<(), Problem> {
-        self.n_rows += 1;
-        let Node::Object(members) = Node::of(record)? else {
-            return Ok(());
-        };
-        for (index, (key, _)) in observer.members(fields, &members)?.into_iter().zip(members) {
-            if known.insert(index) {
-                self.names.push(key);
-            }
-        }
-        if self.names.len() > KEYS_MAX {
-            let message = format!("the records have more than {KEYS_MAX} different keys");
-            return Err(Problem::new(
-                message,
-                "write one object per row, with the column names as keys",
-            ));
-        }
-        Ok(())
+        Ok(Self { encoding, names, n_rows })
     }
 
     /// Converts the rows and passes them on in batches.
@@ -256,37 +291,46 @@ impl JsonFile {
     ) -> Result<(), ImportError> {
         let in_file = |problem: Problem| problem.in_file(&input.name);
         let text = Decoded::open(&input.file, self.encoding, Some(to.progress));
-        let mut records = Records::new(text.map_err(in_file)?);
-        loop {
-            let mut batch = Vec::new();
-            let mut n_bytes = 0;
-            while batch.len() < BATCH_ROWS
-                && n_bytes < BATCH_BYTES
-                && let Some(record) =
-                    records.next().map_err(Fault::into_problem).map_err(in_file)?
-            {
-                n_bytes += record.value.get().len() + self.names.len() * size_of::<Item<'_>>();
-                batch.push(record);
-            }
-            if batch.is_empty() {
-                return Ok(());
-            }
-            sink(self.convert(&batch, to).map_err(in_file)?)?;
-        }
-    }
-
-    fn convert(&self, records: &[Record], to: &Destination<'_>) -> Result<Batch, Problem> {
-        let items =
-            records.iter().map(|record| Item { line: record.line, value: Some(&*record.value) });
-        let converter = Converter { options: to.options, path: "" };
-        let names = self.names.iter().map(String::as_str);
-        let (members, _) = converter.members(&items.collect::<Vec<_>>(), names)?;
+        let keys = self.names.iter().map(String::as_str).collect();
+        let mut reader = Blocks::new(text.map_err(in_file)?, keys);
         let mut columns = Vec::with_capacity(self.names.len());
-        for (name, items) in self.names.iter().zip(members) {
-            let (field, readings) = to.column(name)?;
-            let converter = Converter { path: name, ..converter };
-            columns.push((name.clone(), converter.array(&items, field.data_type(), readings)?));
+        for name in &self.names {
+            let (field, readings) = to.column(name).map_err(in_file)?;
+            columns.push(Column { name, data_type: field.data_type(), readings });
         }
-        Ok(Batch { n_rows: records.len(), columns })
+        let row_bytes = columns.len() * size_of::<Item<'_>>();
+        let is_full = |block: &Block| {
+            let n_rows = block.lines.len();
+            n_rows >= BATCH_ROWS || block.text.len() + n_rows * row_bytes >= BATCH_BYTES
+        };
+        let options = to.options;
+        let split = move || reader.read(is_full);
+        ahead(split, |mut blocks| {
+            let next_batch =
+                move || blocks.next().map(|block| convert(&block?, &columns, options)).transpose();
+            ahead(next_batch, |mut batches| {
+                batches.try_for_each(|batch| sink(batch.map_err(in_file)?))
+            })
+        })
     }
+}
+
+/// A key of the records, and how its values are read into the table.
+struct Column<'a> {
+    name: &'a str,
+    data_type: &'a DataType,
+    readings: &'a Readings,
+}
+
+fn convert(block: &Block, columns: &[Column<'_>], options: &TextOptions) -> Result<Batch, Problem> {
+    if let Some(key) = block.new_keys.first() {
+        return Err(Problem::damaged(format!("unexpected key '{}'", printable(key))));
+    }
+    let mut pairs = Vec::from_iter(columns.iter().zip(&block.columns));
+    let arrays = in_parallel(&mut pairs, threads_for(block), |(column, entries)| {
+        let converter = Converter { options, path: column.name };
+        let array = converter.array(&block.items(entries), column.data_type, column.readings);
+        array.map(|array| (column.name.to_owned(), array))
+    });
+    Ok(Batch { n_rows: block.lines.len(), columns: arrays.into_iter().collect::<Result<_, _>>()? })
 }

@@ -1,12 +1,13 @@
 //! Detects the layout of a CSV file from its first rows: delimiter, lines above the table, and whether there is a header.
 
+use super::decode::Text;
 use super::header::{self, Header};
 use super::number::{DecimalMark, Number};
+use super::record::Record;
 use super::temporal::{self, DateOrder};
-use super::tokens::{Dialect, Escape, Record, Tokenizer};
+use super::tokens::{Dialect, Escape, Tokenizer};
 use super::{Fault, TextOptions, is_nan, is_null_marker};
 use crate::problem::{Answer, Problem, printable};
-use std::io::BufRead;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The size of the sample.
@@ -33,7 +34,7 @@ pub(super) struct Layout {
 
 /// The beginning of a file.
 pub(super) struct Sample {
-    text: Vec<u8>,
+    text: String,
     is_whole: bool,
     is_sheet: bool,
 }
@@ -57,18 +58,18 @@ pub(super) enum Class {
 }
 
 impl Sample {
-    pub(super) fn read(mut input: impl BufRead, is_sheet: bool) -> Result<Self, Fault> {
-        let mut text: Vec<u8> = Vec::new();
+    pub(super) fn read(mut input: impl Text, is_sheet: bool) -> Result<Self, Fault> {
+        let mut text = String::new();
         loop {
-            let chunk = input.fill_buf().map_err(|error| {
-                let breaks = text.iter().filter(|byte| **byte == b'\n');
+            let chunk = input.peek().map_err(|error| {
+                let breaks = text.matches('\n');
                 Fault::reading(&error, breaks.count() as u64 + 1)
             })?;
             if chunk.is_empty() || text.len() >= SAMPLE_BYTES {
                 let is_whole = chunk.is_empty();
                 return Ok(Self { text, is_whole, is_sheet });
             }
-            text.extend_from_slice(chunk);
+            text.push_str(chunk);
             let n_used = chunk.len();
             input.consume(n_used);
         }
@@ -76,7 +77,7 @@ impl Sample {
 
     /// The delimiter that a first line `sep=;` declares for Excel.
     fn declared_delimiter(&self) -> Option<u8> {
-        let line = self.text.split(|b| matches!(b, b'\r' | b'\n')).next()?;
+        let line = self.text.as_bytes().split(|b| matches!(b, b'\r' | b'\n')).next()?;
         let line = line.strip_prefix(b"\"").unwrap_or(line);
         let (start, rest) = line.split_at_checked(4)?;
         let (delimiter, rest) = rest.split_first()?;
@@ -86,7 +87,7 @@ impl Sample {
     }
 
     fn rows(&self, dialect: Dialect, skip_lines: u64) -> Result<Vec<Record>, Fault> {
-        let mut tokenizer = Tokenizer::new(&self.text[..], dialect).lenient();
+        let mut tokenizer = Tokenizer::new(self.text.as_str(), dialect).lenient();
         tokenizer.skip_lines(skip_lines)?;
         let mut rows = Vec::new();
         let mut record = Record::default();
@@ -338,7 +339,7 @@ mod tests {
     use super::*;
 
     fn layout(text: &str, usual: u8) -> Layout {
-        let sample = Sample::read(text.as_bytes(), false).unwrap();
+        let sample = Sample::read(text, false).unwrap();
         let expected = (usual != b',').then_some(usual);
         detect(&sample, expected, &TextOptions::default()).unwrap()
     }

@@ -1,7 +1,9 @@
 //! CSV, JSON and Excel files.
 //!
 //! A file is read twice. The first pass finds its layout and records what the values of each column look like
-//! ([`profile`]); the second converts the values ([`values`]). Neither holds more than one batch of rows in memory.
+//! ([`profile`]); the second converts the values ([`values`]). In both, one thread splits the text into blocks of rows, and
+//! all cores share the columns of a block. Each column sees its values in the file's order, so no result depends on the
+//! number of cores. Only a few blocks and batches are in memory at a time (see [`crate::ahead`]).
 //!
 //! **Invariant:** a column gets a type only if every value converts to it in one way. Otherwise it stays text, or the user is
 //! asked.
@@ -14,9 +16,12 @@ mod doubts;
 mod header;
 pub(crate) mod json;
 mod layout;
+mod names;
 mod number;
 pub(crate) mod profile;
 mod reading;
+mod record;
+mod search;
 pub(crate) mod shape;
 mod spellings;
 pub(crate) mod temporal;
@@ -31,6 +36,7 @@ pub use tokens::Escape;
 pub(crate) use verdict::Reading;
 pub use xlsx::Hidden;
 
+use super::ahead::Weighed;
 use super::problem::Problem;
 use encoding_rs::Encoding;
 use std::io;
@@ -39,6 +45,10 @@ use std::io;
 const RECORD_BYTES_MAX: usize = 128 << 20;
 /// Bytes of text after which a batch of rows is complete, even if it has few rows.
 const BATCH_BYTES: usize = 32 << 20;
+/// Bytes after which a block of rows is passed on to the threads that read its columns.
+const BLOCK_BYTES: usize = 2 << 20;
+/// Bytes of a block that are worth a thread.
+const THREAD_BYTES: usize = 256 << 10;
 /// Most columns of a file.
 const COLUMNS_MAX: usize = 100_000;
 
@@ -110,7 +120,7 @@ impl TextOptions {
     }
 
     fn declares_null(&self, cell: Cell<'_>) -> bool {
-        self.nulls.iter().any(|null| null == cell.text.trim())
+        self.nulls.iter().any(|null| null == trim(cell.text))
     }
 }
 
@@ -128,7 +138,8 @@ impl Cell<'_> {
 fn is_null_marker(text: &str) -> bool {
     const MARKERS: [&str; 9] =
         ["NA", "N/A", "#N/A", "<NA>", "NULL", "(null)", "None", "NaT", r"\N"];
-    MARKERS.iter().any(|m| m.eq_ignore_ascii_case(text))
+    let is_number = text.as_bytes().first().is_some_and(u8::is_ascii_digit);
+    !is_number && MARKERS.iter().any(|m| m.eq_ignore_ascii_case(text))
 }
 
 fn is_nan(text: &str) -> bool {
@@ -137,6 +148,30 @@ fn is_nan(text: &str) -> bool {
 
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
+}
+
+/// Counts the leading digits.
+fn n_digits(bytes: &[u8]) -> usize {
+    bytes.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(bytes.len())
+}
+
+/// Splits off the leading digits.
+#[inline]
+fn split_digits(text: &str) -> (&str, &str) {
+    text.split_at(n_digits(text.as_bytes()))
+}
+
+/// Removes surrounding white space. Most values have none, which their outer bytes show without decoding them.
+#[inline]
+fn trim(text: &str) -> &str {
+    let is_visible = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_graphic);
+    let bytes = text.as_bytes();
+    if is_visible(bytes.first()) && is_visible(bytes.last()) { text } else { text.trim() }
+}
+
+/// Returns the number of threads that the columns of a block are worth.
+fn threads_for(block: &impl Weighed) -> usize {
+    block.n_bytes().div_ceil(THREAD_BYTES)
 }
 
 impl Fault {

@@ -1,8 +1,15 @@
 //! Numbers as people write them: with a decimal point or comma, thousands separators, and the signs of accounting.
 
-use super::is_digits;
+use super::{is_digits, split_digits};
 use serde::{Deserialize, Serialize};
+use std::fmt::Write;
+use std::ops::Neg;
+use std::str::FromStr;
 
+/// A float tells all numbers apart that are written with so many digits and no exponent.
+const FLOAT_DIGITS: usize = 7;
+/// A `u64` holds every number of so many digits.
+const U64_DIGITS: usize = 19;
 const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
 /// Thousands separators beside either decimal mark: spaces, no-break spaces and Swiss apostrophes.
 const GROUPING: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
@@ -37,7 +44,9 @@ pub(super) enum Oddity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Number<'a> {
     pub(super) is_negative: bool,
-    /// With its thousands separators.
+    /// The text without its sign and currency.
+    unsigned: &'a str,
+    /// The digits before the decimal mark, with their thousands separators.
     pub(super) whole: &'a str,
     pub(super) fraction: &'a str,
     /// From the `e` on; may be empty.
@@ -61,45 +70,62 @@ impl DecimalMark {
 impl<'a> Number<'a> {
     pub(super) fn parse(text: &'a str, mark: DecimalMark) -> Option<Self> {
         let (is_negative, text, mut oddity) = unsigned(text);
-        let (text, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
-        let power = exponent.get(1..);
-        if power.is_some_and(|p| !is_digits(p.strip_prefix(['+', '-']).unwrap_or(p))) {
+        let (mark, thousands) = mark.chars();
+        let (first, rest) = split_digits(text);
+        let separator = rest.chars().next().filter(|c| *c != mark && !matches!(c, 'e' | 'E'));
+        let rest = match separator {
+            None => rest,
+            Some(c) if c == thousands || GROUPING.contains(&c) => after_groups(first, rest, c)?,
+            Some(_) => return None,
+        };
+        let whole = &text[..text.len() - rest.len()];
+        let mut chars = rest.chars();
+        let has_mark = chars.next() == Some(mark);
+        let (fraction, exponent) = if has_mark { split_digits(chars.as_str()) } else { ("", rest) };
+        if whole.is_empty() && (mark != '.' || fraction.is_empty()) {
             return None;
         }
-        let (mark, thousands) = mark.chars();
-        let (whole, fraction) = text.split_once(mark).unwrap_or((text, ""));
-        let separator = whole.chars().find(|c| !c.is_ascii_digit());
-        let is_whole = match separator {
-            None => !whole.is_empty() || (mark == '.' && !fraction.is_empty()),
-            Some(c) => (c == thousands || GROUPING.contains(&c)) && is_grouped(whole, c),
-        };
-        if !is_whole || !(fraction.is_empty() || is_digits(fraction)) {
-            return None;
+        if !exponent.is_empty() {
+            let power = exponent.strip_prefix(['e', 'E'])?;
+            if !is_digits(power.strip_prefix(['+', '-']).unwrap_or(power)) {
+                return None;
+            }
         }
         if oddity == Some(Oddity::Punctuation) && !fraction.is_empty() {
             oddity = None;
         }
         if whole.len() > 1 && whole.starts_with('0') {
             oddity = Some(Oddity::LeadingZero);
-        } else if text.ends_with(mark) {
+        } else if has_mark && fraction.is_empty() {
             oddity = Some(Oddity::Punctuation);
         }
-        Some(Self { is_negative, whole, fraction, exponent, separator, oddity })
+        Some(Self { is_negative, unsigned: text, whole, fraction, exponent, separator, oddity })
     }
 
-    fn whole_digits(&self) -> impl Iterator<Item = char> {
-        self.whole.chars().filter(char::is_ascii_digit)
+    fn whole_digits(&self) -> impl DoubleEndedIterator<Item = u8> {
+        self.whole.bytes().filter(u8::is_ascii_digit)
     }
 
-    /// Digits before the decimal mark, without leading zeros.
+    /// Returns the digits before and after the decimal mark.
+    pub(super) fn digits(&self) -> impl DoubleEndedIterator<Item = u8> {
+        self.whole_digits().chain(self.fraction.bytes())
+    }
+
+    /// Counts the digits before the decimal mark, with leading zeros.
+    pub(super) fn whole_len(&self) -> usize {
+        if self.separator.is_some() { self.whole_digits().count() } else { self.whole.len() }
+    }
+
+    /// Counts the digits before the decimal mark, without leading zeros.
     pub(super) fn n_whole_digits(&self) -> usize {
-        self.whole_digits().skip_while(|c| *c == '0').count()
+        self.whole_len() - self.whole.bytes().take_while(|digit| *digit == b'0').count()
     }
 
-    /// As Rust reads and writes numbers.
+    /// Spells the number as Rust reads and writes numbers.
     pub(super) fn plain(&self) -> String {
-        let mut text = String::from(if self.is_negative { "-" } else { "" });
-        text.extend(self.whole_digits());
+        let mut text = String::with_capacity(self.unsigned.len() + 2);
+        text.extend(self.is_negative.then_some('-'));
+        text.extend(self.whole_digits().map(char::from));
         if self.whole.is_empty() {
             text.push('0');
         }
@@ -118,16 +144,26 @@ impl<'a> Number<'a> {
 
     /// Whether it has the fewest digits that give its double.
     pub(super) fn is_shortest_double(&self) -> bool {
-        let digits: String = self.whole_digits().chain(self.fraction.chars()).collect();
+        let digits: String = self.digits().map(char::from).collect();
         self.to_double().is_some_and(|double| {
             let shortest = format!("{:e}", double.abs()).replace('.', "");
             shortest.split('e').next() == Some(digits.trim_matches('0'))
         })
     }
 
+    /// Returns the nearest float or double. Only a number with separators or a decimal comma is spelled again for that.
+    pub(super) fn nearest<T: FromStr + Neg<Output = T>>(&self) -> Option<T> {
+        let has_comma = self.unsigned.as_bytes().get(self.whole.len()) == Some(&b',');
+        if has_comma || self.separator.is_some() {
+            return self.plain().parse().ok();
+        }
+        let value: T = self.unsigned.parse().ok()?;
+        Some(if self.is_negative { -value } else { value })
+    }
+
     /// The nearest double, unless the number is too large or too small for one.
     pub(super) fn to_double(self) -> Option<f64> {
-        let value: f64 = self.plain().parse().ok()?;
+        let value: f64 = self.nearest()?;
         (value.is_finite() && (value != 0.0 || self.is_zero())).then_some(value)
     }
 
@@ -139,11 +175,13 @@ impl<'a> Number<'a> {
     pub(super) fn scaled(&self, scale: i8) -> Option<i128> {
         let power: i64 = self.exponent.get(1..).map_or(Ok(0), str::parse).ok()?;
         let fraction = self.fraction.trim_end_matches('0');
-        let mut value: i128 = 0;
-        for digit in self.whole_digits().chain(fraction.chars()) {
-            let digit = digit.to_digit(10)?.into();
-            value = value.checked_mul(10)?.checked_add(digit)?;
-        }
+        let mut digits = self.whole_digits().chain(fraction.bytes()).map(|digit| digit - b'0');
+        let value: i128 = if self.whole.len() + fraction.len() <= U64_DIGITS {
+            digits.fold(0_u64, |value, digit| value * 10 + u64::from(digit)).into()
+        } else {
+            digits
+                .try_fold(0_i128, |value, digit| value.checked_mul(10)?.checked_add(digit.into()))?
+        };
         let shift = i64::from(scale) - i64::try_from(fraction.len()).ok()?;
         let shift = shift.checked_add(power)?;
         let factor = 10_i128.checked_pow(u32::try_from(shift.unsigned_abs()).ok()?)?;
@@ -161,18 +199,29 @@ impl<'a> Number<'a> {
             return true;
         }
         let fraction = self.fraction.trim_end_matches('0');
-        let written = Self { fraction, ..*self }.plain();
-        let value = written.parse::<f64>();
-        value.is_ok_and(|value| value.to_string() == written)
+        let n_digits = self.whole.len() + fraction.len();
+        let has_leading_zero = self.oddity == Some(Oddity::LeadingZero);
+        // Integers of 16 digits that start below 9 are less than 2^53.
+        let is_exact = fraction.is_empty() && n_digits == 16 && !self.whole.starts_with('9');
+        if !has_leading_zero && (is_exact || n_digits <= f64::DIGITS as usize) {
+            return true;
+        }
+        let Some(value) = self.nearest::<f64>() else {
+            return false;
+        };
+        let mut shortest = String::with_capacity(self.unsigned.len() + 8);
+        // Writing to a string can't fail.
+        let _ = write!(shortest, "{value}");
+        shortest == Self { fraction, ..*self }.plain()
     }
 
     /// Whether a float keeps every digit.
     pub(super) fn fits_float(&self) -> bool {
         let n_digits = self.whole.len() + self.fraction.len();
-        if n_digits <= f32::DIGITS as usize && self.exponent.is_empty() {
+        if n_digits <= FLOAT_DIGITS && self.exponent.is_empty() {
             return true;
         }
-        let (Ok(float), Some(double)) = (self.plain().parse::<f32>(), self.to_double()) else {
+        let (Some(float), Some(double)) = (self.nearest::<f32>(), self.to_double()) else {
             return false;
         };
         f64::from(float) == double || float.to_string().parse::<f64>() == Ok(double)
@@ -217,7 +266,17 @@ pub(super) fn has_unit(text: &str) -> bool {
 }
 
 /// Removes the sign and any currency symbol. Returns whether the number is negative.
+#[inline]
 fn unsigned(text: &str) -> (bool, &str, Option<Oddity>) {
+    match text.as_bytes() {
+        [b'0'..=b'9'] | [b'0'..=b'9', .., b'0'..=b'9'] => (false, text, None),
+        [b'-', b'0'..=b'9'] | [b'-', b'0'..=b'9', .., b'0'..=b'9'] => (true, &text[1..], None),
+        _ => undecorated(text),
+    }
+}
+
+/// Does the work of [`unsigned`] for a text that starts or ends with a symbol.
+fn undecorated(text: &str) -> (bool, &str, Option<Oddity>) {
     let mut oddity = None;
     let mut without_currency = |text| {
         let rest = str::strip_prefix(text, CURRENCIES).or(str::strip_suffix(text, CURRENCIES));
@@ -240,18 +299,27 @@ fn unsigned(text: &str) -> (bool, &str, Option<Oddity>) {
     (is_negative, text, oddity.or(sign))
 }
 
-/// Whether digits stand in groups of three, or in India's groups of two before the last three.
-fn is_grouped(whole: &str, separator: char) -> bool {
-    let Some((first, rest)) = whole.split_once(separator) else {
-        return false;
-    };
-    let has_groups_of = |size: usize| {
-        let mut groups = rest.rsplit(separator).enumerate();
-        let fits = |(at, group): (usize, &str)| group.len() == if at == 0 { 3 } else { size };
-        first.len() <= size && groups.all(|group| is_digits(group.1) && fits(group))
-    };
-    let is_indian = || separator == ',' && has_groups_of(2);
-    is_digits(first) && !first.starts_with('0') && (has_groups_of(3) || is_indian())
+/// Returns what follows the groups of digits in `rest`, which come after the digits `first`. They must be groups of three, or
+/// India's groups of two before the last three.
+fn after_groups<'a>(first: &str, mut rest: &'a str, separator: char) -> Option<&'a str> {
+    if !(1..=3).contains(&first.len()) || first.starts_with('0') {
+        return None;
+    }
+    let mut inner_len = None;
+    let mut last_len = None;
+    let mut chars = rest.chars();
+    while chars.next() == Some(separator) {
+        let (group, more) = split_digits(chars.as_str());
+        if let Some(len) = last_len.replace(group.len())
+            && *inner_len.get_or_insert(len) != len
+        {
+            return None;
+        }
+        rest = more;
+        chars = rest.chars();
+    }
+    let is_indian = inner_len == Some(2) && separator == ',' && first.len() <= 2;
+    (last_len == Some(3) && (inner_len.is_none_or(|len| len == 3) || is_indian)).then_some(rest)
 }
 
 #[cfg(test)]
@@ -289,6 +357,19 @@ mod tests {
             let found = DecimalMark::BOTH.map(|mark| Number::parse(text, mark).map(|n| n.plain()));
             let found = found.each_ref().map(Option::as_deref);
             assert_eq!(found, [point, comma], "{text}");
+        }
+    }
+
+    #[test]
+    fn short_numbers_survive_a_float() {
+        // The gaps between floats are widest just below a power of ten.
+        for digits in (9_995_000..10_000_000).chain((1..10_000_000).step_by(9_973)) {
+            for at in 0..=FLOAT_DIGITS {
+                let mut text = format!("{digits:07}");
+                text.insert(at, '.');
+                let float = text.parse::<f32>().unwrap();
+                assert_eq!(float.to_string().parse::<f64>(), text.parse::<f64>(), "{text}");
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use super::number::{DecimalMark, Number, Oddity, has_unit, infinity, is_shortene
 use super::spellings::{Nulls, Style, Styles};
 use super::temporal::{self, DateOrder};
 use super::xlsx::Shown;
-use super::{Cell, Origin, TextOptions, is_nan, is_null_marker};
+use super::{Cell, Origin, TextOptions, is_nan, is_null_marker, trim};
 use crate::problem::printable;
 use std::fmt;
 use std::ops::Range;
@@ -94,8 +94,9 @@ pub(crate) struct Profile {
     /// The first spellings of true, false and the two infinities, and the first value that has another one.
     words: [Option<String>; 4],
     pub(super) respelled: Option<Example>,
-    /// In the order of [`DecimalMark::BOTH`].
-    pub(super) numbers: [Numbers; 2],
+    /// The numbers under the decimal point, and under the comma. That is `None` for as long as it would be the same.
+    point: Numbers,
+    comma: Option<Box<Numbers>>,
     /// The first value that is a different number under each mark.
     pub(super) two_numbers: Option<Example>,
     /// Values such as `12 kg` or `5%`, counted for as long as numbers are tried.
@@ -143,6 +144,7 @@ pub(super) struct Seen<'a> {
 }
 
 impl Seen<'_> {
+    #[cold]
     fn example(self) -> Example {
         Example {
             file: Arc::clone(self.position.file),
@@ -151,7 +153,7 @@ impl Seen<'_> {
         }
     }
 
-    fn oddity(self, number: Number<'_>, origin: Origin) -> Option<Oddity> {
+    fn oddity(self, number: &Number<'_>, origin: Origin) -> Option<Oddity> {
         match (number.oddity, origin) {
             (Some(Oddity::LeadingZero), Origin::Literal) => Some(Oddity::Padding),
             (None, Origin::String) => Some(Oddity::Quoted),
@@ -175,6 +177,7 @@ impl Seen<'_> {
     }
 
     /// Fills `slot` if this is the first value for which the condition holds.
+    #[inline]
     pub(super) fn note_if(self, condition: bool, slot: &mut Option<Example>) {
         if condition && slot.is_none() {
             *slot = Some(self.example());
@@ -214,10 +217,10 @@ impl Numbers {
         self.tally.is_unanimous() && self.styles.needs_comparison(rounds)
     }
 
-    fn add(&mut self, number: Option<(Number<'_>, Style)>, origin: Origin, seen: Seen<'_>) {
+    fn add(&mut self, number: Option<(&Number<'_>, Style)>, origin: Origin, seen: Seen<'_>) {
         self.tally.add(number.is_some(), seen);
         let Some((number, style)) = number else { return };
-        self.styles.add(&number, style, seen);
+        self.styles.add(number, style, seen);
         if let Some(oddity) = seen.oddity(number, origin)
             && self.odd.iter().all(|(known, _)| *known != oddity)
         {
@@ -236,8 +239,8 @@ impl Numbers {
         seen.note_if(matches!(number.fraction.as_bytes(), [b'1'..=b'9', b'0']), &mut self.tenth);
         self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
         self.has_fractions = self.has_fractions
-            || (!is_shortened(seen.text)
-                && (n_fraction > 0 || !number.exponent.is_empty())
+            || ((n_fraction > 0 || !number.exponent.is_empty())
+                && !is_shortened(seen.text)
                 && number.scaled(0).is_none());
         self.whole = self.whole.max(n_whole);
         self.fraction = self.fraction.max(n_fraction);
@@ -260,13 +263,25 @@ impl Numbers {
 }
 
 impl Profile {
+    /// Returns the numbers in the order of [`DecimalMark::BOTH`].
+    pub(super) fn numbers(&self) -> [&Numbers; 2] {
+        [&self.point, self.comma.as_deref().unwrap_or(&self.point)]
+    }
+
+    /// Returns the numbers under each mark, which are tallied separately from now on.
+    pub(super) fn numbers_mut(&mut self) -> [&mut Numbers; 2] {
+        let comma = self.comma.get_or_insert_with(|| Box::new(self.point.clone()));
+        [&mut self.point, &mut **comma]
+    }
+
     /// Whether some value is a number under only one decimal mark.
     pub(super) fn proves_mark(&self) -> bool {
-        self.numbers[0].tally.n_hits != self.numbers[1].tally.n_hits
+        let [point, comma] = self.numbers();
+        point.tally.n_hits != comma.tally.n_hits
     }
 
     pub(super) fn add(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
-        let text = cell.text.trim();
+        let text = trim(cell.text);
         let seen = Seen { text, position };
         if options.declares_null(cell) {
             self.nulls.add_declared(seen);
@@ -298,7 +313,7 @@ impl Profile {
         if is_boolean {
             self.add_word(usize::from(text.starts_with(['f', 'F'])), seen);
         }
-        if !self.numbers.iter().all(|n| n.tally.is_hopeless()) {
+        if !self.numbers().iter().all(|n| n.tally.is_hopeless()) {
             self.add_number(seen, cell.origin);
         }
         if !self.dates.iter().all(Tally::is_hopeless) {
@@ -322,28 +337,34 @@ impl Profile {
     fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
         if let Some(value) = infinity(seen.text) {
             self.add_word(2 + usize::from(value < 0.0), seen);
-            for numbers in &mut self.numbers {
+            for numbers in self.numbers_mut() {
                 numbers.tally.add(true, seen);
                 numbers.n_infinite += 1;
                 numbers.needs_double = true;
             }
             return;
         }
-        let parse = |mark| {
-            Number::parse(seen.text, mark).map(|number| (number, Style::of(&number, seen.text)))
-        };
-        let point = parse(DecimalMark::Point);
-        let comma = if origin != Origin::Literal && seen.text.contains(['.', ',']) {
-            parse(DecimalMark::Comma)
-        } else {
-            point
-        };
-        self.units.add(point.or(comma).is_none() && has_unit(seen.text), seen);
-        let are_two = point.zip(comma).is_some_and(|(point, comma)| point.0 != comma.0);
-        seen.note_if(are_two, &mut self.two_numbers);
-        for (numbers, number) in self.numbers.iter_mut().zip([point, comma]) {
-            numbers.add(number, origin, seen);
+        let text = seen.text;
+        let point = Number::parse(text, DecimalMark::Point);
+        let styled_point = point.as_ref().map(|number| (number, Style::of(number, text)));
+        let has_one_reading = origin == Origin::Literal
+            || point.as_ref().is_some_and(|number| number.whole_len() == text.len())
+            || !text.bytes().any(|byte| matches!(byte, b'.' | b','));
+        if has_one_reading {
+            self.units.add(point.is_none() && has_unit(text), seen);
+            self.point.add(styled_point, origin, seen);
+            if let Some(comma) = &mut self.comma {
+                comma.add(styled_point, origin, seen);
+            }
+            return;
         }
+        let comma = Number::parse(text, DecimalMark::Comma);
+        let styled_comma = comma.as_ref().map(|number| (number, Style::of(number, text)));
+        self.units.add(point.is_none() && comma.is_none() && has_unit(text), seen);
+        seen.note_if(point.is_some() && comma.is_some() && point != comma, &mut self.two_numbers);
+        let [under_point, under_comma] = self.numbers_mut();
+        under_point.add(styled_point, origin, seen);
+        under_comma.add(styled_comma, origin, seen);
     }
 
     fn add_date(&mut self, seen: Seen<'_>, options: &TextOptions) {
@@ -376,9 +397,9 @@ impl Profile {
             seen.note_if(!moment.has_zone, &mut self.local);
             self.has_time |= moment.has_time;
             seen.note_if(moment.is_truncated, &mut self.truncated);
-            let (_, time) = seen.text.split_once(':').unwrap_or_default();
-            let (_, offset) = time.split_once(['+', '-']).unwrap_or_default();
-            let has_offset = offset.bytes().any(|byte| matches!(byte, b'1'..=b'9'));
+            let time = seen.text.bytes().skip_while(|byte| *byte != b':');
+            let mut offset = time.skip_while(|byte| !matches!(byte, b'+' | b'-'));
+            let has_offset = self.offset.is_none() && offset.any(|b| matches!(b, b'1'..=b'9'));
             seen.note_if(has_offset, &mut self.offset);
         }
     }

@@ -1,6 +1,7 @@
 //! The columns of all text files by name, with the nesting that JSON files give them.
 
 use super::choices::Choices;
+use super::names::Names;
 use super::profile::{Numbers, Position, Profile};
 use super::spellings::COMPARED_MAX;
 use super::verdict::{Case, Conventions, Reading};
@@ -30,8 +31,8 @@ pub(crate) enum Shape {
 /// Named shapes in the order in which they appeared. Names are case-insensitive.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields {
-    shapes: Vec<(String, Shape)>,
-    index: HashMap<String, usize>,
+    names: Names,
+    shapes: Vec<Shape>,
 }
 
 /// How each scalar of a column is read, nested like the column.
@@ -74,23 +75,33 @@ impl Fields {
         self.shapes.len()
     }
 
-    /// The index of a field, which is added if it is new.
-    pub(super) fn index_of(&mut self, name: &str) -> usize {
-        *self.index.entry(fold_case(name)).or_insert_with(|| {
-            self.shapes.push((name.to_owned(), Shape::Empty));
-            self.shapes.len() - 1
+    /// Returns the index of a field, which is added if it is new. See [`Names::find`] for `likely`.
+    pub(super) fn index_of(&mut self, name: &str, likely: usize) -> usize {
+        self.names.find(name, likely).unwrap_or_else(|| {
+            self.shapes.push(Shape::Empty);
+            self.names.add(name)
         })
     }
 
     pub(super) fn at(&mut self, index: usize) -> &mut Shape {
-        &mut self.shapes[index].1
+        &mut self.shapes[index]
+    }
+
+    /// Returns the shapes with these indices, which are distinct.
+    pub(super) fn select(&mut self, indices: &[usize]) -> Vec<&mut Shape> {
+        let mut all = Vec::from_iter(self.shapes.iter_mut().map(Some));
+        indices.iter().filter_map(|index| all[*index].take()).collect()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&String, &Shape)> {
+        self.names.all().iter().zip(&self.shapes)
     }
 
     /// Prepares the columns whose numbers must be compared. Returns the copy into which the files are then read again, or
     /// `None` if there are none.
     pub(crate) fn start_comparison(&mut self) -> Option<Self> {
         let mut all = Vec::new();
-        for (_, shape) in &mut self.shapes {
+        for shape in &mut self.shapes {
             shape.find_uncompared(&mut all);
         }
         let limit = COMPARED_MAX.checked_div(all.len())?;
@@ -102,7 +113,7 @@ impl Fields {
     }
 
     fn get(&self, name: &str) -> Option<&Shape> {
-        Some(&self.shapes[*self.index.get(&fold_case(name))?].1)
+        Some(&self.shapes[self.names.find(name, 0)?])
     }
 }
 
@@ -110,11 +121,15 @@ impl Shape {
     fn find_uncompared<'a>(&'a mut self, found: &mut Vec<&'a mut Numbers>) {
         match self {
             Self::Scalar(profile) => {
-                found.extend(profile.numbers.iter_mut().filter(|one| one.needs_comparison()));
+                let needs_comparison = profile.numbers().map(Numbers::needs_comparison);
+                if needs_comparison.contains(&true) {
+                    let all = profile.numbers_mut().into_iter().zip(needs_comparison);
+                    found.extend(all.filter_map(|(one, is_needed)| is_needed.then_some(one)));
+                }
             }
             Self::List(element) => element.find_uncompared(found),
             Self::Struct(fields) => {
-                for (_, shape) in &mut fields.shapes {
+                for shape in &mut fields.shapes {
                     shape.find_uncompared(found);
                 }
             }
@@ -141,7 +156,7 @@ impl Shape {
 impl<'a> Inference<'a> {
     pub(crate) fn new(fields: &'a Fields, options: &'a TextOptions, notes: &'a Notes) -> Self {
         let mut conventions = Conventions::default();
-        for (_, shape) in &fields.shapes {
+        for shape in &fields.shapes {
             if let Shape::Scalar(profile) = shape {
                 conventions.learn(profile);
             }
@@ -167,7 +182,7 @@ impl<'a> Inference<'a> {
             // Parquet has no struct without fields.
             Shape::Struct(fields) if fields.shapes.is_empty() => Kind::Text,
             Shape::Struct(fields) => {
-                let columns = fields.shapes.iter().map(|(name, shape)| Column {
+                let columns = fields.iter().map(|(name, shape)| Column {
                     name: name.clone(),
                     kind: self.kind_of(&format!("{path}.{name}"), true, shape),
                 });
@@ -185,7 +200,7 @@ impl<'a> Inference<'a> {
     /// how they are read. Asks if they can be read in two ways, or would change.
     pub(crate) fn resolve(&self, columns: &[Column], types: &Types, inputs: &[&Input]) -> Resolved {
         let mut shapes = self.fields.shapes.iter();
-        let delimiter = shapes.find_map(|(_, shape)| match shape {
+        let delimiter = shapes.find_map(|shape| match shape {
             Shape::Scalar(profile) => profile.delimiters.first().copied(),
             _ => None,
         });
@@ -254,7 +269,7 @@ impl<'a> Inference<'a> {
             (Kind::List(kind) | Kind::Map(_, kind), _) => {
                 // The values of a map were profiled by key.
                 if let Some(Shape::Struct(fields)) = shape {
-                    for (key, shape) in &fields.shapes {
+                    for (key, shape) in fields.iter() {
                         nested(&format!("{path}.{key}"), kind, Some(shape));
                     }
                 }

@@ -8,11 +8,11 @@
 use super::number::Number;
 use super::profile::{Example, Seen};
 use super::{Cell, Origin};
-use std::cell::RefCell;
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Most distinct numbers that are compared, in all columns together.
 pub(super) const COMPARED_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ const MAGNITUDE_MAX: i64 = 330;
 const DIGITS_MAX: i64 = 40;
 
 /// What equal numbers have in common.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 struct Class {
     magnitude: i16,
     n_digits: u8,
@@ -41,13 +41,14 @@ pub(super) struct Style {
 /// How the numbers of a column are written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Styles {
-    patterns: BTreeMap<Class, u64>,
+    /// The first pattern of each class, sorted by [`Class::key`].
+    patterns: Vec<(u32, u64)>,
     /// The first number whose class has another pattern too.
     mixed: Option<Example>,
     /// Whether a number has more digits than its double needs.
     has_surplus_digits: bool,
     /// Copies of the profile share it, so that the additional pass fills it for the original.
-    comparison: Option<Rc<RefCell<Comparison>>>,
+    comparison: Option<Arc<Mutex<Comparison>>>,
 }
 
 #[derive(Debug, Default)]
@@ -84,47 +85,53 @@ pub(super) enum Empty {
     All,
 }
 
+impl Class {
+    fn key(self) -> u32 {
+        let [high, low] = self.magnitude.to_be_bytes();
+        u32::from_be_bytes([high, low, self.n_digits, self.is_negative.into()])
+    }
+}
+
 impl Style {
     pub(super) fn of(number: &Number<'_>, text: &str) -> Self {
-        let mut n_whole = 0_i64;
-        let mut n_seen = 0_i64;
-        let mut significant: Option<(i64, i64)> = None;
-        for (part, is_whole) in [(number.whole, true), (number.fraction, false)] {
-            for digit in part.bytes().filter(u8::is_ascii_digit) {
-                if digit != b'0' {
-                    significant.get_or_insert((n_seen, n_seen)).1 = n_seen;
-                }
-                n_seen += 1;
-                n_whole += i64::from(is_whole);
-            }
-        }
+        let signed = |n: usize| n.cast_signed() as i64;
+        let n_whole = number.whole_len();
+        let n_written = n_whole + number.fraction.len();
+        let first = number.digits().position(|digit| digit != b'0');
         let power: i64 = number.exponent.get(1..).and_then(|power| power.parse().ok()).unwrap_or(0);
-        let (shift, magnitude, n_digits) = significant.map_or((power, 0, 0), |(first, last)| {
-            let shift = n_whole - first;
-            (shift, shift.saturating_add(power), last - first + 1)
+        let (shift, magnitude, n_digits) = first.map_or((power, 0, 0), |first| {
+            let n_last_zeros = number.digits().rev().position(|digit| digit != b'0').unwrap_or(0);
+            let shift = signed(n_whole) - signed(first);
+            (shift, shift.saturating_add(power), signed(n_written - first - n_last_zeros))
         });
-        // FNV-1a. The shift tells 0.1e3 from 1.0e2.
-        let shape = text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        // The length and the other bytes with their positions say where the digits are. The shift tells 0.1e3 from 1.0e2.
+        let mix = |hash: u64, value: u64| {
+            (hash ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
+        };
+        let start = mix(mix(0, text.len() as u64), shift.cast_unsigned());
+        let others = text.bytes().enumerate().filter(|(_, byte)| !byte.is_ascii_digit());
+        let others = others.take(text.len() - n_written);
+        let pattern =
+            others.fold(start, |hash, (at, byte)| mix(hash, ((at as u64) << 8) | u64::from(byte)));
         let class = Class {
             magnitude: magnitude.clamp(-MAGNITUDE_MAX, MAGNITUDE_MAX).try_into().unwrap_or(0),
             n_digits: n_digits.min(DIGITS_MAX).try_into().unwrap_or(0),
             is_negative: number.is_negative,
         };
-        Self {
-            class,
-            pattern: shape.fold(0xcbf2_9ce4_8422_2325 ^ (shift.cast_unsigned() << 32), mix),
-        }
+        Self { class, pattern }
     }
 }
 
 impl Styles {
     pub(super) fn add(&mut self, number: &Number<'_>, style: Style, seen: Seen<'_>) {
         if let Some(comparison) = &self.comparison {
-            comparison.borrow_mut().add(number, seen);
+            comparison.lock().add(number, seen);
         } else if self.mixed.is_none() {
-            let known = *self.patterns.entry(style.class).or_insert(style.pattern);
-            seen.note_if(known != style.pattern, &mut self.mixed);
+            let key = style.class.key();
+            match self.patterns.binary_search_by_key(&key, |(key, _)| *key) {
+                Ok(at) => seen.note_if(self.patterns[at].1 != style.pattern, &mut self.mixed),
+                Err(at) => self.patterns.insert(at, (key, style.pattern)),
+            }
             if u32::from(style.class.n_digits) > f64::DIGITS && !number.exponent.is_empty() {
                 self.has_surplus_digits = self.has_surplus_digits || !number.is_shortest_double();
             }
@@ -139,12 +146,12 @@ impl Styles {
     /// From now on, added numbers are compared.
     pub(super) fn start_comparison(&mut self, limit: usize, is_by_double: bool) {
         let comparison = Comparison { limit, is_by_double, ..Comparison::default() };
-        self.comparison = Some(Rc::new(RefCell::new(comparison)));
+        self.comparison = Some(Arc::new(Mutex::new(comparison)));
     }
 
     /// Why two spellings would or may become one number.
     pub(super) fn merger(&self) -> Option<String> {
-        let comparison = self.comparison.as_ref().map(|comparison| comparison.borrow());
+        let comparison = self.comparison.as_ref().map(|comparison| comparison.lock());
         if let Some(clash) = comparison.as_ref().and_then(|comparison| comparison.clash.as_ref()) {
             return Some(format!("{clash} and an earlier value are two spellings of one number"));
         }
@@ -162,7 +169,7 @@ impl Comparison {
             return;
         }
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let value = match number.to_double().filter(|_| self.is_by_double) {
+        let value = match self.is_by_double.then(|| number.to_double()).flatten() {
             Some(double) => double.to_bits(),
             None => hasher.hash_one(number.canonical()),
         };

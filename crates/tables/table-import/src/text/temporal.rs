@@ -1,9 +1,10 @@
 //! Dates, times and timestamps as people and programs write them.
 
-use super::is_digits;
+use super::{n_digits, split_digits};
 use chrono::format::{Item, Parsed, StrftimeItems, parse_and_remainder};
 use chrono::{Datelike, NaiveDate, NaiveTime, Timelike};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
 const MONTHS: [&str; 12] = [
@@ -68,7 +69,8 @@ pub fn parse_format(format: &str) -> Result<String, String> {
 
 fn with_format(text: &str, format: &str) -> Option<Moment> {
     // As in Python, `.%f` is a fraction. chrono would read `.5` as five nanoseconds.
-    let format = format.replace(".%f", "%.f");
+    let format: Cow<'_, str> =
+        if format.contains(".%f") { format.replace(".%f", "%.f").into() } else { format.into() };
     let mut parsed = Parsed::new();
     let rest = parse_and_remainder(&mut parsed, text, StrftimeItems::new(&format)).ok()?;
     // `%Y` also accepts a year of two digits.
@@ -89,20 +91,35 @@ fn with_format(text: &str, format: &str) -> Option<Moment> {
     })
 }
 
-/// Splits off the leading digits.
-fn digits(text: &str) -> (&str, &str) {
-    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
-}
-
 /// Splits off a leading number of one or two digits.
+#[inline]
 fn small(text: &str) -> Option<(u32, &str)> {
-    let (number, rest) = digits(text);
-    Some((number.parse().ok().filter(|_| number.len() <= 2)?, rest))
+    match *text.as_bytes() {
+        [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', ..] => None,
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9', ..] => {
+            Some((u32::from((tens - b'0') * 10 + (ones - b'0')), &text[2..]))
+        }
+        [ones @ b'0'..=b'9', ..] => Some((u32::from(ones - b'0'), &text[1..])),
+        _ => None,
+    }
 }
 
+/// Splits off a leading number of two digits.
+#[inline]
+fn two_digits(text: &str) -> Option<(u32, &str)> {
+    small(text).filter(|(_, rest)| text.len() - rest.len() == 2)
+}
+
+/// Splits off a leading number of four digits.
 fn year(text: &str) -> Option<(i32, &str)> {
-    let (number, rest) = digits(text);
-    Some((number.parse().ok().filter(|_| number.len() == 4)?, rest))
+    let (number, rest) = split_digits(text);
+    let digits: [u8; 4] = number.as_bytes().try_into().ok()?;
+    Some((digits.iter().fold(0, |sum, digit| sum * 10 + i32::from(digit - b'0')), rest))
+}
+
+/// Returns what follows the ASCII character with which `text` must start.
+fn after(text: &str, separator: u8) -> Option<&str> {
+    text.get(1..).filter(|_| text.as_bytes().first() == Some(&separator))
 }
 
 /// Whether a number is a year rather than part of a code. 9999 stands for "never".
@@ -133,12 +150,12 @@ fn month_name(text: &str) -> Option<(u32, &str)> {
 }
 
 fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
-    let separator = digits(text).1.chars().next()?;
+    let separator = *text.as_bytes().get(n_digits(text.as_bytes()))?;
     let (year, month, day, rest) = if let Some((year, rest)) = year(text) {
         let (month, rest) = small(rest.strip_prefix(['-', '/', '.'])?)?;
-        let (day, rest) = small(rest.strip_prefix(separator)?)?;
+        let (day, rest) = small(after(rest, separator)?)?;
         // 2024.1.5 is a version number, and 5551-2-3 a code.
-        if text.len() - rest.len() < 10 && (separator == '.' || !is_likely(year)) {
+        if text.len() - rest.len() < 10 && (separator == b'.' || !is_likely(year)) {
             return None;
         }
         (year, month, day, rest)
@@ -147,13 +164,13 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
         let (month, day, rest) = match (month_name(rest), small(rest)) {
             (Some((month, rest)), _) => (month, first, rest),
             (_, Some((second, rest))) => match (separator, order?) {
-                (' ', _) => return None,
-                ('.', _) | (_, DateOrder::DayFirst) => (second, first, rest),
+                (b' ', _) => return None,
+                (b'.', _) | (_, DateOrder::DayFirst) => (second, first, rest),
                 (_, DateOrder::MonthFirst) => (first, second, rest),
             },
             _ => return None,
         };
-        let (year, rest) = year(rest.strip_prefix(separator)?)?;
+        let (year, rest) = year(after(rest, separator)?)?;
         (Some(year).filter(|year| is_likely(*year))?, month, day, rest)
     } else {
         let (month, rest) = month_name(text)?;
@@ -191,17 +208,14 @@ pub(super) fn time_of_day(text: &str) -> Option<(i64, bool)> {
 
 /// Splits off `H:MM[:SS[.fraction]] [AM|PM]`.
 fn clock(text: &str) -> Option<(i64, bool, &str)> {
-    fn sixtieths(text: &str) -> Option<(u32, &str)> {
-        small(text).filter(|(_, rest)| text.len() - rest.len() == 2)
-    }
     let (mut hour, rest) = small(text)?;
-    let (minute, mut rest) = sixtieths(rest.strip_prefix(':')?)?;
+    let (minute, mut rest) = two_digits(rest.strip_prefix(':')?)?;
     let mut second = 0;
     let mut fraction = "";
     if let Some(more) = rest.strip_prefix(':') {
-        (second, rest) = sixtieths(more)?;
+        (second, rest) = two_digits(more)?;
         if let Some(more) = rest.strip_prefix(['.', ',']) {
-            (fraction, rest) = Some(digits(more)).filter(|(digits, _)| !digits.is_empty())?;
+            (fraction, rest) = Some(split_digits(more)).filter(|(digits, _)| !digits.is_empty())?;
         }
     }
     if let Some((half, more)) = rest.trim_start().split_at_checked(2)
@@ -213,8 +227,8 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
         rest = more;
     }
     let (kept, dropped) = fraction.split_at(fraction.len().min(6));
-    let micros = kept.bytes().chain([b'0'; 6]).take(6);
-    let micros = micros.fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'));
+    let units = kept.bytes().zip([100_000_i64, 10_000, 1_000, 100, 10, 1]);
+    let micros: i64 = units.map(|(digit, unit)| i64::from(digit - b'0') * unit).sum();
     let seconds = i64::from(hour * 3_600 + minute * 60 + second);
     let is_truncated = dropped.bytes().any(|digit| digit != b'0');
     // A leap second becomes the first second of the next minute.
@@ -236,8 +250,8 @@ fn zone(text: &str) -> Option<i64> {
         (hours, rest) => (hours, rest.strip_prefix(':').unwrap_or(rest)),
     };
     let number = |text: &str, limit: i64| {
-        let number = text.parse::<i64>().ok();
-        number.filter(|number| text.len() == 2 && is_digits(text) && *number < limit)
+        let (number, rest) = two_digits(text)?;
+        Some(i64::from(number)).filter(|number| rest.is_empty() && *number < limit)
     };
     let seconds = number(hours, 24)? * 3_600 + number(minutes, 60)? * 60;
     Some(if text.starts_with('-') { -seconds } else { seconds })

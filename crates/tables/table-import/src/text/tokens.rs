@@ -1,12 +1,15 @@
 //! Splits CSV text into records and fields.
 //!
-//! The `csv` crate is not used because it accepts any quoting: an unclosed quote swallows the rest of the file without an error.
+//! The `csv` crate, on which Arrow's reader is built, is not used because it accepts any quoting: an unclosed quote swallows the
+//! rest of the file without an error.
 
-use super::xlsx::{SKIPPED_ROW, Shown};
-use super::{COLUMNS_MAX, Cell, Fault, Origin, RECORD_BYTES_MAX};
+use super::decode::Text;
+use super::record::{Field, Record};
+use super::search::each_position;
+use super::{COLUMNS_MAX, Fault, RECORD_BYTES_MAX};
 use crate::problem::{Problem, printable};
+use memchr::memchr3;
 use serde::{Deserialize, Serialize};
-use std::io::BufRead;
 
 /// How a quote is written inside a quoted field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,25 +30,6 @@ pub(super) struct Dialect {
     pub(super) trims: bool,
     /// Whether the text is the copy of a sheet: see [`super::xlsx`].
     pub(super) is_sheet: bool,
-}
-
-/// One row. An empty line is a record of one empty field.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Record {
-    /// The line on which it starts, counted from 1.
-    pub(super) line: u64,
-    /// The line on which it ends.
-    pub(super) last_line: u64,
-    is_sheet: bool,
-    text: String,
-    fields: Vec<Field>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Field {
-    end: usize,
-    is_quoted: bool,
-    is_indented: bool,
 }
 
 /// A quoted field that does not end as the dialect requires.
@@ -88,71 +72,9 @@ struct Machine {
     /// Whether a finished record had an escaped quote.
     had_escapes: bool,
     field: Field,
-    bytes: Vec<u8>,
+    /// The record so far, as in a [`Record`].
+    text: String,
     fields: Vec<Field>,
-}
-
-impl Record {
-    pub(super) fn len(&self) -> usize {
-        self.fields.len()
-    }
-
-    pub(super) fn n_bytes(&self) -> usize {
-        self.text.len() + self.fields.len()
-    }
-
-    /// A field; empty past the end of the record.
-    pub(super) fn cell(&self, at: usize) -> Cell<'_> {
-        self.shown_cell(at).1
-    }
-
-    /// The same, with how a workbook shows it.
-    pub(super) fn shown_cell(&self, at: usize) -> (Shown, Cell<'_>) {
-        let start = at.checked_sub(1).and_then(|at| self.fields.get(at));
-        let start = start.map_or(0, |field| field.end);
-        let field = self.fields.get(at);
-        let text = field.map_or("", |field| &self.text[start..field.end]);
-        let origin = if field.is_some_and(|field| field.is_quoted) {
-            Origin::Quoted
-        } else if self.is_sheet && !matches!(text, "" | r"\N") {
-            Origin::Literal
-        } else {
-            Origin::Bare
-        };
-        let (shown, text) =
-            if origin == Origin::Literal { Shown::split(text) } else { (Shown::Plain, text) };
-        (shown, Cell { text, origin })
-    }
-
-    /// The fields without surrounding white space.
-    pub(super) fn trimmed(&self) -> impl Iterator<Item = &str> {
-        (0..self.len()).map(|at| self.cell(at).text.trim())
-    }
-
-    /// The number of fields that are not blank.
-    pub(super) fn n_filled(&self) -> usize {
-        self.trimmed().filter(|text| !text.is_empty()).count()
-    }
-
-    /// The number of fields up to the last one that is not blank.
-    pub(super) fn filled_len(&self) -> usize {
-        let mut all = (0..self.len()).rev();
-        let last = all.find(|at| !self.cell(*at).text.trim().is_empty());
-        last.map_or(0, |at| at + 1)
-    }
-
-    /// Whether the line has nothing but white space, or the end-of-file mark of DOS.
-    pub(super) fn is_empty_line(&self) -> bool {
-        let is_blank = || matches!(self.text.trim(), "" | "\x1a");
-        matches!(&self.fields[..], [only] if !only.is_quoted && is_blank())
-    }
-
-    /// Whether every delimiter is followed by a space. Known only with [`Dialect::trims`].
-    pub(super) fn is_padded(&self) -> bool {
-        let named = self.fields.get(1..self.filled_len()).unwrap_or_default();
-        let is_spaced = |field: &Field| field.is_indented;
-        named.iter().any(is_spaced) && named.iter().all(|f| f.is_indented || f.is_quoted)
-    }
 }
 
 impl BadQuote {
@@ -170,7 +92,7 @@ impl BadQuote {
     }
 }
 
-impl<R: BufRead> Tokenizer<R> {
+impl<R: Text> Tokenizer<R> {
     pub(super) fn new(input: R, dialect: Dialect) -> Self {
         let machine = Machine {
             dialect,
@@ -182,7 +104,7 @@ impl<R: BufRead> Tokenizer<R> {
             has_escapes: false,
             had_escapes: false,
             field: Field::default(),
-            bytes: Vec::new(),
+            text: String::new(),
             fields: Vec::new(),
         };
         Self { input, machine }
@@ -207,8 +129,7 @@ impl<R: BufRead> Tokenizer<R> {
     /// Reads the next record; `false` at the end of the file.
     pub(super) fn read(&mut self, record: &mut Record) -> Result<bool, Fault> {
         while self.read_any(record)? {
-            let is_skipped = record.is_sheet && record.text == SKIPPED_ROW;
-            if !(is_skipped && record.cell(0).origin == Origin::Literal) {
+            if !record.is_skipped() {
                 return Ok(true);
             }
         }
@@ -217,14 +138,12 @@ impl<R: BufRead> Tokenizer<R> {
 
     fn read_any(&mut self, record: &mut Record) -> Result<bool, Fault> {
         let machine = &mut self.machine;
-        machine.bytes = std::mem::take(&mut record.text).into_bytes();
-        machine.fields = std::mem::take(&mut record.fields);
-        machine.bytes.clear();
+        machine.text.clear();
         machine.fields.clear();
         record.line = machine.line;
         record.is_sheet = machine.dialect.is_sheet;
         loop {
-            let chunk = self.input.fill_buf();
+            let chunk = self.input.peek();
             let chunk = chunk.map_err(|error| Fault::reading(&error, machine.line))?;
             if chunk.is_empty() {
                 if !machine.end_of_file()? {
@@ -242,90 +161,131 @@ impl<R: BufRead> Tokenizer<R> {
             }
         }
         machine.had_escapes = machine.has_escapes;
-        let text = String::from_utf8(std::mem::take(&mut machine.bytes));
-        record.text = text.map_err(Problem::damaged)?;
-        record.fields = std::mem::take(&mut machine.fields);
+        std::mem::swap(&mut record.text, &mut machine.text);
+        std::mem::swap(&mut record.fields, &mut machine.fields);
         Ok(true)
     }
 }
 
 impl Machine {
     /// Returns the number of bytes used, and whether they completed the record.
-    fn feed(&mut self, chunk: &[u8]) -> Result<(usize, bool), Fault> {
-        for (at, &byte) in chunk.iter().enumerate() {
-            let ends_crlf = byte == b'\n' && self.follows_cr;
-            self.follows_cr = byte == b'\r';
+    fn feed(&mut self, chunk: &str) -> Result<(usize, bool), Fault> {
+        let mut rest = chunk;
+        loop {
+            let mut chars = self.keep_run(rest).chars();
+            let Some(c) = chars.next() else {
+                return Ok((chunk.len(), false));
+            };
+            rest = chars.as_str();
+            let ends_crlf = c == '\n' && self.follows_cr;
+            self.follows_cr = c == '\r';
             if ends_crlf && self.state == State::Start {
                 continue;
             }
-            let is_break = matches!(byte, b'\r' | b'\n');
+            let is_break = matches!(c, '\r' | '\n');
             let is_quoted = matches!(self.state, State::Quoted | State::Escaped);
             let is_in_cell = is_quoted && self.dialect.is_sheet;
             self.line += u64::from(is_break && !ends_crlf && !is_in_cell);
-            if !is_quoted && (is_break || byte == self.dialect.delimiter) {
+            if !is_quoted && (is_break || c == char::from(self.dialect.delimiter)) {
                 self.end_field();
                 if is_break {
-                    return Ok((at + 1, true));
+                    return Ok((chunk.len() - rest.len(), true));
                 }
             } else {
-                self.step(byte)?;
+                self.step(c)?;
             }
         }
-        Ok((chunk.len(), false))
     }
 
-    /// Takes a byte that does not end the field.
-    fn step(&mut self, byte: u8) -> Result<(), Fault> {
-        let is_quote = Some(byte) == self.dialect.quote;
+    /// Keeps the start of `text` that the record holds as it is written, and returns the rest. Outside quotes and without
+    /// padding, that includes delimiters.
+    fn keep_run<'a>(&mut self, text: &'a str) -> &'a str {
+        let Dialect { delimiter, quote, escape, trims, .. } = self.dialect;
+        let quote = quote.unwrap_or(b'\n');
+        let bytes = text.as_bytes();
+        if bytes.first().is_none_or(|first| *first == quote || *first == b'\n') {
+            return text;
+        }
+        let len = match self.state {
+            State::Start | State::Bare if !trims => memchr3(quote, b'\r', b'\n', bytes),
+            State::Bare => memchr3(delimiter, b'\r', b'\n', bytes),
+            State::Quoted if escape == Escape::Double => memchr3(quote, b'\r', b'\n', bytes),
+            State::Quoted => bytes.iter().position(|b| [quote, b'\\', b'\r', b'\n'].contains(b)),
+            _ => return text,
+        };
+        let (run, rest) = text.split_at(len.unwrap_or(text.len()));
+        let Some(&last) = run.as_bytes().last() else {
+            return text;
+        };
+        let start = self.text.len();
+        self.text.push_str(run);
+        self.follows_cr = false;
+        if self.state != State::Quoted {
+            each_position(run.as_bytes(), delimiter, |at| self.add_field(start + at));
+            self.state = if last == delimiter { State::Start } else { State::Bare };
+        }
+        rest
+    }
+
+    /// Takes a character that does not end the field.
+    fn step(&mut self, c: char) -> Result<(), Fault> {
+        let is_quote = self.dialect.quote.map(char::from) == Some(c);
         self.state = match self.state {
             State::Start if is_quote => {
                 (self.field.is_quoted, self.field_line) = (true, self.line);
                 State::Quoted
             }
-            State::Start if byte == b' ' && self.dialect.trims => {
+            State::Start if c == ' ' && self.dialect.trims => {
                 self.field.is_indented = true;
                 State::Start
             }
-            State::Start | State::Bare => self.keep(byte, State::Bare),
+            State::Start | State::Bare => self.keep(c, State::Bare),
             State::Quoted if is_quote => State::Closing,
-            State::Quoted if byte == b'\\' && self.dialect.escape == Escape::Backslash => {
+            State::Quoted if c == '\\' && self.dialect.escape == Escape::Backslash => {
                 State::Escaped
             }
-            State::Quoted => self.keep(byte, State::Quoted),
+            State::Quoted => self.keep(c, State::Quoted),
             State::Escaped => {
-                if !is_quote && byte != b'\\' {
-                    self.bytes.push(b'\\');
+                if !is_quote && c != '\\' {
+                    self.text.push('\\');
                 }
-                self.keep(byte, State::Quoted)
+                self.keep(c, State::Quoted)
             }
             State::Closing if is_quote => {
                 self.has_escapes = true;
-                self.keep(byte, State::Quoted)
+                self.keep(c, State::Quoted)
             }
-            State::Closing | State::Closed if byte == b' ' => State::Closed,
+            State::Closing | State::Closed if c == ' ' => State::Closed,
             State::Closing | State::Closed if self.is_strict => {
                 return Err(self.bad_quote("a quoted value continues after its closing quote"));
             }
-            State::Closing | State::Closed => self.keep(byte, State::Bare),
+            State::Closing | State::Closed => self.keep(c, State::Bare),
         };
         Ok(())
     }
 
-    fn keep(&mut self, byte: u8, next: State) -> State {
-        self.bytes.push(byte);
+    fn keep(&mut self, c: char, next: State) -> State {
+        self.text.push(c);
         next
     }
 
     fn end_field(&mut self) {
         if self.dialect.trims && !self.field.is_quoted {
-            let start = self.fields.last().map_or(0, |field| field.end);
-            while self.bytes.len() > start && self.bytes.last() == Some(&b' ') {
-                self.bytes.pop();
+            let start = self.fields.last().map_or(0, |field| field.end as usize + 1);
+            while self.text.len() > start && self.text.ends_with(' ') {
+                self.text.pop();
             }
         }
-        self.field.end = self.bytes.len();
-        self.fields.push(std::mem::take(&mut self.field));
+        self.add_field(self.text.len());
+        self.text.push(',');
         self.state = State::Start;
+    }
+
+    #[inline]
+    fn add_field(&mut self, end: usize) {
+        // A record is refused long before its length needs more bits.
+        let end = u32::try_from(end).unwrap_or(u32::MAX);
+        self.fields.push(Field { end, ..std::mem::take(&mut self.field) });
     }
 
     /// Returns whether a last record without a line break was completed.
@@ -341,7 +301,8 @@ impl Machine {
     }
 
     fn check_size(&self, line: u64) -> Result<(), Fault> {
-        if self.bytes.len() <= RECORD_BYTES_MAX && self.fields.len() <= COLUMNS_MAX {
+        let n_bytes = self.text.len() - self.fields.len();
+        if n_bytes <= RECORD_BYTES_MAX && self.fields.len() <= COLUMNS_MAX {
             return Ok(());
         }
         if self.field.is_quoted && self.fields.len() <= COLUMNS_MAX {
@@ -365,8 +326,8 @@ impl Machine {
 
 #[cfg(test)]
 mod tests {
+    use super::super::decode::Characters;
     use super::*;
-    use std::io::BufReader;
 
     const STANDARD: Dialect = Dialect {
         delimiter: b',',
@@ -376,9 +337,15 @@ mod tests {
         is_sheet: false,
     };
 
-    /// Each record as `LINE:FIELD|FIELD`. The buffer of one byte puts a chunk boundary everywhere.
+    /// Returns each record as `LINE:FIELD|FIELD`, which must not depend on where chunks end.
     fn records(text: &str, dialect: Dialect) -> Result<Vec<String>, String> {
-        let mut tokenizer = Tokenizer::new(BufReader::with_capacity(1, text.as_bytes()), dialect);
+        let found = records_of(text, dialect);
+        assert_eq!(found, records_of(Characters(text), dialect));
+        found
+    }
+
+    fn records_of(text: impl Text, dialect: Dialect) -> Result<Vec<String>, String> {
+        let mut tokenizer = Tokenizer::new(text, dialect);
         let mut record = Record::default();
         let mut all = Vec::new();
         while tokenizer.read(&mut record).map_err(|fault| fault.into_problem().message)? {

@@ -3,7 +3,7 @@
 use super::number::{DecimalMark, Number, infinity};
 use super::temporal::{self, DAY_MICROS};
 use super::verdict::Reading;
-use super::{Cell, Origin, TextOptions, is_digits, is_nan, is_null_marker};
+use super::{Cell, Origin, TextOptions, is_digits, is_nan, is_null_marker, trim};
 use crate::columns::{UUID_BYTES, type_name};
 use crate::problem::{Problem, printable};
 use arrow::array::{
@@ -27,7 +27,9 @@ pub(crate) struct Values<'a> {
 /// Values are collected in the widest type of their family, after a check that they fit the column's.
 enum Builder {
     Boolean(BooleanBuilder),
-    Integer(Int64Builder),
+    /// Has the number of bits that the column's type lacks.
+    Integer(Int64Builder, usize),
+    Temporal(Int64Builder),
     Real(Float64Builder),
     Decimal(Decimal128Builder, u8, i8),
     Text(StringBuilder),
@@ -40,9 +42,11 @@ impl<'a> Values<'a> {
     pub(crate) fn new(data_type: &'a DataType, reading: Reading, options: &'a TextOptions) -> Self {
         let builder = match data_type {
             DataType::Boolean => Builder::Boolean(BooleanBuilder::with_capacity(0)),
-            _ if data_type.is_integer() || data_type.is_temporal() => {
-                Builder::Integer(Int64Builder::with_capacity(0))
+            _ if data_type.is_integer() => {
+                let unused_bits = 64 - 8 * data_type.primitive_width().unwrap_or(8);
+                Builder::Integer(Int64Builder::with_capacity(0), unused_bits)
             }
+            _ if data_type.is_temporal() => Builder::Temporal(Int64Builder::with_capacity(0)),
             _ if data_type.is_floating() => Builder::Real(Float64Builder::with_capacity(0)),
             DataType::Decimal128(precision, scale) => {
                 let builder = Decimal128Builder::with_capacity(0).with_data_type(data_type.clone());
@@ -60,7 +64,7 @@ impl<'a> Values<'a> {
     pub(crate) fn push_null(&mut self) {
         match &mut self.builder {
             Builder::Boolean(builder) => builder.append_null(),
-            Builder::Integer(builder) => builder.append_null(),
+            Builder::Integer(builder, _) | Builder::Temporal(builder) => builder.append_null(),
             Builder::Real(builder) => builder.append_null(),
             Builder::Decimal(builder, ..) => builder.append_null(),
             Builder::Text(builder) => builder.append_null(),
@@ -71,7 +75,7 @@ impl<'a> Values<'a> {
 
     /// Fails if the value does not fit the type.
     pub(crate) fn push(&mut self, cell: Cell<'_>) -> Result<(), Problem> {
-        let text = cell.text.trim();
+        let text = trim(cell.text);
         let is_missing = match self.builder {
             Builder::Text(_) => false,
             Builder::Real(_) => text.is_empty() || is_null_marker(text),
@@ -82,30 +86,30 @@ impl<'a> Values<'a> {
             self.push_null();
             return Ok(());
         }
-        self.append(cell, text).ok_or_else(|| {
-            let hint = match self.data_type {
-                DataType::Time64(_) => "",
-                other if other.is_temporal() => "give the pattern with --date-format, ",
-                other if other.is_numeric() => "set --decimal-separator, ",
-                _ => "",
-            };
-            let number = Number::parse(text, self.reading.mark).filter(|_| self.data_type.is_numeric());
-            let wider = match number {
-                Some(_) if self.data_type.is_integer() && text.parse::<i64>().is_ok() => "long",
-                Some(number) if number.plain().len() <= f64::DIGITS as usize && number.to_double().is_some() => "double",
-                _ => "string",
-            };
-            Problem::new(
-                format!(
-                    "'{}' does not fit the type {}",
-                    printable(text),
-                    type_name(self.data_type)
-                ),
-                format!(
-                    "correct the value, {hint}declare it null with --null, or use another type, such as {wider}, with --type for a top-level column"
-                ),
-            )
-        })
+        self.append(cell, text).ok_or_else(|| self.misfit(text))
+    }
+
+    #[cold]
+    fn misfit(&self, text: &str) -> Problem {
+        let hint = match self.data_type {
+            DataType::Time64(_) => "",
+            other if other.is_temporal() => "give the pattern with --date-format, ",
+            other if other.is_numeric() => "set --decimal-separator, ",
+            _ => "",
+        };
+        let number = Number::parse(text, self.reading.mark).filter(|_| self.data_type.is_numeric());
+        let is_short = |number: Number<'_>| number.plain().len() <= f64::DIGITS as usize;
+        let wider = match number {
+            Some(_) if self.data_type.is_integer() && text.parse::<i64>().is_ok() => "long",
+            Some(number) if is_short(number) && number.to_double().is_some() => "double",
+            _ => "string",
+        };
+        Problem::new(
+            format!("'{}' does not fit the type {}", printable(text), type_name(self.data_type)),
+            format!(
+                "correct the value, {hint}declare it null with --null, or use another type, such as {wider}, with --type for a top-level column"
+            ),
+        )
     }
 
     fn append(&mut self, cell: Cell<'_>, text: &str) -> Option<()> {
@@ -117,18 +121,17 @@ impl<'a> Values<'a> {
         let number = || Number::parse(text, mark);
         match &mut self.builder {
             Builder::Boolean(builder) => builder.append_value(boolean(text)?),
-            Builder::Integer(builder) if data_type.is_temporal() => {
+            Builder::Temporal(builder) => {
                 builder.append_value(moment(text, data_type, self.reading, self.options)?);
             }
-            Builder::Integer(builder) => {
+            Builder::Integer(builder, unused_bits) => {
                 let value = text.parse().ok();
                 let value = value.or_else(|| i64::try_from(number()?.scaled(0)?).ok())?;
-                let unused_bits = 64 - 8 * data_type.primitive_width()?;
-                let fits = value << unused_bits >> unused_bits == value;
+                let fits = value << *unused_bits >> *unused_bits == value;
                 builder.append_value(fits.then_some(value)?);
             }
             Builder::Real(builder) => {
-                let is_plain = mark == DecimalMark::Point && *data_type == DataType::Float64;
+                let is_plain = mark == DecimalMark::Point && matches!(data_type, DataType::Float64);
                 let plain = if is_plain { plain_double(text) } else { None };
                 let special = plain.or_else(|| is_nan(text).then_some(f64::NAN).or(infinity(text)));
                 builder.append_value(special.or_else(|| real(number()?, data_type))?);
@@ -149,7 +152,7 @@ impl<'a> Values<'a> {
     pub(crate) fn finish(&mut self) -> Result<ArrayRef, Problem> {
         let array: ArrayRef = match &mut self.builder {
             Builder::Boolean(builder) => Arc::new(builder.finish()),
-            Builder::Integer(builder) => Arc::new(builder.finish()),
+            Builder::Integer(builder, _) | Builder::Temporal(builder) => Arc::new(builder.finish()),
             Builder::Real(builder) => Arc::new(builder.finish()),
             Builder::Decimal(builder, ..) => Arc::new(builder.finish()),
             Builder::Text(builder) => Arc::new(builder.finish()),
@@ -164,11 +167,11 @@ impl<'a> Values<'a> {
 }
 
 fn boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
-        "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
-        _ => None,
+    let is_among = |words: [&str; 6]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+    if is_among(["true", "t", "yes", "y", "on", "1"]) {
+        return Some(true);
     }
+    is_among(["false", "f", "no", "n", "off", "0"]).then_some(false)
 }
 
 /// The fast path for digits with a decimal point. Too few to be out of range, they mean what Rust reads.
@@ -182,7 +185,7 @@ fn real(number: Number<'_>, data_type: &DataType) -> Option<f64> {
     if *data_type == DataType::Float64 {
         return number.to_double();
     }
-    let value: f32 = number.plain().parse().ok()?;
+    let value: f32 = number.nearest()?;
     (value.is_finite() && (value != 0.0 || number.is_zero())).then_some(value.into())
 }
 

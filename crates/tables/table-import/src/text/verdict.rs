@@ -64,7 +64,7 @@ enum Obstacle {
 
 impl Conventions {
     pub(super) fn learn(&mut self, profile: &Profile) {
-        let [point, comma] = &profile.numbers;
+        let [point, comma] = profile.numbers();
         let fits = [point, comma].map(|n| n.tally.is_unanimous());
         self.marks[0] |= fits == [true, false] && point.odd.is_empty();
         self.marks[1] |= fits == [false, true] && comma.fraction > 0 && !profile.may_be_lists();
@@ -78,7 +78,7 @@ impl Conventions {
 impl Profile {
     /// In a comma-delimited file, a quoted "1,2" is more often a list than a number, unless it looks like money.
     pub(super) fn may_be_lists(&self) -> bool {
-        let comma = &self.numbers[1];
+        let comma = self.numbers()[1];
         self.delimiters.contains(&Some(b',')) && comma.has_uneven_cents && comma.n_grouped == 0
     }
 }
@@ -116,7 +116,7 @@ impl<'a> Case<'a> {
                 (true, None) => Kind::LocalTimestamp,
                 (true, Some(_)) => Kind::Timestamp,
             }
-        } else if profile.numbers.iter().any(|n| n.tally.is_unanimous()) {
+        } else if profile.numbers().iter().any(|n| n.tally.is_unanimous()) {
             mark = self.mark().map_err(Obstacle::Ambiguity)?;
             self.number_kind(mark).map_err(Obstacle::Change)?
         } else {
@@ -162,12 +162,12 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn numbers(self, mark: DecimalMark) -> &'a Numbers {
-        &self.profile.numbers[usize::from(mark == DecimalMark::Comma)]
+        self.profile.numbers()[usize::from(mark == DecimalMark::Comma)]
     }
 
     pub(super) fn mark(self) -> Result<DecimalMark, Problem> {
         let profile = self.profile;
-        let [point, comma] = profile.numbers.each_ref().map(|n| n.tally.n_hits);
+        let [point, comma] = profile.numbers().map(|n| n.tally.n_hits);
         let by_values = if comma > point { DecimalMark::Comma } else { DecimalMark::Point };
         let (None, Some(example)) = (self.options.decimal_mark, &profile.two_numbers) else {
             return Ok(self.options.decimal_mark.unwrap_or(by_values));
@@ -276,7 +276,7 @@ impl<'a> Case<'a> {
     /// The value that keeps a column from having the type that at least half of its values have.
     fn near_miss(self) -> Option<Obstacle> {
         let profile = self.profile;
-        let [point, comma] = &profile.numbers;
+        let [point, comma] = profile.numbers();
         let [day_first, month_first] = &profile.dates;
         // Of equal tallies the last is taken.
         let tallies = [

@@ -3,7 +3,8 @@
 use super::super::Fault;
 use super::super::decode::Decoded;
 use super::super::layout::Layout;
-use super::super::tokens::{Record, Tokenizer};
+use super::super::record::Record;
+use super::super::tokens::Tokenizer;
 use super::{Pass, rendered};
 use crate::columns::fold_case;
 use crate::problem::{Answer, Problem, printable};

@@ -3,7 +3,7 @@
 use super::super::Fault;
 use super::super::layout::is_typed;
 use super::super::number::{DecimalMark, Number};
-use super::super::tokens::Record;
+use super::super::record::Record;
 use super::rows::Rows;
 use super::{Pass, Scan};
 use crate::problem::{Answer, Problem, printable};
@@ -186,12 +186,13 @@ fn is_label(text: &str) -> bool {
 
 /// Also "Total 2024" and "North Total". It runs on every row, so it does not allocate.
 fn has_label(text: &str) -> bool {
-    let mut words = text.trim_end_matches(':').split(' ');
-    let mut ends = [words.next(), words.next_back()].into_iter().flatten();
-    ends.any(|word| {
+    let mut words = text.trim_end_matches(':').as_bytes().split(|byte| *byte == b' ');
+    let is_listed = |word: &[u8]| {
         let mut labels = LABELS.iter().chain(&["Итого"]);
-        labels.any(|label| label.eq_ignore_ascii_case(word))
-    })
+        word.first().is_some_and(|first| !first.is_ascii_digit())
+            && labels.any(|label| label.as_bytes().eq_ignore_ascii_case(word))
+    };
+    words.next().is_some_and(is_listed) || words.next_back().is_some_and(is_listed)
 }
 
 fn readings(text: &str) -> [Option<f64>; 2] {

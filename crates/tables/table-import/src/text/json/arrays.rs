@@ -1,24 +1,24 @@
 //! Converts JSON values to an Arrow array of the table's type, one level of nesting at a time.
 
+use super::super::names::Names;
 use super::super::shape::Readings;
 use super::super::values::Values;
 use super::super::{Cell, Origin, TextOptions};
-use super::Node;
-use crate::columns::fold_case;
+use super::{Key, Node};
 use crate::problem::{Problem, printable};
 use arrow::array::{ArrayRef, ListArray, MapArray, StructArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, FieldRef, Fields};
 use arrow::error::ArrowError;
 use serde_json::value::RawValue;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// A value of one row; `None` where its key is missing.
 #[derive(Clone, Copy)]
 pub(super) struct Item<'a> {
     pub(super) line: u64,
-    pub(super) value: Option<&'a RawValue>,
+    /// The JSON text.
+    pub(super) value: Option<&'a str>,
 }
 
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ impl<'a> Item<'a> {
     }
 
     fn with(self, value: Option<&'a RawValue>) -> Self {
-        Self { value, ..self }
+        Self { value: value.map(RawValue::get), ..self }
     }
 }
 
@@ -67,7 +67,7 @@ impl Converter<'_> {
                 values.push_null();
                 continue;
             };
-            let verbatim = Cell { text: raw.get(), origin: Origin::Literal };
+            let verbatim = Cell { text: raw, origin: Origin::Literal };
             let cell = node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim);
             values.push(cell).map_err(|problem| self.at(*item, problem))?;
         }
@@ -75,21 +75,24 @@ impl Converter<'_> {
     }
 
     /// Splits objects into one list of items for each of `names`. Also returns which objects are not null.
-    pub(super) fn members<'v, 'n>(
+    fn members<'v, 'n>(
         self,
         items: &[Item<'v>],
         names: impl Iterator<Item = &'n str>,
     ) -> Result<(Vec<Vec<Item<'v>>>, NullBuffer), Problem> {
-        let index: HashMap<String, usize> = names.map(fold_case).zip(0..).collect();
+        let names: Names = names.collect();
         let missing: Vec<Item<'v>> = items.iter().map(|item| item.with(None)).collect();
-        let mut columns = vec![missing; index.len()];
+        let mut columns = vec![missing; names.all().len()];
         let mut valid = Vec::with_capacity(items.len());
         for (row, item) in items.iter().enumerate() {
             let members = self.object(*item)?;
             valid.push(members.is_some());
-            for (key, value) in members.unwrap_or_default() {
-                let slot = index.get(&fold_case(&key)).map(|at| &mut columns[*at][row].value);
-                if slot.is_none_or(|slot| slot.replace(value).is_some()) {
+            let mut likely = 0;
+            for (Key(key), value) in members.unwrap_or_default() {
+                let index = names.find(&key, likely);
+                likely = index.map_or(0, |at| at + 1);
+                let slot = index.map(|at| &mut columns[at][row].value);
+                if slot.is_none_or(|slot| slot.replace(value.get()).is_some()) {
                     let message = format!(
                         "key '{}' is repeated or is not a field of the table",
                         printable(&key)
@@ -105,7 +108,7 @@ impl Converter<'_> {
         Ok((columns, valid.into()))
     }
 
-    fn object<'v>(self, item: Item<'v>) -> Result<Option<Vec<(String, &'v RawValue)>>, Problem> {
+    fn object<'v>(self, item: Item<'v>) -> Result<Option<Vec<(Key<'v>, &'v RawValue)>>, Problem> {
         match item.node()? {
             Node::Null => Ok(None),
             Node::Object(members) => Ok(Some(members)),
@@ -169,7 +172,7 @@ impl Converter<'_> {
         for item in items {
             let members = self.object(*item)?;
             lengths.push(members.as_ref().map(Vec::len));
-            for (key, value) in members.unwrap_or_default() {
+            for (Key(key), value) in members.unwrap_or_default() {
                 let key = Cell { text: &key, origin: Origin::String };
                 keys.push(key).map_err(|problem| self.at(*item, problem))?;
                 values.push(item.with(Some(value)));
@@ -189,7 +192,7 @@ impl Converter<'_> {
     }
 
     fn expected(self, item: Item<'_>, what: &str) -> Problem {
-        let found = printable(item.value.map_or("", RawValue::get));
+        let found = printable(item.value.unwrap_or_default());
         self.at(item, Problem::new(format!("expected {what}, found {found}"), "correct the value"))
     }
 
