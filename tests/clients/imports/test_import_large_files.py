@@ -53,7 +53,7 @@ def failure(path, *options):
     ("a.json", as_json_lines, "utf-8"),
     ("a.json", as_json_array, "utf-16"),
 ])
-def test_rows_keep_their_order_and_files_their_bytes_on_any_number_of_cores(cli, s3, bucket, storage_options, tmp_path, rows, name, render, encoding):
+def test_rows_and_files_do_not_depend_on_the_cores(cli, s3, bucket, storage_options, tmp_path, rows, name, render, encoding):
     path = tmp_path / name
     path.write_bytes(render(rows).encode(encoding))
     bodies = []
