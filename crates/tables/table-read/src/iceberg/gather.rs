@@ -46,7 +46,8 @@ pub(crate) enum Gathered {
 pub(crate) struct DeleteCaches {
     positions: Cache<String, Arc<Positions>, ByMemory>,
     vectors: Cache<Digest, Gathered, ByMemory>,
-    timelines: Cache<Digest, Arc<Timeline>, ByMemory>,
+    /// `None` for one that exceeds a limit.
+    timelines: Cache<Digest, Option<Arc<Timeline>>, ByMemory>,
     /// Bytes that deleted values take now, in all queries.
     keys: Arc<KeyBytes>,
     pub(super) inventories: InventoryCaches,
@@ -62,9 +63,9 @@ impl Weighter<String, Arc<Positions>> for ByMemory {
     }
 }
 
-impl Weighter<Digest, Arc<Timeline>> for ByMemory {
-    fn weight(&self, _: &Digest, timeline: &Arc<Timeline>) -> u64 {
-        timeline.memory() as u64 + 256
+impl Weighter<Digest, Option<Arc<Timeline>>> for ByMemory {
+    fn weight(&self, _: &Digest, timeline: &Option<Arc<Timeline>>) -> u64 {
+        timeline.as_deref().map_or(0, Timeline::memory) as u64 + 256
     }
 }
 
@@ -213,7 +214,7 @@ impl<'a> Gatherer<'a> {
         let name = digest(&(name, &file.columns, file.is_global(), self.fallbacks.mapping_digest));
         let caches = self.caches;
         if let Some(known) = caches.timelines.get(&name) {
-            return Some(known);
+            return known;
         }
         let mut lookahead = self.lookahead.take()?;
         let since = lookahead.since;
@@ -224,10 +225,13 @@ impl<'a> Gatherer<'a> {
             }
             let make = || {
                 let found = self.search(target, file, &siblings, since)?;
-                Timeline::new(levels, found).map(Arc::new)
+                Ok::<_, Error>(Some(Arc::new(Timeline::new(levels, found)?)))
             };
-            caches.timelines.get_or_insert_with(&name, make).map(Some)
+            caches.timelines.get_or_insert_with(&name, make)
         });
+        if let Err(Error::Unsupported { .. }) = &made {
+            caches.timelines.insert(name, None);
+        }
         match &made {
             Ok(_) => self.lookahead = Some(lookahead),
             Err(error) => tracing::debug!(%error, "each version's equality deletes need a scan"),
