@@ -1,7 +1,8 @@
 //! The values that are cached for the versions of one Delta log.
 //!
 //! Most versions are read only while they are the latest or the published one. So a version is *passed* once the next
-//! higher one is inserted, until it is read again, and only a few passed versions are kept.
+//! higher one is inserted, and only a few passed versions are kept. One that is still read several versions later, as a pinned one
+//! is, no longer counts as passed.
 
 use lakeport_proto::index::LogRevision;
 use parking_lot::Mutex;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 const VERSIONS_MAX: usize = 256;
 /// Passed versions, which serve streams and queries that began a few commits ago.
 const PASSED_MAX: usize = 8;
+/// A read within so many insertions after a version's own may be that of a stream, which will not return to it.
+const RECENT_INSERTIONS: u64 = 4;
 /// Passed versions may add this part of what the others take, and [`PASSED_BYTES`] more.
 const PASSED_PART: u64 = 4;
 const PASSED_BYTES: u64 = 512 * 1024;
@@ -30,18 +33,22 @@ pub(crate) struct ByVersion<T> {
 struct Entries<T> {
     by_version: BTreeMap<u64, Entry<T>>,
     n_uses: u64,
+    n_insertions: u64,
 }
 
 struct Entry<T> {
     value: T,
     /// The value of `n_uses` at its last use.
     used: u64,
+    /// The value of `n_insertions` at its insertion.
+    inserted: u64,
     is_passed: bool,
 }
 
 impl<T: Clone> ByVersion<T> {
     pub(crate) fn new(revision: LogRevision, weigh: Weigh<T>) -> Arc<Self> {
-        let entries = Mutex::new(Entries { by_version: BTreeMap::new(), n_uses: 0 });
+        let entries =
+            Mutex::new(Entries { by_version: BTreeMap::new(), n_uses: 0, n_insertions: 0 });
         Arc::new(Self { revision, weigh, entries })
     }
 
@@ -54,9 +61,10 @@ impl<T: Clone> ByVersion<T> {
         let mut entries = self.entries.lock();
         entries.n_uses += 1;
         let used = entries.n_uses;
+        let n_insertions = entries.n_insertions;
         let entry = entries.by_version.get_mut(&version)?;
         entry.used = used;
-        entry.is_passed = false;
+        entry.is_passed &= n_insertions - entry.inserted <= RECENT_INSERTIONS;
         read(&mut entry.value)
     }
 
@@ -76,11 +84,13 @@ impl<T: Clone> ByVersion<T> {
         let mut entries = self.entries.lock();
         entries.n_uses += 1;
         let used = entries.n_uses;
+        entries.n_insertions += 1;
+        let inserted = entries.n_insertions;
         let all = &mut entries.by_version;
         if let Some((_, before)) = all.range_mut(..version).next_back() {
             before.is_passed = true;
         }
-        all.insert(version, Entry { value, used, is_passed: false });
+        all.insert(version, Entry { value, used, inserted, is_passed: false });
         loop {
             let values: Vec<&T> = all.values().map(|entry| &entry.value).collect();
             let in_use = all.values().filter(|entry| !entry.is_passed);
@@ -114,13 +124,15 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_is_read_again_outlasts_any_number_of_commits() {
+    fn only_a_version_that_is_read_much_later_outlasts_any_number_of_commits() {
         let all = weights();
-        all.insert(0, 1, u64::MAX);
-        all.insert(1, 1, u64::MAX);
-        assert_eq!(all.with(0, |value| Some(*value)), Some(1));
-        for version in 2..=1_000 {
+        for version in 0..6 {
             all.insert(version, 1, u64::MAX);
+        }
+        assert_eq!(all.with(0, |value| Some(*value)), Some(1));
+        for version in 6..=1_000 {
+            all.insert(version, 1, u64::MAX);
+            all.with(version - 1, |_| Some(()));
         }
         assert_eq!(versions(&all), [0].into_iter().chain(992..=1_000).collect::<Vec<_>>());
     }
