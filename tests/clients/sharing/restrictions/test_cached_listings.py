@@ -11,6 +11,7 @@ import pytest
 import requests
 from harness import table_restores
 from harness.cluster import Cluster
+from harness.delta_writer import DeltaWriter
 from harness.last_release import OLD, needs_old
 from harness.movable_clock import MovableClock
 from harness.rule_owner import TABLES, Owner, counted
@@ -193,6 +194,33 @@ def test_a_pinned_table_looks_only_at_the_files_that_a_publication_adds(store):
     owner.append(rows([21]))
     store.cli("share", "publish", owner.path)
     assert ids(reader, "i") == [1, 2, 3, 5, 6, 7, 17, 21, 100, 104]
+
+
+def test_a_delayed_table_is_cached_although_its_cutoff_moves(store):
+    owner = owner_of(store, *MASK)
+    owner.update("--publish", "delay:1h")
+    reader = owner.recipient()
+    for table in TABLES:
+        files, _ = query(store, reader, table)
+        assert len(files) == N_FILES and query(store, reader, table) == (files, 0)
+
+
+def test_a_file_is_mapped_again_when_its_deletion_vector_changes_or_is_gone(store):
+    owner = owner_of(store, "--history", "off")
+    writer = DeltaWriter(store.s3(), owner.name, "v", rows([0]).schema, "none")
+    for first in 0, 10:
+        writer.append(rows(range(first, first + 3)))
+    writer.delete({0, 10})
+    owner.update("--add", f"s:v:delta:{owner.name}:v", "--history", "off", "--rewrite", "on")
+    reader = owner.recipient()
+    files, n_mapped = query(store, reader, "v")
+    assert n_mapped == 2 and query(store, reader, "v") == (files, 0)
+    writer.delete({1})
+    assert query(store, reader, "v")[1] == 1
+    assert ids(reader, "v") == [2, 11, 12]
+    for found in store.s3().list_objects_v2(Bucket=owner.name, Prefix="v/deletion_vector_")["Contents"]:
+        store.s3().delete_object(Bucket=owner.name, Key=found["Key"])
+    assert not reader.ask("v").ok
 
 
 def test_a_new_day_changes_the_filter_and_renews_the_entries(tmp_path):
