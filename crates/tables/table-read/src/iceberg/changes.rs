@@ -241,7 +241,7 @@ impl IcebergChanges {
             let step = &self.steps[at];
             let affected = &self.affected[at];
             if let Some(lookahead) = self.lookaheads.get(&at) {
-                gatherer.lookahead = Some(lookahead.clone());
+                gatherer.set_lookahead(Some(lookahead.clone()));
             }
             sides.kept.retain(|manifest| affected.has_manifest(*manifest));
             let kept = sides.kept.iter().map(|manifest| self.manifests[*manifest].path.as_str());
@@ -264,6 +264,7 @@ impl IcebergChanges {
                     is_wanted: &is_wanted,
                 };
                 let scanned = scan_part(files, snapshot, &part, &mut gatherer, each);
+                gatherer.forget_version();
                 scanned.map_err(|error| snapshot.remedies.explain(error))
             };
             // How often each file was there before, and is not known to be there afterwards.

@@ -191,6 +191,10 @@ impl DeletedKeys {
         Ok(())
     }
 
+    pub(super) fn tells_ages_apart(&self) -> bool {
+        self.since < i64::MAX
+    }
+
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
         self.bytes

@@ -143,7 +143,7 @@ pub(super) struct Gatherer<'a> {
     /// The deleted values that were used recently, the latest last.
     recent: VecDeque<(Digest, Arc<DeletedKeys>)>,
     /// Set if the vectors of other versions are wanted too.
-    pub(super) lookahead: Option<Lookahead>,
+    lookahead: Option<Lookahead>,
 }
 
 impl<'a> Gatherer<'a> {
@@ -154,6 +154,17 @@ impl<'a> Gatherer<'a> {
         caches: &'a DeleteCaches,
     ) -> Self {
         Self { files, columns, fallbacks, caches, recent: VecDeque::new(), lookahead: None }
+    }
+
+    /// Sets or ends the lookahead. The values of the one before are dropped, since all queries share their budget.
+    pub(super) fn set_lookahead(&mut self, lookahead: Option<Lookahead>) {
+        self.recent.clear();
+        self.lookahead = lookahead;
+    }
+
+    /// Drops the values that served only one version.
+    pub(super) fn forget_version(&mut self) {
+        self.recent.retain(|(_, keys)| keys.tells_ages_apart());
     }
 
     /// Returns what `deletes`, which are from `index`, take from a data file. With the statistics of the file, delete
@@ -234,7 +245,10 @@ impl<'a> Gatherer<'a> {
         }
         match &made {
             Ok(_) => self.lookahead = Some(lookahead),
-            Err(error) => tracing::debug!(%error, "each version's equality deletes need a scan"),
+            Err(error) => {
+                tracing::debug!(%error, "each version's equality deletes need a scan");
+                self.set_lookahead(None);
+            }
         }
         made.ok().flatten()
     }

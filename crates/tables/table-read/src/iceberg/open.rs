@@ -224,7 +224,8 @@ impl TableReader {
             let table = &iceberg.facts.table;
             let current = table.current_snapshot().filter(|_| iceberg.remedies.is_past);
             let age = target.sequence_number;
-            gatherer.lookahead = current.map(|last| Lookahead::new(table, last.clone(), age, age));
+            let lookahead = current.map(|last| Lookahead::new(table, last.clone(), age, age));
+            gatherer.set_lookahead(lookahead);
             let applicable = iceberg.deletes.of(&target)?;
             match gatherer.gather(&iceberg.deletes, &target, &applicable, None)? {
                 Gathered::Record { record, .. } => Ok(record),

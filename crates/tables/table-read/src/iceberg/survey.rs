@@ -222,7 +222,7 @@ impl<'a> Survey<'a> {
             let of_steps = affected.by_step[steps.clone()].iter().map(|step| step.oldest);
             let since = added.start().saturating_sub(1);
             let lookahead = Lookahead::new(table, last, since, of_steps.fold(oldest, i64::min));
-            gatherer.lookahead = Some(lookahead.clone());
+            gatherer.set_lookahead(Some(lookahead.clone()));
             lookaheads.insert(steps.start, lookahead);
             for manifest in concerned {
                 let check = |step: usize, target: &DeleteTarget<'_>, file: &DeleteFile| {
