@@ -44,6 +44,13 @@ def test_four_nodes_share_the_copies(make_cluster):
     stored = owner.store.s3().list_objects_v2(Bucket=owner.name)["Contents"]
     assert sum("/.lakeport-current/" in one["Key"] for one in stored) == 5
 
+    # Both nodes get the list of one snapshot, but an erasure redacts its manifests in between.
+    owner.iceberg().append(rows(5))
+    owner.iceberg().overwrite(rows(6), overwrite_filter="id = 5")
+    load_at(cluster.nodes[0], reader)
+    owner.store.cli("table", "erase-deleted", f"{owner.path}/n/i", "--yes")
+    check_all_nodes(cluster, load_at(cluster.nodes[1], reader), 6)
+
 
 @needs_old
 @pytest.mark.release_only("needs the last release; clients/sharing/formats/test_manifest_copies.py covers the copies themselves")

@@ -65,8 +65,9 @@ impl SourceVersion {
         Self { number: snapshot.version, identity, evidence: None }
     }
 
-    pub(crate) fn of_iceberg(number: u64, list: &str, schema_id: i32, evidence: Evidence) -> Self {
-        Self { number, identity: format!("{list} {schema_id}"), evidence: Some(evidence) }
+    /// `files` identifies the manifests of its snapshot.
+    pub(crate) fn of_iceberg(number: u64, files: &str, schema_id: i32, evidence: Evidence) -> Self {
+        Self { number, identity: format!("{files} {schema_id}"), evidence: Some(evidence) }
     }
 }
 

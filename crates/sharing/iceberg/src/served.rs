@@ -53,6 +53,8 @@ pub(crate) struct SharedCopy {
 /// The files that one manifest list names.
 #[derive(Default)]
 pub(crate) struct Served {
+    /// The list's URI, followed by a hash of the table's overwritten manifests if it has any.
+    pub(crate) sources: String,
     /// The number of manifests in the list.
     pub(crate) n_manifests: usize,
     /// The live data files, sorted.
@@ -127,12 +129,12 @@ impl Weighter<Uuid, WeighedHistory> for ByFiles {
     }
 }
 
-/// The cache key is the table's UUID and the snapshot's folder, which identifies the manifest list.
+/// The cache key is the table's UUID, its location and [`Served::sources`].
 pub(crate) type ServedCache = Cache<String, Arc<Served>, ByFiles>;
 
 pub(crate) type ManifestCache = Cache<ManifestId, Arc<ManifestFiles>, ByFiles>;
 
-/// The cache key is the table's UUID and the generated folder of the list.
+/// The cache key has the generated folder of the list, and all else that decides its bytes.
 pub(crate) type CopyListCache = Cache<String, Arc<CopyList>, ByFiles>;
 
 /// The cache key is the id of the shared table.

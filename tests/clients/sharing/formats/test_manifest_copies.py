@@ -3,10 +3,11 @@
 import pyarrow as pa
 import pytest
 from harness import iceberg_tables
+from harness.erasure import new_marker, objects_with
 from harness.movable_clock import MovableClock
 from harness.rule_owner import Owner, counted
 from harness.rule_readers import data_files, iceberg_texts, status_of, vended
-from harness.store import Store
+from harness.store import Store, wait_for
 from pyiceberg.types import StringType
 
 
@@ -36,6 +37,14 @@ def copies(owner):
 
 def manifests(table):
     return [one.manifest_path for one in table.current_snapshot().manifests(table.io)]
+
+
+def stored_key(uri):
+    return uri.split("/", 3)[3]
+
+
+def erase(owner, check=True):
+    return owner.store.cli("table", "erase-deleted", f"{owner.path}/n/i", "--yes", check=check)
 
 
 def test_a_commit_stores_one_copy_and_small_ones_are_merged(store):
@@ -93,6 +102,60 @@ def test_a_removed_file_leaves_a_merged_copy(store):
     closed = [removed, earlier.current_snapshot().manifest_list, *manifests(earlier)]
     assert {status_of(vended(table), uri) for uri in closed} == {403}
     assert 777 in ids(earlier), "a read that began earlier goes on"
+
+
+@pytest.mark.parametrize("is_by_delete_file", [False, True], ids=["file", "delete_file"])
+def test_an_erasure_reaches_the_copies_and_earlier_credentials_restore_nothing(store, is_by_delete_file):
+    marker, s3 = new_marker(), store.s3()
+    owner = Owner(store, rows(1))
+    reader, own = owner.share().recipient(), owner.iceberg()
+    (kept,) = data_files(own)
+    own.append(pa.table({"id": [2, 3], "note": [marker, "note-3"]}))
+    earlier = reader.iceberg("i")
+    uris = [earlier.current_snapshot().manifest_list, *manifests(earlier), *data_files(earlier)]
+    if is_by_delete_file:
+        iceberg_tables.delete_by_value(own, pa.table({"id": [2]}), 1)
+    else:
+        own.delete("id = 2")
+    assert ids(reader.iceberg("i")) == [1, 3]
+    assert copies(owner).keys() & objects_with(marker, s3, owner.name)
+    assert {status_of(vended(earlier), uri) for uri in uris} == {200}
+
+    erase(owner)
+    assert {status_of(vended(earlier), uri) for uri in uris if uri != kept} == {403}
+    table = reader.iceberg("i")
+    assert ids(table) == [1, 3] and marker not in "".join(iceberg_texts(table))
+    assert objects_with(marker, s3, owner.name) == []
+
+
+def test_a_pinned_share_keeps_its_rows_through_an_erasure_until_it_is_published(store):
+    marker = new_marker()
+    owner = Owner(store, rows(1))
+    owner.iceberg().append(pa.table({"id": [2], "note": [marker]}))
+    reader = owner.share("--publish", "manual").recipient()
+    assert ids(reader.iceberg("i")) == [1, 2]
+    owner.iceberg().delete("id = 2")
+    assert "pinned or delayed shares" in erase(owner, check=False).stdout
+    for key in copies(owner):
+        store.s3().delete_object(Bucket=owner.name, Key=key)
+    assert ids(reader.iceberg("i")) == [1, 2]
+    store.cli("share", "publish", owner.path)
+    erase(owner)
+    assert ids(reader.iceberg("i")) == [1] and objects_with(marker, store.s3(), owner.name) == []
+
+
+def test_an_overwritten_manifest_is_copied_again(store):
+    s3, owner = store.s3(), Owner(store, rows(1))
+    other = owner.catalog.create_table("n.other", rows(1).schema)
+    other.append(rows(2))
+    reader = owner.share().recipient()
+    table = reader.iceberg("i")
+    (file,) = data_files(table)
+    assert status_of(vended(table), file) == 200
+    (own,), (new,) = manifests(owner.iceberg()), manifests(other)
+    s3.copy_object(Bucket=owner.name, Key=stored_key(own), CopySource=f"{owner.name}/{stored_key(new)}")
+    assert data_files(reader.iceberg("i")) == data_files(other)
+    wait_for(lambda: status_of(vended(table), file) == 403, "the file is no longer named", 5)
 
 
 def test_a_delete_file_changes_only_the_copy_with_its_rows(store):
@@ -168,6 +231,28 @@ def test_a_download_that_was_just_allowed_is_refused_after_a_change(store, name,
     assert status_of(s3, file) in (400, 403)
 
 
+def test_a_day_later_a_copy_is_written_again_with_the_key_of_its_source(tmp_path):
+    store = Store(tmp_path, n_drives=1)
+    clock = MovableClock(store)
+    try:
+        owner = Owner(store.start(), rows(1))
+        reader, own, s3 = owner.share().recipient(), owner.iceberg(), store.s3()
+        reader.iceberg("i")
+        (copy,), (source,) = copies(owner), map(stored_key, manifests(own))
+        s3.copy_object(Bucket=owner.name, Key=source, CopySource=f"{owner.name}/{source}", ServerSideEncryption="AES256")
+        own.append(rows(2))
+        reader.iceberg("i")
+        assert "ServerSideEncryption" not in s3.head_object(Bucket=owner.name, Key=copy)
+        own.append(rows(3))
+        clock.move(days=1, seconds=60)
+        clock.confirm()
+        reader.iceberg("i")
+        with clock.signing():
+            assert s3.head_object(Bucket=owner.name, Key=copy)["ServerSideEncryption"] == "AES256"
+    finally:
+        store.close()
+
+
 def test_old_copies_are_deleted_unless_the_snapshot_needs_them(tmp_path):
     store = Store(tmp_path, n_drives=1)
     clock = MovableClock(store)
@@ -179,6 +264,8 @@ def test_old_copies_are_deleted_unless_the_snapshot_needs_them(tmp_path):
             change()
             reader.iceberg("i")
             written += copies(owner).keys() - set(written)
+        owner.update("--add", f"s:pinned:iceberg:{owner.name}:n:i", "--publish", "manual")
+        of_second_row = manifests(reader.iceberg("pinned"))[1]
         own.delete("id = 2")
         own.append(rows(4))
         # A restart ends the pause between two cleanups.
@@ -186,8 +273,10 @@ def test_old_copies_are_deleted_unless_the_snapshot_needs_them(tmp_path):
         clock.move(seconds=4 * 3_600)
         store.start()
         clock.confirm()
+        pinned = reader.iceberg("pinned")
         reader.iceberg("i")
         with clock.signing():
             assert [key in copies(owner) for key in written] == [True, False, True]
+            assert status_of(vended(pinned), of_second_row) == 200 and written[1] in copies(owner), "a read in progress goes on"
     finally:
         store.close()

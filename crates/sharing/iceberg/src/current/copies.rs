@@ -127,7 +127,7 @@ impl ManifestCopies<'_> {
         }
         let bytes = Box::pin(self.make_again(layout, number)).await?;
         if bytes.len() != copy.len {
-            // Its sources were redacted or overwritten, so the list has a wrong length.
+            // A source in another location was overwritten, so the list has a wrong length.
             self.api.copy_lists.remove(&self.cache_key(layout)?);
         }
         Ok(bytes)
@@ -192,7 +192,9 @@ impl ManifestCopies<'_> {
     }
 
     fn cache_key(&self, layout: Layout) -> Result<String, Error> {
-        Ok(format!("{:?} {}", self.table.uuid(), self.folder(layout)?.url()))
+        let sources = &self.served.served.sources;
+        let of_table = self.hash_of_table()?.finalize();
+        Ok(format!("{:?} {sources} {of_table} {}", self.table.uuid(), self.folder(layout)?.url()))
     }
 
     async fn cached_list(&self, layout: Layout) -> Result<Arc<CopyList>, Error> {
@@ -251,7 +253,7 @@ impl ManifestCopies<'_> {
         } else {
             longest_runs(&sizes)
         };
-        let of_table = self.hash_of_table(table);
+        let of_table = self.hash_of_table()?;
         let mut all = all.into_iter();
         let mut runs = Vec::new();
         for range in ranges {
@@ -280,14 +282,15 @@ impl ManifestCopies<'_> {
     }
 
     /// Hashes the parts of a table's metadata on which the bytes of all its copies depend.
-    fn hash_of_table(&self, table: &TableMetadata) -> blake3::Hasher {
+    fn hash_of_table(&self) -> Result<blake3::Hasher, Error> {
+        let table = self.table;
         let for_replacements = (table.location(), table.properties().get(NAME_MAPPING));
         let for_replacements = self.served.replaced.as_ref().map(|_| for_replacements);
-        let schema = text_of(table.current_schema().json());
+        let schema = text_of(table.schema(self.schema_id).ok_or_else(no_such_file)?.json());
         let parts = json!([table.format_version(), schema, for_replacements]);
         let mut hasher = blake3::Hasher::new();
         hasher.update(parts.to_string().as_bytes());
-        hasher
+        Ok(hasher)
     }
 
     /// Adds all else that decides the bytes of a shared copy to the hash of its table.

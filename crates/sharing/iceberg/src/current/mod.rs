@@ -10,6 +10,7 @@
 
 mod copies;
 mod metadata;
+mod overwritten;
 mod snapshot;
 mod stored;
 

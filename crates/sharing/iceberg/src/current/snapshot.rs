@@ -1,5 +1,6 @@
 //! Finds the files that recipients can reach from a snapshot. A node reads each manifest once for that.
 
+use super::overwritten::Overwritten;
 use crate::endpoint::Endpoint;
 use crate::errors::{unnamed, unreplaced};
 use crate::forms::{Evidence, FileForms, SourceVersion};
@@ -19,7 +20,6 @@ use lakeport_iceberg_format::{
 };
 use lakeport_metadata::control::ControlView;
 use lakeport_object::{BucketHandle, ReadView};
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The folder of the copies, in the table's location.
@@ -80,7 +80,7 @@ pub(super) async fn source_manifests(
     list: &str,
 ) -> Result<Vec<SourceManifest>, Error> {
     let all = read_list(site, list).await?;
-    let overwritten = overwritten_manifests(site).await?;
+    let overwritten = Overwritten::list(site).await?;
     let read = |at: usize| {
         let listed = &all[at];
         let key = key_in(site.location.bucket(), &listed.manifest.path);
@@ -90,7 +90,7 @@ pub(super) async fn source_manifests(
             path: blake3::hash(listed.manifest.path.as_bytes()),
             len: listed.len,
             added_by: listed.manifest.added_snapshot_id,
-            overwritten_at: key.and_then(|key| overwritten.get(key)).copied(),
+            overwritten_at: key.and_then(|key| overwritten.last_change(key)),
         };
         manifest_files(api, site, id, &listed.manifest)
     };
@@ -110,26 +110,6 @@ pub(super) async fn source_manifests(
     }
     drop(reads);
     Ok(all.into_iter().zip(found).map(|(listed, files)| SourceManifest { listed, files }).collect())
-}
-
-/// Returns the manifests in a table's location whose keys have held other bytes, with the commit order of the last change.
-async fn overwritten_manifests(site: Site<'_>) -> Result<HashMap<String, u64>, Error> {
-    let prefix = format!("{}/", site.location.key());
-    let mut found = HashMap::<String, u64>::new();
-    let mut after = None;
-    loop {
-        let page = site.engine.list_overwritten(site.bucket, &prefix, after.as_ref()).await;
-        let page = page.map_err(|error| Error::of_file(&error, &prefix))?;
-        for object in page.objects.into_iter().filter(|object| object.key.ends_with(".avro")) {
-            let order = object.contents.last().map_or(0, |content| content.since_order);
-            let last = found.entry(object.key).or_default();
-            *last = order.max(*last);
-        }
-        after = page.next;
-        if after.is_none() {
-            return Ok(found);
-        }
-    }
 }
 
 async fn manifest_files(
@@ -183,11 +163,13 @@ async fn served(
     table: &TableMetadata,
     list: &str,
 ) -> Result<Arc<Served>, Error> {
-    let key = format!("{:?} {}", table.uuid(), folder_of(site.location, list)?.url());
+    let overwrites = Box::pin(Overwritten::list(site)).await?.digest();
+    let sources = format!("{list}{overwrites}");
+    let key = format!("{:?} {} {sources}", table.uuid(), site.location.url());
     let read = async move {
         let _permit = api.conversions.acquire(&Party::current(), 1).await;
         let all = Box::pin(source_manifests(api, site, table, list)).await?;
-        let mut served = Served { n_manifests: all.len(), ..Served::default() };
+        let mut served = Served { sources, n_manifests: all.len(), ..Served::default() };
         for SourceManifest { listed, files } in &all {
             let manifest = &listed.manifest;
             served.has_delete_files |= manifest.has_deletes && !manifest.is_empty();
@@ -259,7 +241,8 @@ impl ServedSnapshot {
         let Some(last) = last_version_with(api, view, &forms.table, snapshot.id).await? else {
             return Ok(None);
         };
-        let version = SourceVersion::of_iceberg(last.number, list, last.schema_id, evidence);
+        let version =
+            SourceVersion::of_iceberg(last.number, &served.sources, last.schema_id, evidence);
         let files = forms.replacements(&version).await.map_err(unreplaced)?;
         if files.is_empty() && !served.has_delete_files {
             return Ok(Some(Self { served, folder, replaced: None }));
