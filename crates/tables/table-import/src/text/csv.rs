@@ -283,20 +283,16 @@ impl Scan<'_> {
         let dialect = self.layout.dialect;
         let delimiter = (!dialect.is_sheet).then_some(dialect.delimiter);
         let file = Position { file: &input.name, line: 0, delimiter };
+        let mut profile = |block: Block| columns::profile(&mut profiled, &block, file, options);
         let mut held = VecDeque::new();
         let split = || self.next_block(&mut rows, &mut held);
-        ahead(split, |blocks| -> Result<(), Fault> {
-            for block in blocks {
-                columns::profile(&mut profiled, &block?, file, options);
-            }
-            Ok(())
-        })?;
+        ahead(split, |mut blocks| blocks.try_for_each(|block| block.map(&mut profile)))?;
         if options.skip_footer.is_none() {
-            let question = self.add_last(held.make_contiguous(), &mut rows)?;
+            let question = self.add_last(held.make_contiguous(), &mut rows, &mut profile)?;
             self.layout.questions.extend(question);
         }
         if let Some(block) = self.block.take() {
-            columns::profile(&mut profiled, &block, file, options);
+            profile(block);
         }
         self.are_columns = profiled.iter().map(|field| field.is_column).collect();
         if !options.keeps_all_rows && self.layout.questions.is_empty() {
@@ -327,7 +323,14 @@ impl Scan<'_> {
     }
 
     /// Adds the last rows of the file, except for a total and the notes below it. Asks if others may be a footer.
-    fn add_last(&mut self, last: &[Record], rows: &mut Rows<'_>) -> Result<Option<Problem>, Fault> {
+    ///
+    /// `profile` takes the blocks that they fill, so that long rows are not all in memory twice.
+    fn add_last(
+        &mut self,
+        last: &[Record],
+        rows: &mut Rows<'_>,
+        mut profile: impl FnMut(Block),
+    ) -> Result<Option<Problem>, Fault> {
         let options = self.pass.options;
         let stored = &options.stored;
         let above_notes = last.iter().rposition(|row| !totals::is_note(row));
@@ -347,6 +350,11 @@ impl Scan<'_> {
             }
             rows.check_width(record, n_below == 0)?;
             self.add(record);
+            if self.block.is_full()
+                && let Some(block) = self.block.take()
+            {
+                profile(block);
+            }
         }
         let earlier = stored.layout.skip_footer.filter(|n| usize::from(*n) > n_footer);
         Ok(earlier.zip(last.last()).map(|(n_rows, last)| {

@@ -138,6 +138,8 @@ impl<R: Text> Tokenizer<R> {
 
     fn read_any(&mut self, record: &mut Record) -> Result<bool, Fault> {
         let machine = &mut self.machine;
+        machine.text = std::mem::take(&mut record.text);
+        machine.fields = std::mem::take(&mut record.fields);
         machine.text.clear();
         machine.fields.clear();
         record.line = machine.line;
@@ -161,8 +163,8 @@ impl<R: Text> Tokenizer<R> {
             }
         }
         machine.had_escapes = machine.has_escapes;
-        std::mem::swap(&mut record.text, &mut machine.text);
-        std::mem::swap(&mut record.fields, &mut machine.fields);
+        record.text = std::mem::take(&mut machine.text);
+        record.fields = std::mem::take(&mut machine.fields);
         Ok(true)
     }
 }
