@@ -110,8 +110,8 @@ def test_a_client_cannot_claim_an_allowed_address(site):
     request = ("curl -s -o /dev/null -w '%{http_code}' -H \"Authorization: Bearer $(jq -r .bearerToken acme.share)\" "
                "https://share.example.com/_delta-sharing/v1/shares -H 'X-Forwarded-For: ")
     assert site.partner.run(f"{request}192.0.2.1'") == "200"
-    site.ops.run("scp acme.share offsite:")
-    assert site.offsite.run(f"{request}{PARTNER_ADDRESS}'") == "403"
+    # This client is even one of the trusted proxies.
+    assert site.ops.run(f"{request}{PARTNER_ADDRESS}'") == "403"
 
 
 def test_prometheus_sees_all_nodes_and_that_downloads_reach_their_holders(site):

@@ -304,10 +304,7 @@ impl Connection {
         };
         self.is_passed_through = self.has_proxy_header && self.is_public_tls() && !peer.secure;
         // Clients without a token would otherwise take all connections: such a balancer keeps none of them away.
-        if self.is_passed_through
-            && !self.settings.trusted_proxies.trust(peer.address)
-            && !self.channel.count_for(&Party::address(peer.address))
-        {
+        if self.is_passed_through && !self.channel.count_for(&Party::address(peer.address)) {
             tracing::debug!(client = %peer.address, "connection closed: the address has its share of connections");
             return;
         }
@@ -425,10 +422,13 @@ impl Connection {
         let failover = Failover::default();
         let has_bypassed_proxy = self.settings.serves_only_proxies
             && !self.settings.trusted_proxies.trust(self.remote.ip().to_canonical());
+        // A balancer that passes TLS through can't remove a client's `X-Forwarded-` headers, and behind NAT any partner may
+        // have an address of a trusted network.
+        let nobody = TrustedProxies::default();
+        let proxies = if self.is_passed_through { &nobody } else { &self.settings.trusted_proxies };
         let requested = SetOnce::new();
         let service = service_fn(|mut request: Request<Incoming>| {
             let _ = requested.set(());
-            let proxies = &self.settings.trusted_proxies;
             let origin = proxies.origin(peer, request.headers());
             let info = RequestInfo {
                 id: RequestId(self.random.next_u64()),
