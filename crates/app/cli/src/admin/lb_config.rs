@@ -132,6 +132,7 @@ fn passes_tls_through(args: &LbConfigArgs, nodes: &[api::Node], endpoint: Option
         && args.certificate.is_none()
         && !args.behind_proxy
         && prefix(args, endpoint).is_none()
+        && endpoint.is_none_or(|endpoint| passthrough::gets_tls_of(endpoint, &args.address))
         && nodes.iter().all(|node| node.api_address.starts_with("https://"))
 }
 

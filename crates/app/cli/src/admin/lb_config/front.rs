@@ -87,7 +87,7 @@ impl Front {
                 ),
                 "pass --certificate FILE, or --behind-proxy if a proxy in front terminates TLS, or a loopback --address. \
                  HAProxy needs none of these, and passes TLS through, if every node has --public-certs-dir and the \
-                 recipients' endpoint has no path",
+                 recipients' endpoint is HTTPS and has no path",
             )),
         }
     }

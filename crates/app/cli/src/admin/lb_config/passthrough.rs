@@ -7,6 +7,7 @@ use futures::future::join_all;
 use lakeport_admin_api as api;
 use lakeport_diagnostics::Advice;
 use lakeport_doctor::ServedCertificate;
+use lakeport_http::is_loopback_authority;
 use lakeport_metadata::control::STABLE_COPY_IDS;
 use reqwest::Url;
 
@@ -19,7 +20,7 @@ pub(super) async fn configure(
 ) -> Result<String, ClientError> {
     check_versions(listeners)?;
     let nodes = listeners.iter().map(Node::locate).collect::<Result<Vec<_>, _>>()?;
-    if let Some(host) = endpoint.filter(|url| url.scheme() == "https").and_then(Url::host_str) {
+    if let Some(host) = endpoint.and_then(Url::host_str) {
         check_certificates(&nodes, host.trim_matches(['[', ']']), context).await?;
     }
     let address = with_tls_port(address);
@@ -27,6 +28,14 @@ pub(super) async fn configure(
         "the load balancer passes TLS through on {address}: its address must be in the nodes' --trusted-proxies"
     ));
     Ok(haproxy_passthrough(&address, &nodes))
+}
+
+/// Whether the recipients of `endpoint` arrive at this listen address with TLS. On another port of loopback they come from a
+/// local proxy, which has ended it.
+pub(super) fn gets_tls_of(endpoint: &Url, address: &str) -> bool {
+    let port = endpoint.port_or_known_default().unwrap_or_default();
+    let has_its_port = with_tls_port(address).ends_with(&format!(":{port}"));
+    endpoint.scheme() == "https" && (has_its_port || !is_loopback_authority(address))
 }
 
 /// Releases that rewrite files differently depend on a balancer that reads the holder from the query of a URL.

@@ -61,6 +61,20 @@ fn passing_tls_through_needs_no_file_and_routes_by_the_first_label() {
 }
 
 #[test]
+fn a_local_proxy_in_front_still_gets_plain_http() {
+    for (endpoint, address, expected) in [
+        ("https://share.example.com", ":80", true),
+        ("https://share.example.com", "10.0.0.1:8443", true),
+        ("https://localhost:8443", "127.0.0.1:8443", true),
+        ("https://share.example.com", "127.0.0.1:8443", false),
+        ("http://share.example.com", ":80", false),
+    ] {
+        let found = passthrough::gets_tls_of(&endpoint.parse().unwrap(), address);
+        assert_eq!(found, expected, "{endpoint} at {address}");
+    }
+}
+
+#[test]
 fn tls_is_not_passed_through_to_the_previous_release() {
     let node = |feature_level| api::Node { feature_level, ..api::Node::default() };
     assert!(passthrough::check_versions(&[node(21), node(22)]).is_ok());
