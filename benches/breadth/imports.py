@@ -12,14 +12,14 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from model.server import checked
 from runner.context import Context, Fault
-from sharing import sales
 from targets.figures import Figure
 
 from breadth.meter import Probe, Request, compared, each, scaled
 from breadth.site import NAMESPACE, WAREHOUSE, Site, expect
 
 N_ROWS, RATIO_MAX = 500_000, 1.5
-COLUMNS = 'id, product, left(note, 12) AS note, amount, to_timestamp(1700000000 + id) AS "at"'
+COLUMNS = """range AS id, (hash(id, 't') % 20)::BIGINT AS tenant, (100000000000 + hash(id, 'p') % 900000000000)::VARCHAR AS phone,
+             (100 + hash(id, 'a') % 999900) / 100 AS amount, to_timestamp(1700000000 + id) AS "at" """
 
 
 def connect() -> duckdb.DuckDBPyConnection:
@@ -27,10 +27,10 @@ def connect() -> duckdb.DuckDBPyConnection:
 
 
 def comparable(rows: pa.Table) -> pa.Table:
-    """The amounts become cents, since an import may store them as decimals."""
+    """The amounts become cents, since an import may store them as decimals. In CSV, a phone number looks like an integer."""
     cents = pc.round(pc.multiply(rows["amount"].cast(pa.float64()), 100)).cast(pa.int64())
-    return pa.table({"id": rows["id"].cast(pa.int64()), "product": rows["product"].cast(pa.int64()), "note": rows["note"].cast(pa.string()),
-                     "cents": cents, "at": rows["at"].cast(pa.timestamp("us", "UTC"))}).sort_by("id")
+    integers = {name: rows[name].cast(pa.int64()) for name in ("id", "tenant", "phone")}
+    return pa.table(integers | {"cents": cents, "at": rows["at"].cast(pa.timestamp("us", "UTC"))}).sort_by("id")
 
 
 def import_of(site: Site, file: Path, rows: pa.Table) -> Request:
@@ -54,8 +54,7 @@ def conversion_of(connection: duckdb.DuckDBPyConnection, file: Path, n_rows: int
 def measure(context: Context, site: Site) -> Iterator[Figure]:
     n_rows = scaled(context, N_ROWS)
     with connect() as connection:
-        connection.register("sales", sales.rows(0, n_rows, 20))
-        connection.execute(f"SET TimeZone = 'UTC'; CREATE TABLE source AS SELECT {COLUMNS} FROM sales")
+        connection.execute(f"SET TimeZone = 'UTC'; CREATE TABLE source AS SELECT {COLUMNS} FROM range({n_rows})")
         rows = comparable(connection.execute("FROM source").to_arrow_table())
         for kind in "csv", "json":
             file = site.home / f"source.{kind}"

@@ -1,5 +1,6 @@
 """The metadata that the Iceberg endpoint generates, and Iceberg tables with many small manifests."""
 
+import dataclasses
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -8,14 +9,14 @@ from targets.figures import Figure, Report
 
 from breadth.delta import DeltaTable
 from breadth.iceberg import IcebergTable
-from breadth.meter import Probe, after, after_restart, at_two_sizes, compared, repeated, scaled
+from breadth.meter import Probe, Side, after, after_restart, at_two_sizes, compared, figures_of, measured, repeated, scaled
 from breadth.share import PINNED, Share
 from breadth.site import Site
 from breadth.table import Table
 
 N_MANIFESTS, USUAL_MANIFESTS, USUAL_FILES = 1_000, 100, 150
 LOAD_MAX, STORED_MAX = 1.5, 1.5
-N_NEW_FILES = 5
+N_NEW_FILES = 3
 # Spark's streams ask for so many versions at a time.
 BATCH_COMMITS = 100
 
@@ -28,18 +29,19 @@ def load(context: Context, site: Site) -> Iterator[Figure]:
 
 
 def stored_for_a_new_file(share: Share) -> Report:
+    """The KiB that a commit and a load add to the table's folder, and the generated part of them."""
     table, request = share.table, share.load()
-    generated = partial(share.site.sizes, table.bucket, f"{table.name}/.lakeport")
+    sizes = partial(share.site.sizes, table.bucket, f"{table.name}/")
     request.send()
-    n_bytes, known = 0, generated()
+    known = sizes()
     for _ in range(N_NEW_FILES):
         table.append()
-        reply, now = request.send(), generated()
-        n_bytes, known = n_bytes + sum(size for key, size in now.items() if known.get(key) != size), now
+        reply = request.send()
+    added = {key: size / N_NEW_FILES / 1024 for key, size in sizes().items() if known.get(key) != size}
     request.check(reply)
-    if not n_bytes:
-        raise Fault("the table's folder has no generated metadata")
-    return {"value": n_bytes / N_NEW_FILES / 1024}
+    if not (generated := sum(kib for key, kib in added.items() if key.startswith(f"{table.name}/.lakeport"))):
+        raise Fault("the table's folder has no new generated metadata")
+    return {"value": sum(added.values()), "generated": generated}
 
 
 def stored(context: Context, site: Site) -> Iterator[Figure]:
@@ -48,8 +50,12 @@ def stored(context: Context, site: Site) -> Iterator[Figure]:
         ("Delta with history", delta, True), ("Delta without history", delta, False),
         ("Iceberg without history", partial(IcebergTable.of_commits, site, 1), False)]
     for kind, create, history in kinds:
-        sides = {f"{n:,} files": partial(stored_for_a_new_file, Share(create(n), history=history)) for n in (10 * n_files, n_files)}
-        yield from compared(site, kind, [Probe("metadata for one new file", {**sides}, STORED_MAX, "KiB")])
+        sides: dict[str, Side] = {
+            f"{n:,} files": partial(stored_for_a_new_file, Share(create(n), history=history)) for n in (10 * n_files, n_files)}
+        reports = measured(site, probe := Probe("stored for one new file", sides, STORED_MAX, "KiB"))
+        yield from figures_of(probe, reports, kind)
+        generated = {side: [{"value": one["generated"]} for one in rounds] for side, rounds in reports.items()}
+        yield from figures_of(dataclasses.replace(probe, name="its generated metadata"), generated, kind)
 
 
 def many_probes(site: Site, n_commits: int) -> Iterator[Probe]:

@@ -15,12 +15,14 @@ from breadth.site import Site
 RATIO_MAX = 3.0
 # How much faster than its response the cost of a request may seem to grow. It leaves room for noise.
 GROWTH_MAX = 2.0
-# A request that can be repeated is repeated for this long.
-WINDOW_S = 0.25
-# Requests that each need a preparation are summed until they reach either limit.
-SINGLES_MAX, SINGLES_MAX_S = 8, 0.5
-# What the node does this soon after a response counts for that request.
-AFTERMATH_S = 0.01
+# A request that can be repeated is measured in bursts, for at most this time.
+WINDOW_S, BURST = 0.25, 10
+# The most measurements of one side in a round, and the time after which no further single request is measured.
+MEASUREMENTS_MAX, SINGLES_MAX_S = 7, 0.5
+# The kernel adds a thread's last run to the CPU clock of its process only when the thread sleeps.
+AFTERMATH_S = 0.001
+# The node finishes the work of a preparation meanwhile.
+PAUSE_S = 0.005
 # Subtracting the idle use can leave nothing.
 CPU_MS_MIN = 0.01
 
@@ -52,31 +54,36 @@ def commands_seconds() -> float:
 
 
 class Series:
-    """The sum of some measured requests."""
+    """Some measurements, of which the median counts: background work that meets one of them would dominate their mean."""
 
     def __init__(self, site: Site) -> None:
-        self.site, self.n_requests, self.seconds, self.cpu_seconds = site, 0, 0.0, 0.0
+        self.site, self.n_requests, self.seconds = site, 0, 0.0
+        self.cpu_ms: list[float] = []
         self.result: Any = None
 
-    def add(self, request: Request, seconds: float = 0) -> None:
-        """Sends the request at least once, and again until `seconds` have passed."""
+    def add(self, request: Request, n_max: int = 1) -> None:
+        """Measures the mean of up to `n_max` requests."""
+        n_before = self.n_requests
 
         def work() -> None:
-            deadline, n_before = time.monotonic() + seconds, self.n_requests
-            while self.n_requests == n_before or time.monotonic() < deadline:
+            deadline = time.monotonic() + WINDOW_S
+            for _ in range(n_max):
                 self.result = request.send()
                 self.n_requests += 1
+                if time.monotonic() > deadline:
+                    break
             time.sleep(AFTERMATH_S)
 
         before, used = commands_seconds(), usage.during(self.site.pids, work)
-        self.seconds += used["seconds"]
-        self.cpu_seconds += used["server_cpu_seconds"] - self.site.idle_cores * used["seconds"]
+        cpu_seconds = used["server_cpu_seconds"] - self.site.idle_cores * used["seconds"]
         if request.is_local:
-            self.cpu_seconds += used["client_cpu_seconds"] + commands_seconds() - before
+            cpu_seconds += used["client_cpu_seconds"] + commands_seconds() - before
+        self.seconds += used["seconds"]
+        self.cpu_ms.append(max(1e3 * cpu_seconds / (self.n_requests - n_before), CPU_MS_MIN))
 
     def report(self, last: Request) -> Report:
         last.check(self.result)
-        return {"value": max(1e3 * self.cpu_seconds / self.n_requests, CPU_MS_MIN), "requests": self.n_requests,
+        return {"value": median(self.cpu_ms), "measurements": self.cpu_ms, "requests": self.n_requests,
                 "response_bytes": len(getattr(self.result, "data", b""))}
 
 
@@ -86,22 +93,24 @@ def repeated(site: Site, request: Request, prepare: Callable[[], object] = lambd
     def measure() -> Report:
         prepare()
         request.send()
-        time.sleep(AFTERMATH_S)
+        time.sleep(PAUSE_S)
         series = Series(site)
-        series.add(request, WINDOW_S / 5 if site.context.quick else WINDOW_S)
-        return series.report(request)
+        while True:
+            series.add(request, BURST)
+            if len(series.cpu_ms) >= MEASUREMENTS_MAX or series.seconds >= WINDOW_S or site.context.quick:
+                return series.report(request)
 
     return measure
 
 
-def each(site: Site, prepare: Callable[[], Request], n_max: int = SINGLES_MAX) -> Side:
+def each(site: Site, prepare: Callable[[], Request], n_max: int = MEASUREMENTS_MAX) -> Side:
     """The cost of requests that are sent once, each after its preparation."""
 
     def measure() -> Report:
         series = Series(site)
         while True:
             request = prepare()
-            time.sleep(AFTERMATH_S)
+            time.sleep(PAUSE_S)
             series.add(request)
             if series.n_requests >= n_max or series.seconds >= SINGLES_MAX_S or site.context.quick:
                 return series.report(request)
@@ -109,7 +118,7 @@ def each(site: Site, prepare: Callable[[], Request], n_max: int = SINGLES_MAX) -
     return measure
 
 
-def after(site: Site, change: Callable[[], object], request: Request) -> Side:
+def after(site: Site, change: Callable[[], object], request: Request, n_max: int = MEASUREMENTS_MAX) -> Side:
     """The cost of the first request after a change."""
 
     def prepare() -> Request:
@@ -119,7 +128,7 @@ def after(site: Site, change: Callable[[], object], request: Request) -> Side:
     def measure() -> Report:
         # This catches up with the changes that the other sides have made.
         request.send()
-        return each(site, prepare)()
+        return each(site, prepare, n_max)()
 
     return measure
 

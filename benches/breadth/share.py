@@ -26,7 +26,7 @@ ICEBERG_CLIENT = {"user-agent": "PyIceberg/0.12.0"}
 PINNED, DELAY_S = "manual", 3
 DELAYED = f"delay:{DELAY_S}s"
 # How far the time at which a delayed commit is published may be from the one that the benchmark computes.
-CLOCK_SLACK_S = 1
+CLOCK_SLACK_S = 0.5
 PATH_IN_AVRO = re.compile(rb"s3:/(/[\w./=-]+?\.(?:avro|parquet))")
 
 
@@ -71,8 +71,12 @@ class Share:
         self.headers, self.pinned, self.offset = {"authorization": f"Bearer {token}"}, table.version, 0
         if table.is_renumbered:
             self.offset = self.version_of(self.ask("version")) - table.version
-        if publish == DELAYED:
-            time.sleep(max(0, table.commits[-1].ended + DELAY_S + CLOCK_SLACK_S - time.time()))
+        self.catch_up()
+
+    def catch_up(self) -> None:
+        """Waits until a delay has passed for all commits."""
+        if self.publish == DELAYED:
+            time.sleep(max(0, self.table.commits[-1].ended + DELAY_S + CLOCK_SLACK_S - time.time()))
 
     def remove(self) -> None:
         checked(self.site.admin("DELETE", f"/shares/{self.name}"))

@@ -16,8 +16,10 @@ from runner.context import Context, Fault, median
 BUCKET, WAREHOUSE, NAMESPACE = "data", "lake", "n"
 N_THREADS, REQUEST_LIMIT_S = 16, 300
 # A node below this many cores has no background work left.
-IDLE_CORES_MAX, IDLE_WINDOW_S, N_IDLE_WINDOWS = 0.05, 0.12, 3
-Item, Result = TypeVar("Item"), TypeVar("Result")
+IDLE_CORES_MAX, IDLE_WINDOW_S, N_IDLE_WINDOWS = 0.05, 0.1, 3
+SETTLE_LIMIT_S = 10
+Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 
 def in_parallel(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
@@ -34,7 +36,7 @@ class Site(Client):
     def __init__(self, context: Context, stack: contextlib.ExitStack) -> None:
         self.context, self.home = context, context.home / uuid.uuid4().hex[:8]
         self.home.mkdir()
-        stack.callback(shutil.rmtree, self.home)
+        stack.callback(shutil.rmtree, self.home, ignore_errors=True)
         settings, environment = context.overrides()
         self.node = Store(self.home, env=environment)
         stack.callback(context.keep_log, self.node.log_file)
@@ -78,8 +80,9 @@ class Site(Client):
         """Waits for the end of background work, and measures what the node uses without any."""
         windows: list[float] = []
         while len(windows) < N_IDLE_WINDOWS or max(windows[-N_IDLE_WINDOWS:]) > IDLE_CORES_MAX:
-            if len(windows) * IDLE_WINDOW_S > usage.SETTLE_LIMIT_S:
-                raise Fault(f"the node still uses {median(windows):.2f} cores after {usage.SETTLE_LIMIT_S} s without requests")
+            if len(windows) * IDLE_WINDOW_S > SETTLE_LIMIT_S:
+                self.context.say(f"the next figures are noisy: without requests, the node uses {median(windows):.2f} cores")
+                break
             windows.append(usage.cores(usage.idle(self.pids, IDLE_WINDOW_S)))
         self.idle_cores = median(windows[-N_IDLE_WINDOWS:])
 

@@ -10,7 +10,7 @@ from sharing import sales
 from targets.figures import Figure, Report
 
 from breadth.iceberg import IcebergTable
-from breadth.meter import Probe, Side, after, after_restart, compared, scaled
+from breadth.meter import Probe, Request, Side, after, after_restart, compared, each, scaled
 from breadth.share import Share
 from breadth.site import Site
 from breadth.table import File
@@ -56,10 +56,24 @@ def measure(context: Context, site: Site) -> Iterator[Figure]:
     for _ in range(N_UPSERTS):
         table.stage_upsert()
     table.register()
+
+    def changes_after_queries(share: Share) -> Side:
+        """The node has served queries since its start, and the changes of the last upsert, but no earlier changes."""
+
+        def prepare() -> Request:
+            site.restart()
+            share.query().send()
+            table.append()
+            share.query().send()
+            share.changes(1).send()
+            return share.changes(table.version)
+
+        return each(site, prepare, 1)
+
     first_query = in_new_share(table, lambda share: after_restart(site, share.query()))
-    all_changes = in_new_share(table, lambda share: after_restart(site, share.changes(N_UPSERTS)))
-    next_query = in_new_share(table, lambda share: after(site, table.append, share.query()))
-    next_changes = in_new_share(table, lambda share: after(site, table.append, share.changes(1)))
-    return compared(site, f"{N_FILES * table.file_rows:,} rows", [
-        Probe("after a restart", {f"changes of {N_UPSERTS} upserts": all_changes, "query": first_query}),
-        Probe("after an upsert", {"query": next_query, "its changes": next_changes, "query after a restart": first_query})])
+    first_changes = in_new_share(table, lambda share: after_restart(site, share.changes(table.version)))
+    next_query = in_new_share(table, lambda share: after(site, table.append, share.query(), 1))
+    next_changes = in_new_share(table, lambda share: after(site, table.append, share.changes(1), 1))
+    sides = {"all changes after queries": in_new_share(table, changes_after_queries), "all changes after a restart": first_changes,
+             "query after an upsert": next_query, "changes of an upsert": next_changes, "query after a restart": first_query}
+    return compared(site, f"{N_FILES * table.file_rows:,} rows", [Probe(f"{N_UPSERTS} upserts", sides)])

@@ -12,24 +12,28 @@ from breadth.meter import Probe, Request, after, after_restart, at_two_sizes, co
 from breadth.share import DELAYED, PINNED, Share
 from breadth.site import Site
 
-N_COMMITS, USUAL_COMMITS, USUAL_FILES = 1_000, 100, 5_000
+N_COMMITS, N_FILES = 1_000, 1_500
+USUAL_COMMITS, USUAL_FILES = 100, 5_000
 QUERY_MAX, VERSION_MAX, FILE_READ_MAX = 1.5, 2.0, 1.2
 
 
+def routes(table: DeltaTable) -> dict[str, Share]:
+    return {"pinned": Share(table, PINNED), "delayed": Share(table, DELAYED), "immediate": Share(table)}
+
+
 def published_probes(table: DeltaTable) -> Iterator[Probe]:
-    site, shares = table.site, {"pinned": Share(table, PINNED), "delayed": Share(table, DELAYED), "immediate": Share(table)}
-
-    def behind_the_writer(name: str, request: Callable[[Share], Request], at_most: float) -> Probe:
-        return Probe(name, {side: repeated(site, request(share), table.append) for side, share in shares.items()}, at_most)
-
-    def after_a_commit(name: str, request: Callable[[Share], Request], at_most: float) -> Probe:
+    site, shares = table.site, routes(table)
+    requests: list[tuple[str, Callable[[Share], Request], float]] = [
+        ("query", Share.query, QUERY_MAX), ("version", Share.latest_version, VERSION_MAX)]
+    for name, request, at_most in requests:
+        # A published version that the commits leave alone may cost little more than a repeated request for the latest one.
+        shares["delayed"].catch_up()
+        sides = {f"{side} after a commit": after(site, table.append, request(shares[side])) for side in ("pinned", "delayed")}
+        yield Probe(name, sides | {"immediate, repeated": repeated(site, request(shares["immediate"]))}, at_most)
+    for name, request, at_most in requests:
+        # The delay passes for earlier commits meanwhile, so that share's version advances too.
         sides = {side: after(site, table.append, request(share)) for side, share in shares.items()}
-        return Probe(f"{name} after a commit", sides, at_most)
-
-    for name, request, at_most in ("query", Share.query, QUERY_MAX), ("version", Share.latest_version, VERSION_MAX):
-        yield behind_the_writer(name, request, at_most)
-        yield after_a_commit(name, request, at_most)
-    yield behind_the_writer("read of a file at the Iceberg endpoint", Share.file_read, FILE_READ_MAX)
+        yield Probe(f"{name} after a commit", sides, at_most)
     for share in shares.values():
         share.remove()
 
@@ -39,6 +43,9 @@ def published(context: Context, site: Site) -> Iterator[Figure]:
     for has_checkpoints in True, False:
         size = f"{n_commits:,} commits {'with' if has_checkpoints else 'without'} checkpoints"
         yield from compared(site, size, published_probes(DeltaTable.of_commits(site, n_commits, has_checkpoints)))
+    table = DeltaTable.of_files(site, n_files := scaled(context, N_FILES))
+    reads = {side: repeated(site, share.file_read(), table.append) for side, share in routes(table).items()}
+    yield from compared(site, f"{n_files:,} files", [Probe("read of a file at the Iceberg endpoint", reads, FILE_READ_MAX)])
 
 
 def history_probes(site: Site, n_commits: int) -> Iterator[Probe]:
