@@ -33,6 +33,10 @@ use std::sync::Arc;
 
 /// The feature level from which all nodes serve [`Layout::Shared`].
 const SHARED_COPIES_LEVEL: u32 = 21;
+/// How long new snapshots share a copy. Then a load writes it again, with the encryption that its sources have by then.
+const SHARED_FOR_MS: u64 = 24 * 3_600_000;
+/// Accepts stored copies of any age. Clients wait only seconds for a file, so a read renews none.
+const ANY_TIME: u64 = 0;
 /// How many stored copies one request looks up concurrently.
 const LOOKUPS_AT_ONCE: usize = 16;
 
@@ -94,7 +98,8 @@ impl ManifestCopies<'_> {
     /// Makes the missing copies, and returns the URI of their list.
     pub(super) async fn prepare(&self) -> Result<String, Error> {
         let layout = if self.can_share()? {
-            self.cached_list(Layout::Shared).await?;
+            let since_ms = self.api.catalog.now().0.saturating_sub(SHARED_FOR_MS);
+            self.cached_list(Layout::Shared, since_ms).await?;
             Layout::Shared
         } else if self.are_stored().await? || self.store_all().await {
             Layout::Stored
@@ -113,13 +118,15 @@ impl ManifestCopies<'_> {
             return Err(no_such_file());
         }
         if name == LIST {
-            return Ok(self.cached_list(layout).await?.bytes.clone());
+            // The list has partition values, so it must not be served after the key of its source was withdrawn.
+            read_source(self.site, self.list).await?;
+            return Ok(self.cached_list(layout, ANY_TIME).await?.bytes.clone());
         }
         let number = number_in(name).ok_or_else(no_such_file)?;
         if !is_shared {
             return Box::pin(self.make_again(layout, number)).await;
         }
-        let list = self.cached_list(layout).await?;
+        let list = self.cached_list(layout, ANY_TIME).await?;
         let copy = list.shared.get(&number).ok_or_else(no_such_file)?;
         let _memory = self.api.generated.reserve(copy.len)?;
         if let Some(bytes) = read_copy(self.site, &copy.location, copy.len).await {
@@ -197,8 +204,8 @@ impl ManifestCopies<'_> {
         Ok(format!("{:?} {sources} {of_table} {}", self.table.uuid(), self.folder(layout)?.url()))
     }
 
-    async fn cached_list(&self, layout: Layout) -> Result<Arc<CopyList>, Error> {
-        let make = async { self.make_list(layout).await.map(Arc::new) };
+    async fn cached_list(&self, layout: Layout, since_ms: u64) -> Result<Arc<CopyList>, Error> {
+        let make = async { self.make_list(layout, since_ms).await.map(Arc::new) };
         let key = self.cache_key(layout)?;
         self.api.copy_lists.get_or_insert_async(&key, Box::pin(make)).await
     }
@@ -224,7 +231,7 @@ impl ManifestCopies<'_> {
             return false;
         }
         let write = async {
-            let list = self.make_list(Layout::Stored).await?;
+            let list = self.make_list(Layout::Stored, ANY_TIME).await?;
             put(self.site, &self.served.folder.join(LIST)?, list.bytes, &[self.list], None).await
         };
         let written = Box::pin(write).await;
@@ -359,17 +366,18 @@ impl ManifestCopies<'_> {
     }
 
     /// Returns the list entry of a run that needs no new copy.
-    async fn existing(&self, layout: Layout, run: &Run) -> Option<ListedManifest> {
+    async fn existing(&self, layout: Layout, run: &Run, since_ms: u64) -> Option<ListedManifest> {
         let location = run.stored_at.as_ref().filter(|_| layout == Layout::Shared)?;
-        find_entry(self.site, location, &run.sources[0].listed, self.api.catalog.now().0).await
+        find_entry(self.site, location, &run.sources[0].listed, since_ms).await
     }
 
-    /// Builds the manifest list. It has the lengths of the copies, so the missing ones are generated and stored.
-    async fn make_list(&self, layout: Layout) -> Result<CopyList, Error> {
+    /// Builds the manifest list. It has the lengths of the copies, so the missing ones are generated and stored,
+    /// and so are those that were written before `since_ms`.
+    async fn make_list(&self, layout: Layout, since_ms: u64) -> Result<CopyList, Error> {
         let _permit = self.api.conversions.acquire(&Party::current(), 1).await;
         let table = self.table_with_schema()?;
         let runs = self.runs(layout, &table).await?;
-        let find = |at: usize| self.existing(layout, &runs[at]);
+        let find = |at: usize| self.existing(layout, &runs[at], since_ms);
         let existing: Vec<_> =
             stream::iter(0..runs.len()).map(find).buffered(LOOKUPS_AT_ONCE).collect().await;
         let folder = self.folder(layout)?;

@@ -19,8 +19,6 @@ use std::time::Duration;
 /// How long copies are kept after newer ones were written: the lifetime of credentials, plus a
 /// margin for clock skew.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
-/// How long new snapshots share a copy. Then it is written again, with the encryption that its sources have by then.
-const SHARED_FOR: Duration = Duration::from_hours(24);
 /// The name of the user metadata that holds a copy's [`ListEntry`].
 const LIST_ENTRY: &str = "lakeport-list-entry";
 /// The size of a listing's page, which is also the engine's limit for one batch delete.
@@ -77,16 +75,17 @@ fn object_key(key: &str) -> Result<ObjectKey, Error> {
     ObjectKey::new(key).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// Returns the list entry of a stored copy of data manifests, whose first is `source`. Returns `None` if the copy must be made again.
+/// Returns the list entry of a stored copy of data manifests, whose first is `source`. Returns `None` if the copy is missing,
+/// or was written before `since_ms`.
 pub(super) async fn find_entry(
     site: Site<'_>,
     location: &Location,
     source: &ListedManifest,
-    now_ms: u64,
+    since_ms: u64,
 ) -> Option<ListedManifest> {
     let request = GetRequest::new(site.bucket, object_key(location.key()).ok()?);
     let info = site.engine.head(&request).await.ok()?.info;
-    if Duration::from_millis(now_ms.saturating_sub(info.modified.0)) > SHARED_FOR {
+    if info.modified.0 < since_ms {
         return None;
     }
     let (_, json) = info.user_metadata.iter().find(|(name, _)| name == LIST_ENTRY)?;
