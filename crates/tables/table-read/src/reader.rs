@@ -160,6 +160,7 @@ impl TableReader {
                     }
                 }
             };
+            self.check_keys_of_past(&found).await?;
             Ok(found.with_files_of(table))
         })
     }

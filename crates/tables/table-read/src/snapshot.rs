@@ -6,6 +6,7 @@ use crate::log_files::ListedCommit;
 use crate::schema::TableSchema;
 use crate::table_ref::TableRef;
 use crate::totals::Totals;
+use crate::versions::KeyCheck;
 use delta_kernel::actions::{Metadata, Protocol};
 use lakeport_proto::index::LogRevision;
 use std::collections::BTreeMap;
@@ -65,12 +66,21 @@ pub struct Log {
     pub(crate) revision: LogRevision,
     /// Set once a check has found a UUID in the name of every live file.
     pub(crate) has_unique_names: Arc<AtomicBool>,
+    pub(crate) key_check: Arc<KeyCheck>,
 }
 
 impl Log {
     fn new(version: u64, basis: Arc<Basis>, engine: KernelEngine, revision: LogRevision) -> Self {
-        let has_unique_names = Arc::default();
-        Self { version, basis, engine, commit: None, head: None, revision, has_unique_names }
+        Self {
+            version,
+            basis,
+            engine,
+            revision,
+            commit: None,
+            head: None,
+            has_unique_names: Arc::default(),
+            key_check: Arc::default(),
+        }
     }
 }
 

@@ -13,6 +13,7 @@ from harness.cluster import Cluster
 from harness.gauges import metric
 from harness.rule_readers import Reader
 from harness.store import Store, wait_for
+from protection.test_encryption import in_vault, vault  # noqa: F401
 
 pytestmark = pytest.mark.release_only("the Rust tests of table-read count what each version costs")
 
@@ -164,6 +165,24 @@ def test_a_time_is_found_without_reading_earlier_commits(store):
         assert version_of(reader, f"?startingTimestamp={time.isoformat(timespec='milliseconds')}Z") == 11
 
     assert fewest_commits_read(store, lambda: table.append(20), ask) <= 1
+
+
+@pytest.mark.needs("vault")
+def test_cached_versions_and_commits_end_with_the_key_of_their_log(own_store, vault):  # noqa: F811
+    _, url, token = vault
+    store = own_store(n_drives=1, args=["--kms-vault-url", url, "--kms-cache-ttl", "1s"], env={"LAKEPORT_KMS_VAULT_TOKEN": token})
+    store.cli("admin", "kms", "create", "it", "logs")
+    table = Table(store)
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "logs"}}
+    table.s3.put_bucket_encryption(Bucket=table.name, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    table.append(0, 1, 2)
+    (reader,) = table.share("manual")
+    table.append(3)
+    bodies = [{}, {"version": 1}, {"startingVersion": 2}]
+    assert all(reader.ask("t", **body).ok for body in bodies)
+    in_vault(url, "transit/keys/logs/config", {"deletion_allowed": True})
+    in_vault(url, "transit/keys/logs", method="DELETE")
+    wait_for(lambda: not any(reader.ask("t", **body).ok for body in bodies), "nothing of the log is listed", 20)
 
 
 def test_no_node_serves_a_past_version_of_a_log_that_has_changed(nodes):

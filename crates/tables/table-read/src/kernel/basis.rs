@@ -69,6 +69,11 @@ impl Basis {
         self.checkpoint().map_or(0, |checkpoint| checkpoint + 1)..=version
     }
 
+    /// The name of the first file that a version is read from.
+    pub(crate) fn first_file_name(&self) -> String {
+        self.checkpoint_parts.first().map_or_else(|| commit_name(0), |part| part.filename.clone())
+    }
+
     /// The names, in the log's folder, of the files from which a version is read.
     pub(super) fn file_names(&self, version: u64) -> Vec<String> {
         let parts = self.checkpoint_parts.iter().map(|part| part.filename.clone());

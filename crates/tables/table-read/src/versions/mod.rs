@@ -11,9 +11,11 @@
 
 mod by_version;
 mod commits;
+mod keys;
 mod snapshots;
 mod times;
 
 pub(crate) use by_version::ByVersion;
 pub(crate) use commits::CommitReader;
+pub(crate) use keys::KeyCheck;
 pub(crate) use times::{Bound, CommitTimes};

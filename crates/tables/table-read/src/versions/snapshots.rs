@@ -106,8 +106,12 @@ impl TableReader {
             if probe.commit != Some(commit) {
                 return Ok(None);
             }
-            let cached = self.cached(&table.for_log(), commit, probe.next.is_none());
-            Ok(cached.inspect(|_| count_hit("snapshot")).map(|found| found.with_files_of(table)))
+            let Some(found) = self.cached(&table.for_log(), commit, probe.next.is_none()) else {
+                return Ok(None);
+            };
+            count_hit("snapshot");
+            self.check_keys_of_past(&found).await?;
+            Ok(Some(found.with_files_of(table)))
         })
     }
 
