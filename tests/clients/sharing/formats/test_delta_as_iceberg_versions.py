@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
-
 from harness.cluster import Cluster
 from harness.delta_writer import DeltaWriter
 from harness.erasure import new_marker, objects_with
