@@ -67,6 +67,13 @@ impl TableRef {
         self.with_views(self.log_view, self.log_view)
     }
 
+    /// Returns the live table, if this one's log has each live object and adds only retained ones. Both then have the same files
+    /// in every version that the live log can read.
+    pub(crate) fn live_part(&self) -> Option<Self> {
+        let has_no_end = matches!(self.log_view, ReadView::AsOf { at, .. } if at.0 == u64::MAX);
+        has_no_end.then(|| self.with_views(ReadView::Live, ReadView::Live))
+    }
+
     /// All of a bucket, with this table's view of files.
     #[must_use]
     pub fn whole_bucket(&self, bucket: &str) -> Self {

@@ -215,11 +215,11 @@ def test_every_node_follows_a_publication_a_change_of_options_and_a_revocation(n
     nodes[0].cli("share", "publish", f"it/{table.name}")
     table.append(3)
     wait_for_ids([0, 1, 2])
-    table.take_back(0)
-    table.create(10, 11, 12, 13)
-    assert [ids_of(reader) for reader in readers] == [[0, 1, 2]] * 4, "a pin keeps the table that it was made of"
     table.update("--row-filter", "id > 0")
     wait_for_ids([1, 2])
+    table.take_back(0)
+    table.create(10, 11, 12, 13)
+    assert [ids_of(reader) for reader in readers] == [[1, 2]] * 4, "a pin keeps the table that it was made of"
     nodes[0].cli("share", "remove", f"it/{table.name}")
     wait_for(lambda: all(version_of(reader) is None for reader in readers), "no node serves the share", 5)
 

@@ -61,9 +61,9 @@ impl FileIndexes {
     pub(crate) fn insert_version(
         &self,
         snapshot: &TableSnapshot,
-        index: FileIndex,
+        index: impl Into<Arc<FileIndex>>,
     ) -> Arc<FileIndex> {
-        let index = Arc::new(index);
+        let index: Arc<FileIndex> = index.into();
         let Some(commit) = snapshot.commit() else {
             return index;
         };
@@ -88,16 +88,25 @@ impl TableReader {
     pub(crate) async fn delta_index(&self, snapshot: &TableSnapshot) -> Option<Arc<FileIndex>> {
         let commit = snapshot.commit()?;
         let version = commit.version;
-        let all = self.indexes.versions(&snapshot.table, commit)?;
         let cached = || {
+            let all = self.indexes.versions(&snapshot.table, commit)?;
             all.with(version, |known| (known.commit == commit).then(|| Arc::clone(&known.index)))
         };
         if let Some(known) = cached() {
             return Some(known);
         }
-        let base = all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..version)?;
+        let nearest = |table: &TableRef| {
+            let all = self.indexes.versions(table, commit)?;
+            all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..=version)
+        };
+        let of_live = snapshot.table.live_part().and_then(|live| nearest(&live));
+        let bases = of_live.into_iter().chain(nearest(&snapshot.table));
+        let base = bases.max_by_key(|base| base.commit.version)?;
         if base.state != state_of(snapshot) {
             return None;
+        }
+        if base.commit == commit {
+            return Some(self.indexes.insert_version(snapshot, base.index));
         }
         let folder = self.log_of(&snapshot.table);
         let listed = folder.between(base.commit.version..=version).await.ok()?;

@@ -7,7 +7,8 @@
 //! - A cached version is used only after a listing has shown the same [`ListedCommit`](crate::ListedCommit): the same object,
 //!   in a log of which no file was replaced, deleted or released since.
 //! - A version is derived only after one listing has shown both commits and all between them.
-//! - Each read view of a log has its own versions and times. Only parsed commits are shared, by their objects.
+//! - Each read view of a log has its own versions and times. Parsed commits are shared by their objects. A view that only adds
+//!   retained files to the live log may start from a live version, under the same rules.
 
 mod by_version;
 mod commits;

@@ -3,7 +3,7 @@
 use super::by_version::ByVersion;
 use crate::cache::{Cached, Name};
 use crate::error::Error;
-use crate::kernel::{Basis, Cancel, CommitFacts, build_engine, load, load_later};
+use crate::kernel::{Basis, Cancel, CommitFacts, KernelEngine, build_engine, load, load_later};
 use crate::limits::{DERIVED_BACKWARD_MAX, DERIVED_FORWARD_MAX, SNAPSHOT_DEADLINE};
 use crate::log_files::{ListedCommit, ListedLog, Probe};
 use crate::reader::TableReader;
@@ -37,7 +37,12 @@ fn unless_invalid<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 impl TableReader {
     /// Opens the last version that was acknowledged before the call.
     pub(crate) async fn open_latest(&self, table: &TableRef) -> Result<Arc<TableSnapshot>, Error> {
-        let Some(known) = self.snapshots(table).and_then(|all| all.last_in(..)) else {
+        let last = |table: &TableRef| self.snapshots(table).and_then(|all| all.last_in(..));
+        let adopted = || {
+            let live = last(&table.live_part()?)?;
+            self.adopt(table, &live)
+        };
+        let Some(known) = last(table).or_else(adopted) else {
             return self.load_latest(table).await;
         };
         if Mutant::StaleTable.is_on() {
@@ -125,7 +130,14 @@ impl TableReader {
             count_hit("snapshot");
             return Ok(known);
         }
-        if let Some(base) = self.nearest(table, commit) {
+        let adopted = || {
+            let live = self.nearest(&table.live_part()?, commit)?;
+            self.adopt(table, &live)
+        };
+        if let Some(base) = self.nearest(table, commit).or_else(adopted) {
+            if base.commit() == Some(commit) {
+                return Ok(base.with_head(is_last.then_some(commit.identity)));
+            }
             let versions = base.version.min(commit.version)..=base.version.max(commit.version);
             let listed = self.log_of(table).between(versions).await?;
             if let Some(derived) = self.derive(&base, &listed, commit).await? {
@@ -143,10 +155,27 @@ impl TableReader {
             return None;
         }
         let version = commit.version;
-        let before = all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..version);
+        let before = all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..=version);
         let after = all.first_in(version + 1..=version + DERIVED_BACKWARD_MAX);
         let after = after.filter(|after| after.checkpoint() <= Some(version));
         before.into_iter().chain(after).min_by_key(|base| base.version.abs_diff(version))
+    }
+
+    /// Caches a version of [`TableRef::live_part`] for `table` too. Like any other, it is used only after a listing.
+    fn adopt(&self, table: &TableRef, live: &TableSnapshot) -> Option<Arc<TableSnapshot>> {
+        let commit = live.commit()?;
+        let mut own = live.at_version(live.version, live.timestamp?).ok()?;
+        own.table = table.clone();
+        own.totals = Arc::clone(&live.totals);
+        if let Source::Log(log) = &mut own.source {
+            log.engine = self.engine_of(table);
+        }
+        Some(self.keep(own, commit, false))
+    }
+
+    fn engine_of(&self, table: &TableRef) -> KernelEngine {
+        let store = self.store.with_view(table.log_view);
+        build_engine(&store, self.files_in(table.clone()), &self.executor)
     }
 
     /// Derives a version from another one. `listed` has the log from the earlier to the later. Returns `None` if the version has to
@@ -251,8 +280,7 @@ impl TableReader {
     ) -> Result<TableSnapshot, Error> {
         metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "snapshot")
             .increment(1);
-        let store = self.store.with_view(table.log_view);
-        let engine = build_engine(&store, self.files_in(table.clone()), &self.executor);
+        let engine = self.engine_of(table);
         let for_load = Arc::clone(&engine);
         let work = move |cancel: &Cancel| load(&*for_load, version, cancel);
         let loaded = self.pool.run(SNAPSHOT_DEADLINE, work).await?;

@@ -2,7 +2,7 @@
 
 use crate::support::{EPOCH, Lake, add, load, metadata, metadata_with, protocol, remove};
 use lakeport_table_read::{At, ChangesOf, Error, Settings, TableReader, commit_path};
-use lakeport_types::TimestampMs;
+use lakeport_types::{ReadView, TimestampMs};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -107,6 +107,28 @@ async fn a_commit_is_parsed_once_for_its_snapshot_its_index_and_its_changes() {
     };
     // Each of the two snapshots also looks for `_last_checkpoint`.
     assert_eq!(cost_of(&lake, serve).await.reads, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_view_without_an_end_starts_from_a_live_version() {
+    let lake = table_of(50);
+    assert_files(&lake, At::Latest, 49).await;
+    append(&lake, 50);
+    let reads_in = async |view: ReadView, at: At, n_files: usize| {
+        let table = lake.table.with_views(view, view);
+        let other =
+            Lake { store: Arc::clone(&lake.store), reader: Arc::clone(&lake.reader), table };
+        cost_of(&other, assert_files(&other, at, n_files)).await.reads
+    };
+    let removed_after = TimestampMs(EPOCH);
+    let endless = ReadView::AsOf { at: TimestampMs(u64::MAX), removed_after };
+    assert_eq!(reads_in(endless, At::Version(49), 49).await, 0);
+    assert_eq!(
+        reads_in(endless.without_removed_by(TimestampMs(EPOCH + 1)), At::Latest, 50).await,
+        2
+    );
+    let ended = ReadView::AsOf { at: TimestampMs(u64::MAX - 1), removed_after };
+    assert!(reads_in(ended, At::Version(49), 49).await >= 50);
 }
 
 #[tokio::test(flavor = "multi_thread")]
