@@ -74,11 +74,10 @@ impl TableReader {
                     previous = Some(state);
                 }
                 let manifests = RangeManifests::read(&files, &steps)?;
-                let survey = Survey::new(&files, &table, &steps, &manifests)?;
+                let survey = Survey::new(&files, &caches, &table, &steps, &manifests)?;
                 let earlier = versions.iter().rev().chain(&before).collect();
                 let described_by = survey.described_by(&latest, earlier)?;
-                let Surveyed { affected, lookaheads, other } =
-                    survey.finish(described_by, &caches)?;
+                let Surveyed { affected, lookaheads, other } = survey.finish(described_by)?;
                 let global_specs = without_partitions(&table);
                 let changes =
                     IcebergChanges { steps, manifests, global_specs, affected, lookaheads };
@@ -201,10 +200,11 @@ impl IcebergChanges {
     fn load_side(
         &self,
         files: &Files,
+        caches: &DeleteCaches,
         sides: &Sides,
         side: usize,
         affected: &Affected,
-        loaded: &mut HashMap<usize, DeleteIndex>,
+        loaded: &mut HashMap<usize, Arc<DeleteIndex>>,
     ) -> Result<(Vec<ManifestFile>, DeleteIndex), Error> {
         let mut data = sides.data[side].clone();
         data.extend(sides.kept.iter().map(|at| self.manifests[*at].clone()));
@@ -218,9 +218,7 @@ impl IcebergChanges {
             }
             let one = match loaded.remove(&at) {
                 Some(one) => one,
-                None => {
-                    DeleteIndex::load(files, std::slice::from_ref(manifest), &self.global_specs)?
-                }
+                None => caches.index_of_one(files, manifest, &self.global_specs)?,
             };
             all.append(&one)?;
             loaded.insert(at, one);
@@ -252,7 +250,8 @@ impl IcebergChanges {
                     && (!kept.contains(manifest.path.as_str())
                         || affected.has_file(entry.file.path))
             };
-            let mut prepare = |side| self.load_side(files, &sides, side, affected, &mut loaded);
+            let mut prepare =
+                |side| self.load_side(files, caches, &sides, side, affected, &mut loaded);
             let prepared = [prepare(0)?, prepare(1)?];
             let mut scan = |side: usize, each: &mut dyn FnMut(FileBatch) -> bool| {
                 let part = Part {
@@ -269,10 +268,15 @@ impl IcebergChanges {
             };
             // How often each file was there before, and is not known to be there afterwards.
             let mut gone: HashMap<[u8; 16], u32> = HashMap::new();
+            // The files before the step, if they fit into one batch.
+            let mut whole_before = None::<FileBatch>;
+            let mut n_batches = 0_usize;
             scan(0, &mut |batch| {
                 for row in batch.rows() {
                     *gone.entry(step.identity(&row)).or_default() += 1;
                 }
+                n_batches += 1;
+                whole_before = (n_batches == 1).then_some(batch);
                 true
             })?;
             for (side, action) in [(1, FileAction::Add), (0, FileAction::Remove)] {
@@ -280,7 +284,7 @@ impl IcebergChanges {
                     break;
                 }
                 let mut goes_on = Ok(true);
-                scan(side, &mut |batch| {
+                let mut each = |batch: FileBatch| {
                     let is_change = |row: &usize| {
                         let count = gone.get_mut(&step.identity(&batch.row(*row)));
                         let was_there = count.filter(|n| **n > 0).map(|n| *n -= 1).is_some();
@@ -296,7 +300,13 @@ impl IcebergChanges {
                             })
                     });
                     goes_on == Ok(true)
-                })?;
+                };
+                match whole_before.take_if(|_| action == FileAction::Remove) {
+                    Some(batch) => {
+                        each(batch);
+                    }
+                    None => scan(side, &mut each)?,
+                }
                 if !goes_on? {
                     return Ok(());
                 }

@@ -14,10 +14,10 @@ use crate::limits::{
     DELETE_FILE_BYTES_MAX, DELETED_KEYS_BYTES_MAX, INLINE_VECTOR_BYTES_MAX, VECTOR_BYTES_MAX,
 };
 use bytes::Bytes;
-use lakeport_iceberg_format::{DataFile, DeletedRows};
+use lakeport_iceberg_format::{DataFile, DeletedRows, ManifestFile};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -44,6 +44,8 @@ pub(crate) enum Gathered {
 /// Delete files, vectors and footers that were read or made before. Files never change, so what is remembered
 /// of them holds for every snapshot.
 pub(crate) struct DeleteCaches {
+    /// The delete files of one manifest.
+    manifests: Cache<Digest, Arc<DeleteIndex>, ByMemory>,
     positions: Cache<String, Arc<Positions>, ByMemory>,
     vectors: Cache<Digest, Gathered, ByMemory>,
     /// `None` for one that exceeds a limit.
@@ -56,6 +58,12 @@ pub(crate) struct DeleteCaches {
 
 #[derive(Clone)]
 struct ByMemory;
+
+impl Weighter<Digest, Arc<DeleteIndex>> for ByMemory {
+    fn weight(&self, _: &Digest, index: &Arc<DeleteIndex>) -> u64 {
+        index.memory() as u64 + 512
+    }
+}
 
 impl Weighter<String, Arc<Positions>> for ByMemory {
     fn weight(&self, _: &String, positions: &Arc<Positions>) -> u64 {
@@ -84,13 +92,42 @@ impl DeleteCaches {
     /// Vectors get `bytes`. Positions, manifests and timelines together get twice that.
     pub(crate) fn new(bytes: u64) -> Self {
         Self {
+            manifests: cache(bytes / 8),
             positions: cache(bytes / 4 * 3),
             vectors: cache(bytes),
-            timelines: cache(bytes / 2),
+            timelines: cache(bytes / 8 * 3),
             keys: Arc::default(),
             inventories: InventoryCaches::new(bytes / 4 * 3),
             appends: AppendCache::new(),
         }
+    }
+
+    /// As [`DeleteIndex::load`]. Versions share almost all manifests, so each is read only if it is not cached.
+    pub(super) fn index(
+        &self,
+        files: &Files,
+        manifests: &[ManifestFile],
+        global_specs: &BTreeSet<i32>,
+    ) -> Result<DeleteIndex, Error> {
+        let mut all = DeleteIndex::default();
+        for manifest in manifests.iter().filter(|m| m.has_deletes && !m.is_empty()) {
+            let one = self.index_of_one(files, manifest, global_specs)?;
+            all.append(&one)?;
+        }
+        Ok(all)
+    }
+
+    pub(super) fn index_of_one(
+        &self,
+        files: &Files,
+        manifest: &ManifestFile,
+        global_specs: &BTreeSet<i32>,
+    ) -> Result<Arc<DeleteIndex>, Error> {
+        let listed = (manifest.added_snapshot_id, manifest.spec_id, manifest.sequence_number);
+        let name = digest(&(&files.table, &manifest.path, listed, global_specs));
+        self.manifests.get_or_insert_with(&name, || {
+            DeleteIndex::load(files, std::slice::from_ref(manifest), global_specs).map(Arc::new)
+        })
     }
 
     /// The rows of a data file that its deletion vector and position deletes remove.
@@ -229,7 +266,7 @@ impl<'a> Gatherer<'a> {
         }
         let mut lookahead = self.lookahead.take()?;
         let since = lookahead.since;
-        let made = lookahead.siblings(self.files, file).and_then(|siblings| {
+        let made = lookahead.siblings(self.files, caches, file).and_then(|siblings| {
             let levels = Levels::new(&siblings, target.sequence_number, since);
             if wanted.is_some_and(|wanted| levels.position(wanted).is_none()) {
                 return Ok(None);

@@ -9,6 +9,7 @@ use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget, SetId, may_apply, se
 use super::equality::Found;
 use super::file_schema::{Digest, digest};
 use super::files::Files;
+use super::gather::DeleteCaches;
 use super::state::{manifests_of, without_partitions};
 use crate::error::Error;
 use lakeport_iceberg_format::{DeletedRows, Snapshot, TableMetadata};
@@ -44,6 +45,7 @@ impl Lookahead {
     pub(super) fn siblings(
         &mut self,
         files: &Files,
+        caches: &DeleteCaches,
         file: &DeleteFile,
     ) -> Result<Vec<Arc<DeleteFile>>, Error> {
         if let Some(deletes) = &self.deletes {
@@ -51,7 +53,7 @@ impl Lookahead {
         }
         let mut manifests = manifests_of(files, &self.snapshot)?;
         manifests.retain(|manifest| may_apply(manifest, self.oldest));
-        let deletes = DeleteIndex::load(files, &manifests, &self.global_specs)?;
+        let deletes = caches.index(files, &manifests, &self.global_specs)?;
         Ok(self.deletes.insert(Arc::new(deletes)).siblings(file))
     }
 }

@@ -157,7 +157,7 @@ pub(super) fn load_with(
         let what = "it is encrypted".to_owned();
         return Err(Error::Inaccessible { what });
     }
-    let deletes = DeleteIndex::load(files, &manifests, &without_partitions(&table))?;
+    let deletes = caches.index(files, &manifests, &without_partitions(&table))?;
     let manifests: Vec<_> = manifests.into_iter().filter(|m| !m.has_deletes).collect();
 
     let remedies = Remedies {

@@ -2,7 +2,7 @@
 //! describe them all.
 
 use super::changed_deletes::{Affected, AffectedFiles, ChangedDeletes, Reaching, only_in};
-use super::deletes::{DeleteFile, DeleteIndex, DeleteTarget};
+use super::deletes::{DeleteFile, DeleteTarget};
 use super::fallbacks::Fallbacks;
 use super::files::Files;
 use super::gather::{DeleteCaches, Gatherer};
@@ -22,6 +22,7 @@ use std::ops::{Range, RangeInclusive};
 /// What the manifests that the steps add and remove tell.
 pub(super) struct Survey<'a> {
     files: &'a Files,
+    caches: &'a DeleteCaches,
     table: &'a IcebergMetadata,
     manifests: &'a RangeManifests,
     /// The data manifests that steps add or remove, by path.
@@ -90,12 +91,14 @@ impl<'a> Survey<'a> {
     /// Fails if a step adds or removes a file that was overwritten.
     pub(super) fn new(
         files: &'a Files,
+        caches: &'a DeleteCaches,
         table: &'a IcebergMetadata,
         steps: &[Step],
         manifests: &'a RangeManifests,
     ) -> Result<Self, Error> {
         let mut this = Self {
             files,
+            caches,
             table,
             manifests,
             changed: BTreeMap::new(),
@@ -152,7 +155,7 @@ impl<'a> Survey<'a> {
         let load = |own: &[usize], other: &[usize]| {
             let own = own.iter().filter(|manifest| other.binary_search(manifest).is_err());
             let own: Vec<_> = own.map(|manifest| self.manifests[*manifest].clone()).collect();
-            DeleteIndex::load(self.files, &own, &global_specs)
+            self.caches.index(self.files, &own, &global_specs)
         };
         let before = load(&sides.deletes[0], &sides.deletes[1])?;
         let after = load(&sides.deletes[1], &sides.deletes[0])?;
@@ -190,12 +193,8 @@ impl<'a> Survey<'a> {
 
     /// Finds the files of kept manifests that each step may change. For that, each run scans the files that its equality
     /// deletes can apply to, and leaves their timelines in the cache.
-    pub(super) fn finish(
-        self,
-        described_by: &IcebergState,
-        caches: &DeleteCaches,
-    ) -> Result<Surveyed, Error> {
-        let Self { files, table, manifests, deletes, mut runs, mut affected, .. } = self;
+    pub(super) fn finish(self, described_by: &IcebergState) -> Result<Surveyed, Error> {
+        let Self { files, caches, table, manifests, deletes, mut runs, mut affected, .. } = self;
         let schema = table.schema(described_by.schema_id).unwrap_or(table.current_schema());
         let columns = key_columns_of(table, schema);
         for &manifest in &self.kept {
