@@ -57,14 +57,17 @@ class Shared:
                 self.entries[manifest.manifest_path] = manifest.fetch_manifest_entry(self.table.io)
             yield from ((manifest.partition_spec_id, entry) for entry in self.entries[manifest.manifest_path])
 
-    def rewrite(self, operation, is_kept):
-        """Merges all manifests."""
+    def rewrite(self, operation, is_kept, added=()):
+        """Merges all manifests. Each of `added` is a spec id, a delete file and its sequence number."""
         groups, snapshot_id = defaultdict(list), self.table.refresh().metadata.new_snapshot_id()
         for spec_id, entry in self.live_entries():
             if is_kept(entry):
                 groups[spec_id, entry.data_file.content == DataFileContent.DATA].append(ManifestEntry.from_args(
                     status=ManifestEntryStatus.EXISTING, snapshot_id=entry.snapshot_id, sequence_number=entry.sequence_number,
                     file_sequence_number=entry.file_sequence_number, data_file=entry.data_file))
+        for spec_id, file, number in added:
+            groups[spec_id, False].append(ManifestEntry.from_args(
+                status=ManifestEntryStatus.ADDED, snapshot_id=snapshot_id, sequence_number=number, data_file=file))
         manifests = [write_entries(self.table, snapshot_id, spec_id, entries) for (spec_id, _), entries in groups.items()]
         response = try_commit(self.table, snapshot_id, operation, manifests)
         assert response.ok, response.text
@@ -140,24 +143,30 @@ def lake(own_store):
     return Shared(own_store(n_drives=1))
 
 
-def commit_at_random(lake, chance):
+def commit_at_random(lake, chance, kind):
     table, part = lake.table.refresh(), chance.randrange(2)
     partition = (part,) if table.spec().fields else ()
     rows = [{"id": chance.choice([None, *range(25)]), "tag": chance.choice([None, *"abcdefgh"]), "part": part} for _ in range(6)]
     names = chance.choice([["id"], ["id"], ["id", "tag"], ["tag"], *([["id", "late"]] if len(table.schema().fields) > 4 else [])])
     keys = [{name: row.get(name) for name in names} for row in rows[:1 if names == ["tag"] else 4]]
-    spec_id, entry = chance.choice(list(lake.live_entries()))
-    kind = chance.choice(["upsert"] * 6 + ["global", "position", "merge", "compaction", "removal", "rollback"])
+    wanted = {"position": [DataFileContent.DATA], "copy": [DataFileContent.EQUALITY_DELETES],
+              "removal": [DataFileContent.EQUALITY_DELETES, DataFileContent.POSITION_DELETES]}.get(kind, DataFileContent)
+    spec_id, entry = chance.choice([(spec_id, entry) for spec_id, entry in lake.live_entries() if entry.data_file.content in wanted])
+    values = [entry.data_file.partition[0]] if spec_id else []
     if kind == "global":
         row_delta(table, [lake.keys(keys)], spec_id=0)
-    elif kind == "position" and entry.data_file.content == DataFileContent.DATA:
+    elif kind == "position":
         positions = [(entry.data_file.file_path, chance.randrange(6))]
-        values = [entry.data_file.partition[0]] if spec_id else []
         row_delta(table, [lake.noted(position_deletes(table, positions, values), positions)], spec_id=spec_id)
     elif kind in ("merge", "compaction"):
         lake.rewrite("overwrite" if kind == "merge" else "replace", lambda _: True)
-    elif kind == "removal" and entry.data_file.content != DataFileContent.DATA:
+    elif kind == "removal":
         lake.rewrite("overwrite", lambda other: other is not entry)
+    elif kind == "copy":
+        copy = lake.keys(lake.contents[entry.data_file.file_path], values)
+        lake.rewrite(chance.choice(["overwrite", "replace"]), lambda other: other is not entry, [(spec_id, copy, entry.sequence_number)])
+    elif kind == "backdated":
+        lake.rewrite("overwrite", lambda _: True, [(spec_id, lake.keys(keys, values), entry.sequence_number)])
     elif kind == "rollback":
         others = [snapshot.snapshot_id for snapshot in table.snapshots() if snapshot != table.current_snapshot()]
         move_main(table, chance.choice(others[-4:]))
@@ -165,24 +174,29 @@ def commit_at_random(lake, chance):
         row_delta(table, [lake.data(rows, partition)], [lake.keys(keys, partition)])
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_every_range_has_the_differences_of_its_versions(lake, seed):
+@pytest.mark.parametrize(("seed", "n_rows"), [(0, 60), (1, 60), (2, 5_000), (3, 5_000)])
+def test_every_range_has_the_differences_of_its_versions(lake, seed, n_rows):
+    """The vectors of the large files have URLs, which a node serves that has not listed them."""
     chance = random.Random(seed)
     for _ in range(2):
-        row_delta(lake.table, [lake.data([{"id": n % 25, "tag": "abcdefgh"[n % 8], "part": n % 2} for n in range(60)])])
+        row_delta(lake.table, [lake.data([{"id": n % 25, "tag": "abcdefgh"[n % 8], "part": n % 2} for n in range(n_rows)])])
         lake.committed()
-    for number in range(30):
-        if number == 10:
+    kinds = ["upsert"] * 11 + ["partitioning", "column"]
+    kinds += ["global", "position", "merge", "compaction", "removal", "rollback", "copy", "backdated"] * 2
+    chance.shuffle(kinds)
+    for kind in ["upsert"] * 4 + kinds:
+        if kind == "partitioning":
             lake.table.refresh().update_spec().add_identity("part").commit()
-        elif number == 20:
+        elif kind == "column":
             lake.table.refresh().update_schema().add_column("late", LongType()).commit()
         else:
-            commit_at_random(lake, chance)
+            commit_at_random(lake, chance, kind)
         lake.committed()
     last = max(lake.versions)
     for start, end in [(1, last), *(sorted(chance.choices(range(1, last + 1), k=2)) for _ in range(3))]:
+        files = lake.files(startingVersion=start, endingVersion=end)
         lake.store.restart()
-        lake.check_changes(lake.files(startingVersion=start, endingVersion=end), start, end)
+        lake.check_changes(files, start, end)
         lake.check_snapshot(chance.randint(start, end))
 
 
