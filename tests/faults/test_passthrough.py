@@ -21,7 +21,7 @@ from harness.last_release import OLD, needs_old
 from harness.names import Names
 from harness.store import BINARY, EXPLICIT_ROOT, free_port, wait_for
 
-HOST, PARTNER, STRANGER = "share.lake.test", "127.0.0.2", "127.0.0.3"
+HOST, TRUSTED, PARTNER, STRANGER = "share.lake.test", "127.0.0.1", "127.0.0.2", "127.0.0.3"
 WILDCARD = [HOST, f"*.{HOST}"]
 RECORDS = dict.fromkeys([HOST, *(f"holder-{n}.{HOST}" for n in (1, 2, 3))], "127.0.0.1")
 N_FILES, N_ROWS, CONNECTIONS = 12, 5_000, 80
@@ -47,7 +47,7 @@ class Site:
         self.home, self.authority, self.names = home, Authority(home / "ca"), Names(home / "names")
         self.names.publish(RECORDS)
         self.lakeport, self.python = self.names.wrap(BINARY), self.names.wrap(sys.executable)
-        self.cluster = Cluster(home, n_nodes=3, env=EXPLICIT_ROOT | {"LAKEPORT_TRUSTED_PROXIES": "127.0.0.1"})
+        self.cluster = Cluster(home, n_nodes=3, env=EXPLICIT_ROOT | {"LAKEPORT_TRUSTED_PROXIES": TRUSTED})
         self.nodes = self.cluster.nodes
         for node in self.nodes:
             node.binary, node.public_port = self.lakeport, free_port()
@@ -94,6 +94,7 @@ class Site:
 
     def connect(self, host=HOST, source=PARTNER, port=None):
         connection = HTTPConnection(host, port or self.front.port)
+        connection.auto_open = False
         plain = socket.create_connection(("127.0.0.1", connection.port), 60, (source, 0))
         connection.sock = self.tls.wrap_socket(plain, server_hostname=host)
         return connection
@@ -234,8 +235,9 @@ def test_other_ways_to_the_store_get_no_holder_hosts(site, tmp_path):
 def test_the_node_knows_the_address_of_a_client_who_cannot_claim_another(site):
     headers = bearer(site.recipient("near", "--allow-address", PARTNER))
     wait_for(lambda: site.request("GET", site.endpoint + SHARES, headers)[0] == 200, "the token works", 10)
-    status, body = site.request("GET", site.endpoint + SHARES, headers | {"X-Forwarded-For": PARTNER}, source=STRANGER)
-    assert status == 403 and f"may not connect from {STRANGER}" in body.decode()
+    for source in STRANGER, TRUSTED:
+        status, body = site.request("GET", site.endpoint + SHARES, headers | {"X-Forwarded-For": PARTNER}, source=source)
+        assert status == 403 and f"may not connect from {source}" in body.decode()
     wait_for(lambda: STRANGER in site.nodes[0].cli("admin", "audit", "search", "it", "--json").stdout, "the audit log has the address")
     for port in site.front.port, site.nodes[0].public_port:
         with socket.create_connection(("127.0.0.1", port), 60, (STRANGER, 0)) as plain, pytest.raises(OSError):
@@ -255,6 +257,19 @@ def test_idle_clients_of_one_address_leave_connections_for_others(site):
                 pass
         assert CONNECTIONS // 2 < n_open <= CONNECTIONS * 3 // 4
         site.download(file)
+
+
+def test_one_address_cannot_take_all_connections_of_the_balancer(site, tmp_path):
+    front = HttpsBalancer(tmp_path, site.nodes[0], site.authority, ["--public"])
+    config = site.front.configuration().replace(f":{site.front.port}\n", f":{front.port}\n")
+    front.configuration = lambda: config.replace("sc0_conn_cur gt 6000", "sc0_conn_cur gt 5")
+    with closing(front), ExitStack() as crowd:
+        front.start()
+        for _ in range(5):
+            crowd.enter_context(closing(site.connect(source=STRANGER, port=front.port)))
+        with pytest.raises(OSError):
+            site.connect(source=STRANGER, port=front.port)
+        assert site.request("GET", site.endpoint + READY, port=front.port)[0] == 200
 
 
 def test_the_doctor_finds_only_recipients_routes_and_the_holders(site):
@@ -285,10 +300,11 @@ def test_a_node_that_is_cut_off_ends_its_connections(site):
     alone, *others = site.nodes
     with closing(site.connect(f"holder-{alone.number()}.{HOST}")) as connection:
         def is_sent_away():
-            connection.request("GET", READY)
+            # Below `--domain`, a holder's name would be that of a bucket.
+            connection.request("GET", READY, headers={"Host": HOST})
             response = connection.getresponse()
             response.read()
-            assert (response.status == 503) == response.will_close
+            assert (response.status, response.will_close) in ((200, False), (503, True))
             return response.will_close
 
         try:
