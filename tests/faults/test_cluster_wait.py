@@ -1,7 +1,5 @@
 """An admin request that sets publishing or delete protection waits for the other nodes once, and they enforce it afterwards."""
 
-import json
-
 import pytest
 from harness.delta_log import Log, add, creation
 from model.server import RootClient, checked
@@ -74,5 +72,5 @@ def test_an_apply_that_fails_after_its_shares_waits_too(site):
     recipient = {"name": "acme", "endpoint": f"https://lake.example/{'a' * 2_000}"}
     response = site.apply(site.request(is_protected=True, recipients=[recipient]))
     assert site.deletes() == {403}
-    assert f"applied only in part, after {N_SHARES} steps" in json.loads(response.data)["message"]
+    assert f"applied only in part, after {N_SHARES} steps" in response.json()["error"]["message"]
     assert site.n_waits() == 1
