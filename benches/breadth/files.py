@@ -47,7 +47,8 @@ def file_probes(site: Site, n_files: int) -> Iterator[Probe]:
     def first_load() -> Request:
         return Share(DeltaTable.of_files(site, n_files)).load()
 
-    yield Probe("all footers", {"first Iceberg load": each(site, first_load, 1), "the owner's GETs": each(site, table.owners_download, 1)})
+    sides = {"first Iceberg load": each(site, first_load, 1), "the owner's GETs": each(site, table.owners_download, 1)}
+    yield Probe("all footers", sides, stores_result=True)
     for share in shares.values():
         share.remove()
 

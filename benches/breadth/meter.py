@@ -17,6 +17,8 @@ RATIO_MAX = 3.0
 GROWTH_MAX = 2.0
 # A request that can be repeated is measured in bursts, for at most this time.
 WINDOW_S, BURST = 0.25, 10
+# The first requests for a past version fill different caches.
+N_WARM_UPS = 3
 # The most measurements of one side in a round, and the time after which no further single request is measured.
 MEASUREMENTS_MAX, SINGLES_MAX_S = 7, 0.5
 # The kernel adds a thread's last run to the CPU clock of its process only when the thread sleeps.
@@ -46,6 +48,8 @@ class Probe:
     sides: dict[str, Side]
     at_most: float = RATIO_MAX
     unit: str = "CPU ms"
+    # Whether its result is in files that the response only names. Then only the baseline limits its cost.
+    stores_result: bool = False
 
 
 def commands_seconds() -> float:
@@ -92,7 +96,8 @@ def repeated(site: Site, request: Request, prepare: Callable[[], object] = lambd
 
     def measure() -> Report:
         prepare()
-        request.send()
+        for _ in range(N_WARM_UPS):
+            request.send()
         time.sleep(PAUSE_S)
         series = Series(site)
         while True:
@@ -182,7 +187,7 @@ def at_two_sizes(site: Site, usual: int, unit: str, probes: Callable[[Site, int]
         for probe in probes(site, size):
             reports = measured(site, probe)
             yield from figures_of(probe, reports, f"{size:,} {unit}")
-            if (earlier := small.setdefault(probe.name, reports)) is not reports:
+            if (earlier := small.setdefault(probe.name, reports)) is not reports and not probe.stores_result:
                 for side in list(reports)[:-1]:
                     name = f"{probe.name}, {side}, growth of the CPU time ÷ that of the response"
                     yield Figure(name, [growth(earlier[side], reports[side])], at_most=GROWTH_MAX)
