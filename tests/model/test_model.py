@@ -24,7 +24,7 @@ def test_seeds_pass_and_the_checks_see_data():
     assert done.returncode == 0, done.stdout + done.stderr
     for check in ("recipient reads", "old URLs tried", "stream polls", "tables read", "unencrypted markers found on the drive",
                   "versions verified on the standby", "failovers", "requests of directory users",
-                  "events awaited", "reads under a rule", "samples in the portal",
+                  "events awaited", "reads under a rule", "earlier versions read under a rule", "samples in the portal",
                   "reads of a view",
                   "conflicts that list the changes", "dry runs that must widen", "reads of a tenant", "corrections", "objects restored",
                   "URLs tried after a rotation"):

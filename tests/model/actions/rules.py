@@ -68,11 +68,11 @@ class Rule:
         for path in f"/shares/{self.name}", *(f"/recipients/{name}" for name in self.recipients):
             self.admin("DELETE", path)
 
-    def publish(self) -> None:
+    def publish(self, mode: str | None = None) -> None:
         world, table = self.world, self.table
         # A tag has its snapshot's schema. If the rule's names meant other columns there, the table is closed.
         can_tag = table.format == ICEBERG and table in writer.writable(world) and not table.has_renamed_columns
-        mode = world.pick(["manual", "manual", "manual", "immediate", "delay:30d", *[f"ref:step{world.now}"] * 2 * can_tag])
+        mode = mode or world.pick(["manual", "manual", "manual", "immediate", "delay:30d", *[f"ref:step{world.now}"] * 2 * can_tag])
         with world.step(f"{self.name}: publish {mode}"):
             if mode.startswith("ref:"):
                 loaded, table.before_append = world.engines.iceberg(table), None
@@ -179,4 +179,7 @@ def share_by_rule(world: World) -> None:
         if rule.table in writer.writable(world) and world.chance(0.5):
             writer.append_to(world, rule.table)
         world.pick([rule.publish, rule.move_mask, rule.change_property, rule.rotate_in_portal])()
+    if rule.mode != "immediate":
+        # The versions that recipients have read become earlier ones.
+        rule.publish("immediate")
     rule.remove()
