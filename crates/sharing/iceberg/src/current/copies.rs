@@ -6,10 +6,10 @@
 //! their paths. It would keep the earlier snapshot id, and an incremental scan would skip the manifest.
 
 use super::snapshot::{
-    FOLDER, LIST, READS_AT_ONCE, ServedSnapshot, SourceManifest, needs_copy, number_in, read_list,
+    LIST, READS_AT_ONCE, ServedSnapshot, SourceManifest, needs_copy, number_in, read_list,
     read_source, source_manifests,
 };
-use super::stored::{ListEntry, delete_old_copies, find_entry, objects, put, read_copy};
+use super::stored::{FOLDER, ListEntry, delete_old_copies, find_entry, objects, put, read_copy};
 use crate::endpoint::Endpoint;
 use crate::errors::no_such_file;
 use crate::merging::{Mergeable, longest_runs, merged_runs};

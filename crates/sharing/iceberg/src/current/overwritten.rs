@@ -1,6 +1,6 @@
 //! Finds the manifests and lists of a table whose keys have held other bytes, as after an erasure.
 
-use super::snapshot::FOLDER;
+use super::stored::FOLDER;
 use lakeport_catalog::extension::{Error, Site};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Finds the files that recipients can reach from a snapshot. A node reads each manifest once for that.
 
 use super::overwritten::Overwritten;
+use super::stored::FOLDER;
 use crate::endpoint::Endpoint;
 use crate::errors::{unnamed, unreplaced};
 use crate::forms::{Evidence, FileForms, SourceVersion};
@@ -22,8 +23,6 @@ use lakeport_metadata::control::ControlView;
 use lakeport_object::{BucketHandle, ReadView};
 use std::sync::Arc;
 
-/// The folder of the copies, in the table's location.
-pub(super) const FOLDER: &str = ".lakeport-current";
 /// The suffix of each snapshot's folder.
 const ADDED: &str = "-added";
 /// The name of a copied manifest list.

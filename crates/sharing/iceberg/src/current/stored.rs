@@ -1,6 +1,5 @@
 //! Reads, writes and deletes the stored copies of manifests.
 
-use super::snapshot::FOLDER;
 use bytes::Bytes;
 use lakeport_catalog::extension::{
     Eraser, Error, Location, MANIFESTS_MAX, Site, delete_exact_version,
@@ -16,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+/// The folder of the copies, in the table's location.
+pub(super) const FOLDER: &str = ".lakeport-current";
 /// How long copies are kept after newer ones were written: the lifetime of credentials, plus a
 /// margin for clock skew.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
