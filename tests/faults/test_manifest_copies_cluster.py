@@ -3,6 +3,7 @@
 import boto3
 import pyarrow as pa
 import pytest
+from botocore.exceptions import ClientError
 from harness.last_release import OLD, needs_old
 from harness.rule_owner import Owner
 from harness.rule_readers import Reader, data_files
@@ -44,12 +45,40 @@ def test_four_nodes_share_the_copies(make_cluster):
     stored = owner.store.s3().list_objects_v2(Bucket=owner.name)["Contents"]
     assert sum("/.lakeport-current/" in one["Key"] for one in stored) == 5
 
-    # Both nodes get the list of one snapshot, but an erasure redacts its manifests in between.
-    owner.iceberg().append(rows(5))
-    owner.iceberg().overwrite(rows(6), overwrite_filter="id = 5")
-    load_at(cluster.nodes[0], reader)
-    owner.store.cli("table", "erase-deleted", f"{owner.path}/n/i", "--yes")
-    check_all_nodes(cluster, load_at(cluster.nodes[1], reader), 6)
+
+def test_no_node_serves_what_another_has_overwritten_or_erased(make_cluster):
+    def is_refused(node, uri):
+        try:
+            read_at(node, table, uri)
+        except ClientError as error:
+            return error.response["ResponseMetadata"]["HTTPStatusCode"] == 403
+        return False
+
+    cluster = make_cluster(n_drives=1).start()
+    first, *_, last = cluster.nodes
+    owner = Owner(first, rows(0))
+    reader, own = owner.share().recipient(), owner.iceberg()
+    own.manage_snapshots().create_branch(own.current_snapshot().snapshot_id, "other").commit()
+    own.append(rows(1, 2), branch="other")
+    table = load_at(last, reader)
+    check_all_nodes(cluster, table, 1)
+    other = own.snapshot_by_name("other")
+    new, old = (one.manifest_path for one in other.manifests(own.io))
+    with own.io.new_input(new).open() as source, own.io.new_output(old).create(overwrite=True) as target:
+        target.write(source.read())
+    copy = table.current_snapshot().manifests(table.io)[0].manifest_path
+    assert len({read_at(node, table, copy) for node in cluster.nodes}) == 1
+    assert sorted(table.scan().to_arrow()["id"].to_pylist()) == [1, 2]
+
+    own.manage_snapshots().remove_branch("other").commit()
+    own.maintenance.expire_snapshots().by_id(other.snapshot_id).commit()
+    own.delete("id >= 0")
+    own.append(rows(3))
+    uris = [copy, table.current_snapshot().manifest_list, *data_files(table)]
+    assert not any(is_refused(node, uri) for node in cluster.nodes for uri in uris)
+    first.cli("table", "erase-deleted", f"{owner.path}/n/i", "--yes", "--uncommitted")
+    wait_for(lambda: all(is_refused(node, uri) for node in cluster.nodes for uri in uris), "the snapshot is closed", 5)
+    check_all_nodes(cluster, load_at(last, reader), 1)
 
 
 @needs_old

@@ -6,8 +6,9 @@ from harness import iceberg_tables
 from harness.erasure import new_marker, objects_with
 from harness.movable_clock import MovableClock
 from harness.rule_owner import Owner, counted
-from harness.rule_readers import data_files, iceberg_texts, status_of, vended
+from harness.rule_readers import Reader, data_files, iceberg_texts, status_of, vended
 from harness.store import Store, wait_for
+from protection.test_encryption import in_vault, vault  # noqa: F401
 from pyiceberg.types import StringType
 
 
@@ -30,9 +31,9 @@ def ids(table):
 
 
 def copies(owner):
-    """The sizes of the stored copies, by their keys."""
+    """The sizes of the stored copies, by their keys. PyArrow leaves an empty object for a folder whose files it deletes."""
     found = owner.store.s3().list_objects_v2(Bucket=owner.name).get("Contents", [])
-    return {one["Key"]: one["Size"] for one in found if "/.lakeport-current/" in one["Key"]}
+    return {one["Key"]: one["Size"] for one in found if "/.lakeport-current/" in one["Key"] and one["Size"]}
 
 
 def manifests(table):
@@ -41,6 +42,13 @@ def manifests(table):
 
 def stored_key(uri):
     return uri.split("/", 3)[3]
+
+
+def delete_copies(owner):
+    io = owner.iceberg().io
+    for key in copies(owner):
+        io.delete(f"s3://{owner.name}/{key}")
+    assert not copies(owner)
 
 
 def erase(owner, check=True):
@@ -136,8 +144,7 @@ def test_a_pinned_share_keeps_its_rows_through_an_erasure_until_it_is_published(
     assert ids(reader.iceberg("i")) == [1, 2]
     owner.iceberg().delete("id = 2")
     assert "pinned or delayed shares" in erase(owner, check=False).stdout
-    for key in copies(owner):
-        store.s3().delete_object(Bucket=owner.name, Key=key)
+    delete_copies(owner)
     assert ids(reader.iceberg("i")) == [1, 2]
     store.cli("share", "publish", owner.path)
     erase(owner)
@@ -145,16 +152,18 @@ def test_a_pinned_share_keeps_its_rows_through_an_erasure_until_it_is_published(
 
 
 def test_an_overwritten_manifest_is_copied_again(store):
-    s3, owner = store.s3(), Owner(store, rows(1))
-    other = owner.catalog.create_table("n.other", rows(1).schema)
-    other.append(rows(2))
+    owner = Owner(store, rows(1))
+    own = owner.iceberg()
+    own.manage_snapshots().create_branch(own.current_snapshot().snapshot_id, "other").commit()
+    own.append(rows(2), branch="other")
     reader = owner.share().recipient()
     table = reader.iceberg("i")
     (file,) = data_files(table)
     assert status_of(vended(table), file) == 200
-    (own,), (new,) = manifests(owner.iceberg()), manifests(other)
-    s3.copy_object(Bucket=owner.name, Key=stored_key(own), CopySource=f"{owner.name}/{stored_key(new)}")
-    assert data_files(reader.iceberg("i")) == data_files(other)
+    new, old = (one.manifest_path for one in own.snapshot_by_name("other").manifests(own.io))
+    with own.io.new_input(new).open() as source, own.io.new_output(old).create(overwrite=True) as target:
+        target.write(source.read())
+    assert ids(reader.iceberg("i")) == [2]
     wait_for(lambda: status_of(vended(table), file) == 403, "the file is no longer named", 5)
 
 
@@ -176,8 +185,7 @@ def test_a_missing_copy_is_written_again_when_it_is_read(store):
     owner = Owner(store, rows(1))
     table = owner.share().recipient().iceberg("i")
     before = copies(owner)
-    for key in before:
-        store.s3().delete_object(Bucket=owner.name, Key=key)
+    delete_copies(owner)
     assert ids(table) == [1] and copies(owner) == before
 
 
@@ -231,6 +239,24 @@ def test_a_download_that_was_just_allowed_is_refused_after_a_change(store, name,
     assert status_of(s3, file) in (400, 403)
 
 
+@pytest.mark.needs("vault")
+def test_the_list_and_the_copies_end_with_the_key_of_their_sources(own_store, vault):  # noqa: F811
+    _, url, token = vault
+    store = own_store(n_drives=1, args=["--kms-vault-url", url, "--kms-cache-ttl", "1s"], env={"LAKEPORT_KMS_VAULT_TOKEN": token})
+    store.cli("admin", "kms", "create", "it", "finance")
+    owner = Owner(store, rows(1))
+    own = owner.iceberg()
+    for key in map(stored_key, [own.current_snapshot().manifest_list, *manifests(own)]):
+        place = {"Bucket": owner.name, "Key": key}
+        store.s3().copy_object(**place, CopySource=place, ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
+    table = owner.share().recipient().iceberg("i")
+    s3, uris = vended(table), [table.current_snapshot().manifest_list, *manifests(table)]
+    assert {status_of(s3, uri) for uri in uris} == {200}
+    in_vault(url, "transit/keys/finance/config", {"deletion_allowed": True})
+    in_vault(url, "transit/keys/finance", method="DELETE")
+    wait_for(lambda: all(status_of(s3, uri) != 200 for uri in uris), "neither is served")
+
+
 def test_a_day_later_a_copy_is_written_again_with_the_key_of_its_source(tmp_path):
     store = Store(tmp_path, n_drives=1)
     clock = MovableClock(store)
@@ -264,8 +290,10 @@ def test_old_copies_are_deleted_unless_the_snapshot_needs_them(tmp_path):
             change()
             reader.iceberg("i")
             written += copies(owner).keys() - set(written)
-        owner.update("--add", f"s:pinned:iceberg:{owner.name}:n:i", "--publish", "manual")
-        of_second_row = manifests(reader.iceberg("pinned"))[1]
+        store.cli("share", "create", "it/pinned", "s", f"i:iceberg:{owner.name}:n:i", "--publish", "manual")
+        token = store.cli_json("share", "token", "create", "it/pinned")[0]["profile"]["bearerToken"]
+        behind = Reader(store.endpoint, "pinned", token, store.home)
+        of_second_row = manifests(behind.iceberg("i"))[1]
         own.delete("id = 2")
         own.append(rows(4))
         # A restart ends the pause between two cleanups.
@@ -273,7 +301,7 @@ def test_old_copies_are_deleted_unless_the_snapshot_needs_them(tmp_path):
         clock.move(seconds=4 * 3_600)
         store.start()
         clock.confirm()
-        pinned = reader.iceberg("pinned")
+        pinned = behind.iceberg("i")
         reader.iceberg("i")
         with clock.signing():
             assert [key in copies(owner) for key in written] == [True, False, True]
