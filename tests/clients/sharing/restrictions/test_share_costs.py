@@ -61,7 +61,7 @@ def test_first_scans_of_large_tables_do_not_block_a_small_one(own_store: Any) ->
     rows = ROWS.append_column("part", pa.array([n % n_files for n in range(len(ROWS))]))
     write_deltalake(f"s3://{owner.name}/large", rows, partition_by="part", storage_options=store.storage_options())
     for n in range(5):
-        owner.update("--add", f"s:large{n}:delta:{owner.name}:large", "--row-filter", f"id != {3_000 + n}")
+        owner.update("--add", f"s:large{n}:delta:{owner.name}:large", "--row-filter", f"id != {3_000 + n}", "--yes")
     reader = owner.recipient("a", "note=x")
     lazy = load_catalog("lazy", **reader.catalog().properties, **{"header.X-Lakeport-Load": "lazy", "s3.request-timeout": "120"})
     tables = [lazy.load_table(f"s.large{n}") for n in range(5)]
@@ -74,7 +74,7 @@ def test_first_scans_of_large_tables_do_not_block_a_small_one(own_store: Any) ->
         assert n_rewrites(store) < 4 * n_files
         assert {scan.result() for scan in scans} == {200}
     assert len(data_files(tables[0])) == n_files
-    owner.update("--table", "s/large0", "--row-filter", "id != 3009")
+    owner.update("--table", "s/large0", "--row-filter", "id != 3009", "--yes")
     before = n_rewrites(store)
     reader.iceberg("large0")
     assert n_rewrites(store) == before + n_files, "by default, PyIceberg waits for a large table in its load"
