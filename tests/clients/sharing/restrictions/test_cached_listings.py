@@ -177,6 +177,25 @@ def test_a_deleted_file_fails_the_query_until_it_is_restored(store):
     assert ids(reader, "d") == [1]
 
 
+@pytest.mark.parametrize(("table", "path"), [("d", "d"), ("i", "n/i")])
+def test_an_erasure_ends_the_cached_files_of_past_versions(store, table, path):
+    owner = Owner(store, rows(range(2 * N_FILES)), "part").share_history(*MASK)
+    reader = owner.recipient()
+    fill(store, reader, table)
+    version = int(reader.ask(table).headers["delta-table-version"])
+    owner.delete("id = 0")
+    before = reader.lines(table, version=version)
+    assert len(before) == len(fill(store, reader, table)) == N_FILES
+    assert all("minValues" in file["stats"] for file in before)
+    store.cli("table", "erase-deleted", f"{owner.path}/{path}", "--yes")
+    # A stream may list its last version again, so the erased file keeps its slot, with a URL that fails.
+    after = reader.lines(table, version=version)
+    (erased,) = (file for file in after if not requests.get(file["url"], timeout=60).ok)
+    assert not erased.get("stats")
+    assert erased["id"] not in [file["id"] for file in before]
+    assert ids(reader, table) == list(range(1, 2 * N_FILES))
+
+
 def test_a_pinned_table_looks_only_at_the_files_that_a_publication_adds(store):
     owner = owner_of(store, *MASK)
     owner.update("--publish", "manual")
@@ -198,11 +217,15 @@ def test_a_pinned_table_looks_only_at_the_files_that_a_publication_adds(store):
 
 def test_a_delayed_table_is_cached_although_its_cutoff_moves(store):
     owner = owner_of(store, *MASK)
-    owner.update("--publish", "delay:1h")
+    owner.update("--publish", "delay:1s")
     reader = owner.recipient()
     for table in TABLES:
-        files, _ = query(store, reader, table)
-        assert len(files) == N_FILES and query(store, reader, table) == (files, 0)
+        wait_for(lambda table=table: reader.ask(table).ok and len(reader.lines(table)) == N_FILES, "the version is published")
+        assert query(store, reader, table)[1] == 0
+    before = mapped(store)
+    owner.append(rows([16]))
+    wait_for(lambda: all(len(reader.lines(table)) > N_FILES for table in TABLES), "the commits are published")
+    assert mapped(store) - before == len(TABLES)
 
 
 def test_a_file_is_mapped_again_when_its_deletion_vector_changes_or_is_gone(store):
@@ -235,6 +258,7 @@ def test_a_new_day_changes_the_filter_and_renews_the_entries(tmp_path):
         files = fill(store, masked, "d")
         assert ids(reader, "d") == [1]
         clock.move(days=2)
+        clock.confirm()
         assert ids(reader, "d") == [1, 2]
         assert query(store, masked, "d") == (files, N_FILES)
         # Writing the entries again does not count as a change.
