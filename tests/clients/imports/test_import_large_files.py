@@ -66,6 +66,7 @@ def test_rows_and_files_do_not_depend_on_the_cores(cli, s3, bucket, storage_opti
     assert pq.read_table(io.BytesIO(bodies[0])).to_pylist() == rows
 
 
+@pytest.mark.ci
 def test_the_first_misfit_in_the_file_is_reported_whatever_its_column(tmp_path):
     lines = [f"{n},{n},{'x' * 100}\n" for n in range(N_ROWS)]
     lines[20_000] = "1,second,x\n"

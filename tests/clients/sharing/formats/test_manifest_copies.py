@@ -96,6 +96,7 @@ def test_a_load_reads_only_the_new_manifest(store):
     assert counted(store, "lakeport_block_cache_read_bytes_total") - before < 6 * padding
 
 
+@pytest.mark.ci
 def test_a_removed_file_leaves_a_merged_copy(store):
     owner = Owner(store, rows(1))
     reader, own = owner.share().recipient(), owner.iceberg()
