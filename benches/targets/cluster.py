@@ -56,8 +56,8 @@ def put(context: Context, stores: Stores) -> Iterator[Figure]:
         return report | {"idle_cores": base[store.name]}
 
     rounds = alternate(context, *(partial(upload, store) for store in stores))
-    yield from compare("CPU s/GB net of idle", SIDES, rounds, net_cpu_per_gb, at_most=0.8, raw=rounds)
-    yield from compare("GB/s", SIDES, rounds, gb_per_second)
+    yield from compare("CPU s/GB net of idle", SIDES, rounds, net_cpu_per_gb, at_most=0.5, raw=rounds)
+    yield from compare("GB/s", SIDES, rounds, gb_per_second, at_least=2.0)
 
 
 def commits(context: Context, stores: Stores) -> Iterator[Figure]:

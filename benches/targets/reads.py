@@ -102,7 +102,7 @@ def read(context: Context, stores: Stores) -> Iterator[Figure]:
         return passes(ours, 0)
 
     first = alternate(context, *(partial(first_pass, store) for store in stores))
-    yield from compare("first read, GB/s", SIDES, first, gb_per_second, at_least=1.2 if ours.ca else None, raw=first)
+    yield from compare("first read, GB/s", SIDES, first, gb_per_second, at_least=2.0 if ours.ca else None, raw=first)
     yield from compare("first read, CPU s/GB net of idle", SIDES, first, net_cpu_per_gb)
     yield Figure("second read, which fills the copies, GB/s", [gb_per_second(later_pass())])
     later = [between_nodes(of) for (of,) in alternate(context, later_pass)]
@@ -111,7 +111,7 @@ def read(context: Context, stores: Stores) -> Iterator[Figure]:
     for store in stores:
         for file in files[store.name][::READERS]:
             file.verify(source(context).read_bytes())
-    yield from compare("GB/s", SIDES, rounds, gb_per_second, at_least=1.5, raw=rounds)
+    yield from compare("GB/s", SIDES, rounds, gb_per_second, at_least=4.0 if ours.ca else 1.5, raw=rounds)
     yield from compare("CPU s/GB net of idle", SIDES, rounds, net_cpu_per_gb, at_most=0.5)
     for side, reports in zip(SIDES, zip(*rounds, strict=True), strict=True):
         yield Figure(f"bytes between nodes ÷ bytes served, {side}", [between_nodes(of) for of in reports])
