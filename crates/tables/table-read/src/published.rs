@@ -9,7 +9,7 @@ use crate::overwritten::has_uuid_in_name;
 use crate::reader::{At, TableReader};
 use crate::retained::LogLife;
 use crate::snapshot::TableSnapshot;
-use crate::store::{ObjectFacts, ReadOnlyStore, StoreError};
+use crate::store::{KeyContent, ObjectFacts, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use crate::versions::Bound;
 use futures::future::BoxFuture;
@@ -76,6 +76,12 @@ impl PublishedFiles {
     /// The bound on the commit orders in a bucket, if there is one.
     pub fn order_in(&self, bucket: &str) -> Option<u64> {
         self.order.as_ref().filter(|(own, _)| own == bucket).map(|(_, order)| *order)
+    }
+
+    /// Whether an object is the first one of its key, judged by the earlier contents in its own record. A record misses those
+    /// from before its table was shared, so the name must also be one that writers don't reuse.
+    pub fn is_first_object(key: &str, recorded: &[KeyContent]) -> bool {
+        recorded.is_empty() && has_uuid_in_name(key)
     }
 
     fn view_of(&self, bucket: &str) -> ReadView {

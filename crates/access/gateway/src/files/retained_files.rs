@@ -10,14 +10,14 @@ use lakeport_metadata::control::{ControlView, SharedTable};
 use lakeport_object::{
     BucketHandle, Engine, Error, GetAnswer, GetRequest, HeadAnswer, ObjectInfo, ReadAhead, ReadView,
 };
-use lakeport_types::{ErrorClass, HasClass, TimestampMs};
+use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Weak;
 
 /// Knows which files the promised versions of shared tables have.
 #[async_trait]
 pub trait RetainedFiles: Send + Sync {
     /// The commit order of the object that the table's recipients get at a bucket and key, if it may be another than the
-    /// live one. `live` has the commit order and the time of that.
+    /// live one.
     async fn promised_object(
         &self,
         view: &ControlView,
@@ -25,7 +25,7 @@ pub trait RetainedFiles: Send + Sync {
         grant: &Grant,
         bucket: &str,
         key: &str,
-        live: Option<(u64, TimestampMs)>,
+        live: Option<&ObjectInfo>,
     ) -> Result<Option<u64>, Error>;
 }
 
@@ -77,7 +77,7 @@ impl Gateway {
         live: Result<&ObjectInfo, &Error>,
     ) -> Result<Option<BucketHandle>, Error> {
         let (live, freshness) = match live {
-            Ok(info) => (Some((info.commit_order, info.modified)), Freshness::Confirmed),
+            Ok(info) => (Some(info), Freshness::Confirmed),
             Err(error)
                 if matches!(error.class(), ErrorClass::Unavailable | ErrorClass::Throttled) =>
             {

@@ -7,10 +7,12 @@ use crate::retention::error::not_now;
 use crate::retention::needs::PromisedFiles;
 use crate::versions::Versions;
 use async_trait::async_trait;
-use lakeport_gateway::{Grant, RetainedFiles};
+use lakeport_gateway::{CONVERTED_FOLDER, Grant, RetainedFiles};
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
-use lakeport_object::ReadView;
-use lakeport_table_read::{At, Error, LogLife, PublishedFiles, StoreError, TableReader};
+use lakeport_object::{ObjectInfo, ReadView};
+use lakeport_table_read::{
+    At, Error, LogLife, ObjectFacts, PublishedFiles, StoreError, TableReader,
+};
 use lakeport_table_store::CatalogTable;
 use lakeport_types::{ErrorClass, HasClass, TimestampMs};
 use std::sync::Arc;
@@ -32,6 +34,25 @@ pub fn granted_at(view: &ControlView, grant: &Grant) -> Result<TimestampMs, Erro
 fn reader_of(view: &ControlView, grant: &Grant) -> Result<Option<Reader>, Error> {
     let Some(token) = view.token(grant.token_id)? else { return Ok(None) };
     Ok(Some(Reader::find(view, grant.share_id, token.recipient)?.of_streams()))
+}
+
+/// An object that may be the published one of its key.
+struct Candidate {
+    order: u64,
+    written: TimestampMs,
+    /// Whether its key is known to have had no other object.
+    is_first: bool,
+}
+
+impl Candidate {
+    fn of_live(key: &str, info: &ObjectInfo) -> Self {
+        let is_first = PublishedFiles::is_first_object(key, &info.contents);
+        Self { order: info.commit_order, written: info.modified, is_first }
+    }
+
+    fn of_found(found: &ObjectFacts) -> Self {
+        Self { order: found.identity, written: found.modified, is_first: false }
+    }
 }
 
 /// Tells the gateway which object a recipient gets under a key, and records what its downloads reveal.
@@ -142,16 +163,16 @@ impl RetainedDownloads {
         Ok(())
     }
 
-    /// Whether the object with this commit order and time may be another than the published one.
+    /// Whether an object may be another than the published one.
     async fn may_be_unpublished(
         &self,
         view: &ControlView,
         table: &SharedTable,
         bucket: &str,
         key: &str,
-        order: u64,
-        written: TimestampMs,
+        candidate: Candidate,
     ) -> Result<bool, Error> {
+        let Candidate { order, written, is_first } = candidate;
         if let Some(pin) = &table.published {
             let files = PublishedFiles::of_pin(table.source.bucket(), pin, LogLife::default());
             return Ok(files
@@ -161,14 +182,13 @@ impl RetainedDownloads {
         let Some(until) = delayed_until(view, table) else {
             return Ok(false);
         };
+        if written > until || is_first {
+            return Ok(written > until);
+        }
         let before =
             ReadView::UpTo { order: order.saturating_sub(1), removed_after: TimestampMs(0) };
-        Ok(written > until
-            || self
-                .versions
-                .find_object(before, bucket, key)
-                .await?
-                .is_some_and(|found| found.identity < order))
+        let earlier = self.versions.find_object(before, bucket, key).await?;
+        Ok(earlier.is_some_and(|found| found.identity < order))
     }
 }
 
@@ -181,15 +201,23 @@ impl RetainedFiles for RetainedDownloads {
         grant: &Grant,
         bucket: &str,
         key: &str,
-        live: Option<(u64, TimestampMs)>,
+        live: Option<&ObjectInfo>,
     ) -> Result<Option<u64>, lakeport_object::Error> {
+        // The manifests of a Delta table are generated after its publication, and no version of its log has them.
+        if live.is_some()
+            && matches!(table.source, TableSource::Delta { .. })
+            && key.ends_with(".avro")
+            && key.split('/').any(|part| part == CONVERTED_FOLDER)
+        {
+            return Ok(None);
+        }
         if let Err(error) = self.note_download(view, table, grant, key).await {
             tracing::warn!(%error, "failed to record a stream of a shared table");
         }
         self.check_manifest(view, table, key).await?;
         let find = async {
-            if let Some((order, written)) = live
-                && !self.may_be_unpublished(view, table, bucket, key, order, written).await?
+            if let Some(live) = live.map(|info| Candidate::of_live(key, info))
+                && !self.may_be_unpublished(view, table, bucket, key, live).await?
             {
                 return Ok(None);
             }
@@ -207,7 +235,7 @@ impl RetainedFiles for RetainedDownloads {
             // Only a name that several files may have had is worth reading the log for.
             if let Some(last) = &last
                 && self
-                    .may_be_unpublished(view, table, bucket, key, last.identity, last.modified)
+                    .may_be_unpublished(view, table, bucket, key, Candidate::of_found(last))
                     .await?
                 && let Some(files) =
                     self.versions.head(view, table).await?.and_then(|head| head.files.clone())
