@@ -1,12 +1,12 @@
 //! Finds the published and the promised versions of a Delta table among its live and its retained objects.
 
-use crate::heads::{Delayed, KnownHeads, Published, Selection};
 use crate::published::delayed_files;
 use futures::future::BoxFuture;
 use lakeport_metadata::control::{ControlView, Promised, Publishing, SharedTable, TableSource};
 use lakeport_object::ReadView;
 use lakeport_proto::control::PublishedVersion;
 use lakeport_sharing_policy::{Rules, delta_table_ref};
+use lakeport_table_read::heads::{Delayed, Published, Selection};
 use lakeport_table_read::{
     At, Error, Head, LogLife, ObjectFacts, PublishedFiles, TableReader, TableRef, TableSnapshot,
 };
@@ -50,12 +50,11 @@ fn head_of_delayed(
 /// Opens the logs that a Delta table's folder has had.
 pub struct DeltaLogs {
     pub(crate) reader: Arc<TableReader>,
-    known: KnownHeads,
 }
 
 impl DeltaLogs {
     pub(crate) fn new(reader: &Arc<TableReader>) -> Self {
-        Self { reader: Arc::clone(reader), known: KnownHeads::new(reader) }
+        Self { reader: Arc::clone(reader) }
     }
 
     /// The logs that a folder has had, the last one first.
@@ -125,9 +124,9 @@ impl DeltaLogs {
         published: &PublishedVersion,
     ) -> Result<Option<Head>, Error> {
         let files = |life| PublishedFiles::of_pin(&live.bucket, published, life);
-        if let Some(known) = self.known.get(id, live)
+        if let Some(known) = self.reader.known_head(id, live)
             && matches!(&known.published.selection, Selection::Pinned(pin) if pin == published)
-            && let Some(found) = self.known.reopen(&known).await?
+            && let Some(found) = self.reader.reopen_head(&known).await?
         {
             let life = known.published.life;
             return Ok(Some(Head::of_delta(&found, life, files(life))));
@@ -162,7 +161,7 @@ impl DeltaLogs {
                     if end.is_none() || is_replaced {
                         let selection = Selection::Pinned(published.clone());
                         let result = Published { selection, life, last_life };
-                        self.known.remember(id, live, &found, result).await?;
+                        self.reader.remember_head(id, live, &found, result).await?;
                     }
                     return Ok(Some(Head::of_delta(&found, life, files(life))));
                 }
@@ -179,7 +178,7 @@ impl DeltaLogs {
         table: &SharedTable,
         delay: Duration,
     ) -> Result<Option<Head>, Error> {
-        let Some(known) = self.known.get(table.id, live) else {
+        let Some(known) = self.reader.known_head(table.id, live) else {
             return Ok(None);
         };
         let Selection::Delayed(delayed) = &known.published.selection else {
@@ -189,7 +188,7 @@ impl DeltaLogs {
         if time < delayed.since || delayed.until.is_some_and(|until| until <= time) {
             return Ok(None);
         }
-        let Some(found) = self.known.reopen(&known).await? else {
+        let Some(found) = self.reader.reopen_head(&known).await? else {
             return Ok(None);
         };
         let is_last_by_time = delayed.until.is_some() || found.log()?.head().is_some();
@@ -291,7 +290,7 @@ impl DeltaLogs {
                         self.delayed_selection(live, table, &found, commit, time).await?
                 {
                     let result = Published { selection, life, last_life: life };
-                    self.known.remember(table.id, live, &found, result).await?;
+                    self.reader.remember_head(table.id, live, &found, result).await?;
                 }
                 return head_of_delayed(view, table, &found, life, commit.as_ref()).map(Some);
             }

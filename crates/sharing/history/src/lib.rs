@@ -10,7 +10,6 @@ mod continuity;
 mod delta_logs;
 mod erasure;
 mod followed;
-mod heads;
 mod history;
 mod identity;
 mod numbering;

@@ -7,10 +7,12 @@ use crate::limits::CACHED_TABLES;
 use crate::reader::TableReader;
 use crate::snapshot::TableSnapshot;
 use crate::table_ref::TableRef;
+use crate::versions::heads::KnownHead;
 use crate::versions::{ByVersion, CommitTimes};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
+use uuid::Uuid;
 
 pub(crate) type TableCache = Cache<Name, Cached, ByMemory>;
 
@@ -23,6 +25,8 @@ pub(crate) enum Name {
     Times(TableRef),
     /// One object of a Delta log, in whichever view it is read.
     Commit(Digest),
+    /// The published version of a pinned or delayed Delta table, by the id of the shared table.
+    Head(Uuid),
     /// A version of an Iceberg table.
     Iceberg(Arc<IcebergState>),
 }
@@ -36,6 +40,7 @@ pub(crate) enum Cached {
     },
     Times(Arc<CommitTimes>),
     Commit(Arc<ParsedCommit>),
+    Head(Arc<KnownHead>),
     Iceberg(Arc<TableSnapshot>),
 }
 
@@ -45,6 +50,7 @@ impl Weighter<Name, Cached> for ByMemory {
             Cached::Snapshots { bytes, .. } => *bytes,
             Cached::Times(times) => times.memory(),
             Cached::Commit(commit) => commit.memory(),
+            Cached::Head(head) => head.memory(),
             Cached::Iceberg(snapshot) => snapshot.memory(),
         }
     }

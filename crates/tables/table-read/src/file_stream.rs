@@ -3,7 +3,7 @@ use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut};
 use crate::iceberg::scan;
 use crate::index::{Builder, FileIndex, IndexCursor, Unit};
-use crate::kernel::{Cancel, FileBatch, guarded, scan_files};
+use crate::kernel::{Cancel, FileBatch, guarded, scan_counting_adds};
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::predicate::Pruning;
 use crate::reader::TableReader;
@@ -109,7 +109,11 @@ pub(crate) async fn files_of(
     let scanning = Arc::clone(reader);
     let scanned = Arc::clone(snapshot);
     let work = move |giver: &mut Giver<FileBatch>| {
-        let outcome = guarded(|| scan_all(&scanning, &scanned, giver));
+        let cancel = giver.cancel.clone();
+        let outcome = guarded(|| {
+            scan_all(&scanning, &scanned, &cancel, |batch| giver.give(batch))?;
+            giver.finish()
+        });
         // The next query starts from scratch: the cached snapshot may refer to files that are gone, or to a bad
         // checkpoint that a newer one supersedes.
         if let Err(
@@ -197,32 +201,33 @@ async fn add_manifests(
     reader.pool.run(SNAPSHOT_DEADLINE, work).await.ok()?
 }
 
-/// Scans one part of a snapshot, or all of it.
+/// Scans one part of a snapshot, or all of it. Of a Delta table it returns the number of `add` actions that it has read.
 fn scan_unit(
     reader: &TableReader,
     snapshot: &TableSnapshot,
     unit: Option<&Unit>,
     cancel: &Cancel,
     give: impl FnMut(FileBatch) -> bool,
-) -> Result<(), Error> {
+) -> Result<Option<u64>, Error> {
     match &snapshot.source {
-        Source::Log(log) => scan_files(&*log.engine, log.kernel()?, cancel, give),
+        Source::Log(log) => scan_counting_adds(log, cancel, give).map(Some),
         Source::Iceberg(iceberg, _) => {
             let files = reader.files_in(snapshot.table.clone()).until(cancel);
             let all = 0..iceberg.manifests.len();
             let manifests = unit.map_or(all, |unit| unit.manifests.clone());
-            scan(&files, iceberg, manifests, &reader.deletes, give)
+            scan(&files, iceberg, manifests, &reader.deletes, give).map(|()| None)
         }
     }
 }
 
-/// Hands all files to the client, and fills the snapshot's index unless another scan is doing that.
-fn scan_all(
-    reader: &Arc<TableReader>,
-    snapshot: &Arc<TableSnapshot>,
-    giver: &mut Giver<FileBatch>,
+/// Passes all files to `take` until it returns `false`. A complete scan fills the snapshot's index, unless another one is doing
+/// that. Blocks.
+pub(crate) fn scan_all(
+    reader: &TableReader,
+    snapshot: &TableSnapshot,
+    cancel: &Cancel,
+    mut take: impl FnMut(FileBatch) -> bool,
 ) -> Result<(), Error> {
-    let cancel = giver.cancel.clone();
     let units = match &snapshot.source {
         Source::Log(_) => None,
         Source::Iceberg(iceberg, state) => Some(iceberg.units(&snapshot.table, state)),
@@ -233,12 +238,13 @@ fn scan_all(
     let mut totals = Totals::default();
     let mut built = Vec::new();
     let mut is_too_large = false;
+    let mut is_wanted = true;
+    let mut n_adds = None;
     let parts: Vec<Option<&Unit>> = match &units {
         Some(units) => units.iter().map(Some).collect(),
         None => vec![None],
     };
     for unit in parts.iter().copied() {
-        let mut is_wanted = true;
         let give = |batch: FileBatch| {
             totals.add(&batch);
             let fails =
@@ -247,10 +253,10 @@ fn scan_all(
                 is_too_large = failed.is_too_large();
                 built.clear();
             }
-            is_wanted = giver.give(batch);
+            is_wanted = take(batch);
             is_wanted
         };
-        scan_unit(reader, snapshot, unit, &cancel, give)?;
+        n_adds = scan_unit(reader, snapshot, unit, cancel, give)?;
         if !is_wanted {
             break;
         }
@@ -262,13 +268,15 @@ fn scan_all(
     if let Some(permit) = permit.filter(|_| is_too_large) {
         permit.forget();
     }
-    giver.finish()?;
+    if !is_wanted {
+        return Ok(());
+    }
     // Fails when they are known, or when `TableReader::totals` is about to set them.
     let _ = snapshot.totals.set(totals);
     if builder.is_some() {
         let insert = |(unit, index): (Option<&Unit>, FileIndex)| match unit {
             Some(unit) => reader.indexes.insert(unit, index),
-            None => reader.indexes.insert_version(snapshot, index),
+            None => reader.indexes.insert_scanned(snapshot, index, n_adds),
         };
         let indexes: Vec<_> = parts.into_iter().zip(built).map(insert).collect();
         snapshot.learn_from(&indexes);

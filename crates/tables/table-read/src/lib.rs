@@ -98,6 +98,7 @@ pub use store::{
 pub use table_markers::{TableKind, table_of_marker};
 pub use table_ref::{TableRef, VectorLocation, needs_view, rewrites_files};
 pub use totals::Totals;
+pub use versions::heads;
 
 /// The tasks that this crate runs in workers.
 pub const TASKS: &[worker::Handler] = &[

@@ -31,7 +31,7 @@ pub(crate) const COMMITS_AT_ONCE: usize = 256;
 pub(crate) const TIMES_AHEAD: u64 = 100;
 /// Commits over which a snapshot or a file index is derived from an earlier one.
 pub(crate) const DERIVED_FORWARD_MAX: u64 = 1_000;
-/// The same for a snapshot from a later one. Loading it from its checkpoint may need fewer commits.
+/// The same from a later one. Loading it from its checkpoint may need fewer commits.
 pub(crate) const DERIVED_BACKWARD_MAX: u64 = 100;
 /// Batches between the kernel and the client; each has about a thousand files.
 pub(crate) const BATCHES_IN_FLIGHT: usize = 4;

@@ -38,9 +38,9 @@ pub struct Settings {
     /// Queries of one party that read logs at once. A quarter more is reserved for other parties.
     pub threads: usize,
     /// Bytes of all caches: a quarter for file indexes, an eighth each for their column bounds, for snapshots with the
-    /// commits and commit times of Delta tables, and for the results of suspended scans, and the rest for the manifests and
-    /// deletes of Iceberg tables. The listings of paged queries get another half, and indexes that are being built or still
-    /// being sent another quarter. The sharing crates size their own caches by [`TableReader::cache_bytes`].
+    /// commits, commit times and published versions of Delta tables, and for the results of suspended scans, and the rest for
+    /// the manifests and deletes of Iceberg tables. The listings of paged queries get another half, and indexes that are being
+    /// built or still being sent another quarter. The sharing crates size their own caches by [`TableReader::cache_bytes`].
     pub cache_bytes: u64,
     /// Longest pause of a client between two batches of files, after which its scan is suspended.
     pub stall: Duration,
@@ -160,7 +160,7 @@ impl TableReader {
                     }
                 }
             };
-            self.check_keys_of_past(&found).await?;
+            self.check_keys(&found).await?;
             Ok(found.with_files_of(table))
         })
     }

@@ -66,7 +66,6 @@ pub struct Log {
     pub(crate) revision: LogRevision,
     /// Set once a check has found a UUID in the name of every live file.
     pub(crate) has_unique_names: Arc<AtomicBool>,
-    pub(crate) key_check: Arc<KeyCheck>,
 }
 
 impl Log {
@@ -79,7 +78,6 @@ impl Log {
             commit: None,
             head: None,
             has_unique_names: Arc::default(),
-            key_check: Arc::default(),
         }
     }
 }
@@ -103,6 +101,7 @@ pub struct TableSnapshot {
     pub(crate) totals: Arc<OnceCell<Totals>>,
     /// Set once somebody had to know.
     pub(crate) dropped: Arc<OnceCell<Arc<DroppedColumns>>>,
+    pub(crate) key_check: Arc<KeyCheck>,
     /// Whether it only describes the view of a shared table.
     pub(crate) is_view: bool,
 }
@@ -126,6 +125,7 @@ impl TableSnapshot {
             indexing: Arc::new(Semaphore::new(1)),
             uses_vectors: Arc::default(),
             dropped: Arc::default(),
+            key_check: Arc::default(),
             is_view: false,
             table,
             schema,
@@ -148,6 +148,7 @@ impl TableSnapshot {
             uses_vectors: Arc::default(),
             totals: Arc::default(),
             dropped: Arc::default(),
+            key_check: self.key_check.for_version(version),
             is_view: false,
         })
     }
@@ -173,6 +174,7 @@ impl TableSnapshot {
             indexing: Arc::new(Semaphore::new(1)),
             uses_vectors: Arc::default(),
             dropped: Arc::default(),
+            key_check: Arc::default(),
             is_view: false,
             table,
         }
@@ -198,6 +200,7 @@ impl TableSnapshot {
             uses_vectors: Arc::new(OnceLock::from(uses_vectors)),
             totals: Arc::default(),
             dropped: Arc::default(),
+            key_check: Arc::clone(&self.key_check),
             is_view: true,
         })
     }
@@ -238,6 +241,7 @@ impl TableSnapshot {
             uses_vectors: Arc::clone(&self.uses_vectors),
             totals: Arc::clone(&self.totals),
             dropped: Arc::clone(&self.dropped),
+            key_check: Arc::clone(&self.key_check),
             ..*self
         })
     }

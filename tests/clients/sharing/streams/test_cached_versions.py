@@ -168,7 +168,8 @@ def test_a_time_is_found_without_reading_earlier_commits(store):
 
 
 @pytest.mark.needs("vault")
-def test_cached_versions_and_commits_end_with_the_key_of_their_log(own_store, vault):  # noqa: F811
+@pytest.mark.parametrize("mode", ["immediate", "manual"])
+def test_cached_versions_and_commits_end_with_the_key_of_their_log(own_store, vault, mode):  # noqa: F811
     _, url, token = vault
     store = own_store(n_drives=1, args=["--kms-vault-url", url, "--kms-cache-ttl", "1s"], env={"LAKEPORT_KMS_VAULT_TOKEN": token})
     store.cli("admin", "kms", "create", "it", "logs")
@@ -176,7 +177,7 @@ def test_cached_versions_and_commits_end_with_the_key_of_their_log(own_store, va
     rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "logs"}}
     table.s3.put_bucket_encryption(Bucket=table.name, ServerSideEncryptionConfiguration={"Rules": [rule]})
     table.append(0, 1, 2)
-    (reader,) = table.share("manual")
+    (reader,) = table.share(mode)
     table.append(3)
     bodies = [{}, {"version": 1}, {"startingVersion": 2}]
     assert all(reader.ask("t", **body).ok for body in bodies)
@@ -236,3 +237,20 @@ def test_commits_that_replace_published_ones_are_held_back_too(store, mode):
     assert ids_of(reader) == [0, 1, 2, 3]
     store.restart()
     assert ids_of(reader) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("is_deleted_first", [False, True])
+def test_a_delayed_share_serves_the_file_that_its_version_had(store, is_deleted_first):
+    table = Table(store, 0)
+    (reader,) = table.share("delay:1s")
+    (place,) = ({"Bucket": table.name, "Key": one["Key"]} for one in table.s3.list_objects_v2(Bucket=table.name)["Contents"]
+                if one["Key"].endswith(".parquet"))
+    (url,) = (line["url"] for line in reader.lines("t"))
+    published = table.s3.get_object(**place)["Body"].read()
+    if is_deleted_first:
+        table.s3.delete_object(**place)
+    table.s3.put_object(**place, Body=b"not committed")
+    assert requests.get(url, timeout=60).content == published
+    # Another table shows when the delay has passed for that write.
+    Table(store, 0).share("delay:1s")
+    assert requests.get(url, timeout=60).content == published

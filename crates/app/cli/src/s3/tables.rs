@@ -128,6 +128,10 @@ fn facts(key: &str, object: &ObjectMeta) -> ObjectFacts {
 
 #[async_trait]
 impl TableStore for RemoteTables {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     async fn head(&self, bucket: &str, key: &str) -> Result<ObjectFacts, StoreError> {
         let options = GetOptions::new().with_head(true);
         let object = self.s3.open(bucket, key, options).await;

@@ -105,7 +105,6 @@ impl TableReader {
         end: u64,
         wanted: ChangesOf,
     ) -> Result<Commits, Error> {
-        self.check_keys(&first).await?;
         let ahead = first.version.saturating_sub(TIMES_AHEAD);
         let listed = self.log_of(&first.table).between(ahead..=end).await?;
         let (commits, times) = with_times(&first, end, &listed.commits)?;

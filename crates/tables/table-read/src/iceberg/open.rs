@@ -72,6 +72,7 @@ impl TableReader {
                         "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
                     )
                     .increment(1);
+                    self.check_keys(&known).await?;
                     return Ok(known);
                 }
                 Ok(_) => {

@@ -4,8 +4,8 @@ use super::FileIndexes;
 use super::chunk::{Chunk, FileIndex, Part, decoded_path, path_hash};
 use crate::kernel::FileRow;
 use crate::totals::Totals;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 /// A chunk is full at either limit. Decoding one and parsing its statistics takes about two milliseconds, which other
 /// requests of the thread wait for.
@@ -99,6 +99,7 @@ impl<'a> Builder<'a> {
                 id: NEXT_CHUNK.fetch_add(1, Relaxed),
                 plain_len: files.records.len(),
                 hashes: files.hashes.into(),
+                has_unique_names: OnceLock::new(),
                 memory: memory.ok()?,
                 compressed,
             }),

@@ -2,12 +2,13 @@
 
 use crate::error::Error;
 use crate::kernel::{FileBatch, FileRow};
+use crate::overwritten::has_uuid_in_name;
 use crate::totals::Totals;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The live files of a Delta snapshot, or of Iceberg manifests.
@@ -37,6 +38,8 @@ pub(super) struct Chunk {
     pub(super) plain_len: usize,
     /// One [`path_hash`] for each file, sorted.
     pub(super) hashes: Box<[u32]>,
+    /// Whether each file has a UUID in its name, once that was asked.
+    pub(super) has_unique_names: OnceLock<bool>,
     pub(super) memory: OwnedSemaphorePermit,
 }
 
@@ -54,6 +57,15 @@ pub(super) fn path_hash(decoded: &[u8]) -> u32 {
 impl FileIndex {
     pub(super) fn memory(&self) -> u64 {
         self.parts.iter().map(Part::memory).sum::<u64>() + 128
+    }
+
+    pub(super) fn n_files(&self) -> u64 {
+        self.parts.iter().map(|part| part.totals.n_files).sum()
+    }
+
+    /// Whether all files are known to have a UUID in their names. Each chunk is decoded for that once, for all versions. Blocks.
+    pub(crate) fn has_unique_names(&self) -> bool {
+        self.parts.iter().all(|part| part.chunk.has_unique_names())
     }
 
     /// The memory of indexes that may share chunks.
@@ -96,6 +108,13 @@ impl Chunk {
 
     pub(super) fn n_files(&self) -> usize {
         self.hashes.len()
+    }
+
+    fn has_unique_names(&self) -> bool {
+        let is_unique =
+            |row: FileRow<'_>| has_uuid_in_name(&String::from_utf8_lossy(&decoded_path(&row)));
+        let find = || self.decode(|_| true).is_ok_and(|files| files.rows().all(is_unique));
+        *self.has_unique_names.get_or_init(find)
     }
 
     /// Whether it may have a file with one of these sorted hashes.

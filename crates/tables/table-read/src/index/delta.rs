@@ -1,4 +1,5 @@
-//! Keeps the indexes of a Delta table by version, and derives a missing one by applying commits to an earlier one.
+//! Keeps the indexes of a Delta table by version, and derives a missing one by applying commits to an earlier one, or by undoing
+//! those of a later one. Only appends are undone: the log has neither the statistics nor the position of a file that left.
 //!
 //! The result must equal a scan. So anything unusual, such as a removed file that the index lacks or one path in two
 //! encodings, makes a function here return `None`, and the table is scanned.
@@ -7,7 +8,7 @@ use super::chunk::{FileIndex, Part, decoded_path, path_hash};
 use super::{Builder, FileIndexes, Indexed};
 use crate::iceberg::{Digest, digest};
 use crate::kernel::{Cancel, FileAction, FileBatch, FileRow};
-use crate::limits::{DERIVED_FORWARD_MAX, SNAPSHOT_DEADLINE};
+use crate::limits::{DERIVED_BACKWARD_MAX, DERIVED_FORWARD_MAX, SNAPSHOT_DEADLINE};
 use crate::log_files::ListedCommit;
 use crate::reader::TableReader;
 use crate::snapshot::TableSnapshot;
@@ -31,6 +32,8 @@ pub(crate) struct VersionIndex {
     /// Of the version's protocol and metadata, on which the results of a scan depend.
     state: Digest,
     index: Arc<FileIndex>,
+    /// No commit after this version has removed a file, or replaced one by adding it again.
+    appends_after: u64,
 }
 
 fn state_of(snapshot: &TableSnapshot) -> Digest {
@@ -57,23 +60,53 @@ impl FileIndexes {
         }
     }
 
-    /// Sets the index of a Delta snapshot.
-    pub(crate) fn insert_version(
+    /// Sets the index of a Delta snapshot, whose scan has read `n_adds` actions that add a file.
+    pub(crate) fn insert_scanned(
         &self,
         snapshot: &TableSnapshot,
-        index: impl Into<Arc<FileIndex>>,
+        index: FileIndex,
+        n_adds: Option<u64>,
     ) -> Arc<FileIndex> {
-        let index: Arc<FileIndex> = index.into();
+        let appends_after = if n_adds == Some(index.n_files()) {
+            index.checkpoint.unwrap_or(0)
+        } else {
+            snapshot.version
+        };
+        self.insert_version(snapshot, Arc::new(index), appends_after)
+    }
+
+    fn insert_version(
+        &self,
+        snapshot: &TableSnapshot,
+        index: Arc<FileIndex>,
+        appends_after: u64,
+    ) -> Arc<FileIndex> {
         let Some(commit) = snapshot.commit() else {
             return index;
         };
         let all = self.versions(&snapshot.table, commit);
         let all = all.unwrap_or_else(|| ByVersion::new(commit.revision, weigh));
         let bytes_max = 2 * index.memory() + self.table_bytes_max / OTHER_VERSIONS_PART;
-        let version = VersionIndex { commit, state: state_of(snapshot), index: Arc::clone(&index) };
+        let state = state_of(snapshot);
+        let version = VersionIndex { commit, state, index: Arc::clone(&index), appends_after };
         let bytes = all.insert(commit.version, version, bytes_max.min(self.table_bytes_max));
         self.put(key_of_log(&snapshot.table), Indexed::Versions { all, bytes });
         index
+    }
+
+    /// Returns the closest index from which that of a snapshot can be derived.
+    fn nearest(&self, snapshot: &TableSnapshot, commit: ListedCommit) -> Option<VersionIndex> {
+        let version = commit.version;
+        let live = snapshot.table.live_part();
+        let logs = std::iter::once(&snapshot.table).chain(&live);
+        let neighbours = logs.filter_map(|table| self.versions(table, commit)).flat_map(|all| {
+            let before = all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..=version);
+            let after = all.first_in(version + 1..=version + DERIVED_BACKWARD_MAX);
+            before.into_iter().chain(after.filter(|after| after.appends_after <= version))
+        });
+        let state = state_of(snapshot);
+        let usable = neighbours.filter(|base| base.state == state);
+        usable.min_by_key(|base| base.commit.version.abs_diff(version))
     }
 
     /// Frees the indexes of a log that has changed.
@@ -95,38 +128,53 @@ impl TableReader {
         if let Some(known) = cached() {
             return Some(known);
         }
-        let nearest = |table: &TableRef| {
-            let all = self.indexes.versions(table, commit)?;
-            all.last_in(version.saturating_sub(DERIVED_FORWARD_MAX)..=version)
-        };
-        let of_live = snapshot.table.live_part().and_then(|live| nearest(&live));
-        let bases = of_live.into_iter().chain(nearest(&snapshot.table));
-        let base = bases.max_by_key(|base| base.commit.version)?;
-        if base.state != state_of(snapshot) {
-            return None;
-        }
+        let base = self.indexes.nearest(snapshot, commit)?;
         if base.commit == commit {
-            return Some(self.indexes.insert_version(snapshot, base.index));
+            return Some(self.indexes.insert_version(snapshot, base.index, base.appends_after));
         }
-        let folder = self.log_of(&snapshot.table);
-        let listed = folder.between(base.commit.version..=version).await.ok()?;
+        let versions = base.commit.version.min(version)..=base.commit.version.max(version);
+        let listed = self.log_of(&snapshot.table).between(versions).await.ok()?;
         if !listed.connects(base.commit, commit) {
             return None;
         }
         let commits = listed.commits[1..].to_vec();
-        if self.room_for_lines(&commits) > 0 {
-            // That caches their lines, here and for streams. A commit whose facts are invalid may still have valid files.
-            let _ = self.commit_facts(snapshot, &commits, SNAPSHOT_DEADLINE).await;
-        }
+        self.cache_lines(snapshot, &commits).await;
         let reader = self.commit_reader(snapshot).ok()?;
         let indexes = Arc::clone(&self.indexes);
         let work = move |cancel: &Cancel| {
             let commits = read(&reader, &commits, cancel);
-            Ok(commits.and_then(|commits| apply(&indexes, &base.index, &commits)))
+            Ok(commits.and_then(|commits| base.derive(&indexes, version, commits)))
         };
-        let derived = self.pool.run(SNAPSHOT_DEADLINE, work).await.ok()??;
+        let (derived, appends_after) = self.pool.run(SNAPSHOT_DEADLINE, work).await.ok()??;
         // A concurrent request may have derived it too.
-        Some(cached().unwrap_or_else(|| self.indexes.insert_version(snapshot, derived)))
+        let insert = || self.indexes.insert_version(snapshot, Arc::new(derived), appends_after);
+        Some(cached().unwrap_or_else(insert))
+    }
+}
+
+impl VersionIndex {
+    /// Returns the index of another version, and its value of [`Self::appends_after`]. `commits` are those that the later of
+    /// the two has besides.
+    fn derive(
+        &self,
+        indexes: &FileIndexes,
+        version: u64,
+        mut commits: Vec<Commit>,
+    ) -> Option<(FileIndex, u64)> {
+        if version > self.commit.version {
+            let added = commits.iter().flatten().filter(|(action, _)| *action == FileAction::Add);
+            let n_adds: u64 = added.map(|(_, files)| files.len() as u64).sum();
+            let index = apply(indexes, &self.index, &commits)?;
+            let only_appends = index.n_files() == self.index.n_files() + n_adds;
+            return Some((index, if only_appends { self.appends_after } else { version }));
+        }
+        for (action, _) in commits.iter_mut().flatten() {
+            if *action != FileAction::Add {
+                return None;
+            }
+            *action = FileAction::Remove;
+        }
+        Some((apply(indexes, &self.index, &commits)?, self.appends_after))
     }
 }
 

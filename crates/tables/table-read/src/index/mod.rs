@@ -1,7 +1,7 @@
 //! The file index: the live files of recently read tables, kept in memory so that a query need not replay the log.
 //!
 //! A complete scan fills an index with compressed chunks of files, in the order of the scan. A Delta table has one
-//! index per version, which is derived from an earlier one and shares its chunks (`delta`). An Iceberg table has one per
+//! index per version, which is derived from the nearest one and shares its chunks (`delta`). An Iceberg table has one per
 //! manifest, or per run of small ones, which later snapshots reuse.
 //! Hints are evaluated on the bounds of single columns, which are extracted from a chunk when a hint first needs them,
 //! so that only chunks with a matching file are decompressed (`cursor`).

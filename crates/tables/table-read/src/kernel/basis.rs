@@ -69,15 +69,21 @@ impl Basis {
         self.checkpoint().map_or(0, |checkpoint| checkpoint + 1)..=version
     }
 
-    /// The name of the first file that a version is read from.
-    pub(crate) fn first_file_name(&self) -> String {
-        self.checkpoint_parts.first().map_or_else(|| commit_name(0), |part| part.filename.clone())
+    /// The files of these versions among those from which the last one is read, each with its version and its name in the log's folder.
+    pub(crate) fn files(
+        &self,
+        versions: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = (u64, String)> {
+        let (first, last) = versions.into_inner();
+        let parts = self.checkpoint_parts.iter().filter(move |part| part.version >= first);
+        let commits = first.max(*self.commits(last).start())..=last;
+        let parts = parts.map(|part| (part.version, part.filename.clone()));
+        parts.chain(commits.map(|version| (version, commit_name(version))))
     }
 
     /// The names, in the log's folder, of the files from which a version is read.
     pub(super) fn file_names(&self, version: u64) -> Vec<String> {
-        let parts = self.checkpoint_parts.iter().map(|part| part.filename.clone());
-        parts.chain(self.commits(version).map(commit_name)).collect()
+        self.files(0..=version).map(|(_, name)| name).collect()
     }
 
     /// Returns the kernel's snapshot of a version that has this basis. The times of its commits are not set.

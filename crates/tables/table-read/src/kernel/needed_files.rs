@@ -1,15 +1,18 @@
 //! The objects without which a version of a Delta table can't be read: its data files, their deletion vectors,
 //! and the log from the last checkpoint on.
 
-use super::columns::{DeletionVector, column, strings};
+use super::columns::{DeletionVector, FileBatch, column, strings};
 use super::commits::{file_column, part, read_commits, structure, text};
 use super::error::explain;
 use super::{Cancel, KernelSnapshot, load, scan_files};
 use crate::error::Error;
+use crate::file_stream::scan_all;
 use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
+use crate::log_files::ListedCommit;
 use crate::reader::{At, TableReader};
 use crate::snapshot::Log;
 use crate::table_ref::{TableRef, VectorLocation};
+use crate::versions::CommitReader;
 use arrow::array::{Array, AsArray, StructArray};
 use delta_kernel::Engine;
 use delta_kernel::engine::arrow_data::ArrowEngineData;
@@ -17,6 +20,7 @@ use delta_kernel::schema::{DataType, StructField};
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const LOG: &str = "_delta_log/";
@@ -133,79 +137,95 @@ impl NeededFiles {
         self
     }
 
-    /// Of a version, or of the latest. It has only the log unless `with_data` is set.
-    fn read(
+    /// Returns the log of a version, without its data files.
+    fn of_log(
         log: &Log,
+        kernel: &KernelSnapshot,
         table: TableRef,
-        version: Option<u64>,
-        with_data: bool,
-        cancel: &Cancel,
+        is_of_named_version: bool,
     ) -> Result<Self, Error> {
-        let engine = &*log.engine;
-        let kernel = load(engine, version, cancel)?.kernel;
         let mut needed = Self {
             version: kernel.version(),
             first_version: kernel.log_segment().checkpoint_version.unwrap_or(0),
             head: log.head,
-            is_of_named_version: version.is_some(),
             keys: Vec::new(),
             hasher: RandomState::new(),
+            is_of_named_version,
             table,
         };
-        for name in sidecars(engine, &kernel)? {
+        for name in sidecars(&*log.engine, kernel)? {
             needed.add(&needed.table.key(&format!("{LOG}{SIDECARS}{name}")));
         }
-        if !with_data {
-            return Ok(needed.sorted());
-        }
-        let mut added = Ok(());
-        scan_files(engine, kernel, cancel, |batch| {
-            added =
-                batch.rows().try_for_each(|row| needed.add_file(row.path(), row.deletion_vector()));
-            added.is_ok()
-        })?;
-        added.map(|()| needed.sorted())
+        Ok(needed)
     }
 
-    /// The same with the files that these commits name, optionally without those of compactions.
-    fn extended(
-        mut self,
-        engine: &dyn Engine,
-        first: u64,
-        last: u64,
+    /// Adds the files that `scan` passes to its argument.
+    fn add_scanned(
+        &mut self,
+        scan: impl FnOnce(&mut dyn FnMut(FileBatch) -> bool) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut added = Ok(());
+        scan(&mut |batch: FileBatch| {
+            added =
+                batch.rows().try_for_each(|row| self.add_file(row.path(), row.deletion_vector()));
+            added.is_ok()
+        })?;
+        added
+    }
+
+    /// Adds the files that some lines of a commit name, optionally without those of compactions.
+    fn add_lines(&mut self, actions: &StructArray, only_changes: bool) -> Result<(), Error> {
+        for path in strings(part(actions, "cdc")?, "path")?.iter().flatten() {
+            self.add_file(path, None)?;
+        }
+        for files in [part(actions, "add")?, part(actions, "remove")?] {
+            let paths = strings(files, "path")?;
+            let vectors = part(files, "deletionVector")?;
+            let kinds = strings(vectors, "storageType")?;
+            let vector_paths = strings(vectors, "pathOrInlineDv")?;
+            let flags = column(files, "dataChange")?.as_boolean_opt().filter(|_| only_changes);
+            let is_wanted = |row| flags.is_none_or(|flags| flags.is_null(row) || flags.value(row));
+            for row in (0..paths.len()).filter(|row| paths.is_valid(*row) && is_wanted(*row)) {
+                let vector = kinds
+                    .is_valid(row)
+                    .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
+                self.add_file(paths.value(row), vector)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does that for the commits of these versions. Those among `listed` are taken from the cache if it has them.
+    fn add_commits(
+        &mut self,
+        reader: &CommitReader,
+        versions: RangeInclusive<u64>,
+        listed: &[ListedCommit],
         only_changes: bool,
         cancel: &Cancel,
-    ) -> Result<Self, Error> {
+    ) -> Result<(), Error> {
+        self.version = self.version.max(*versions.end());
+        let mut listed = listed.iter().peekable();
+        let mut unread = Vec::new();
+        for version in versions {
+            let commit = listed.next_if(|commit| commit.version == version);
+            let Some(parsed) = commit.and_then(|commit| reader.with_lines(commit)) else {
+                unread.push(version);
+                continue;
+            };
+            for lines in parsed.lines.iter().flatten() {
+                self.add_lines(lines, only_changes)?;
+            }
+        }
         let vector = structure([text("storageType"), text("pathOrInlineDv")])?;
         let flag = StructField::nullable("dataChange", DataType::BOOLEAN);
         let add = structure([text("path"), flag, StructField::nullable("deletionVector", vector)])?;
         let cdc = StructField::nullable("cdc", structure([text("path")])?);
         let remove = StructField::nullable("remove", add.clone());
         let schema = structure([file_column(), StructField::nullable("add", add), remove, cdc])?;
-        let versions: Vec<u64> = (first..=last).collect();
-        read_commits(engine, &versions, Arc::new(schema), cancel, |_, actions| {
-            for path in strings(part(actions, "cdc")?, "path")?.iter().flatten() {
-                self.add_file(path, None)?;
-            }
-            for files in [part(actions, "add")?, part(actions, "remove")?] {
-                let paths = strings(files, "path")?;
-                let vectors = part(files, "deletionVector")?;
-                let kinds = strings(vectors, "storageType")?;
-                let vector_paths = strings(vectors, "pathOrInlineDv")?;
-                let flags = column(files, "dataChange")?.as_boolean_opt().filter(|_| only_changes);
-                let is_wanted =
-                    |row| flags.is_none_or(|flags| flags.is_null(row) || flags.value(row));
-                for row in (0..paths.len()).filter(|row| paths.is_valid(*row) && is_wanted(*row)) {
-                    let vector = kinds
-                        .is_valid(row)
-                        .then(|| DeletionVector::at(kinds.value(row), vector_paths.value(row)));
-                    self.add_file(paths.value(row), vector)?;
-                }
-            }
-            Ok(true)
-        })?;
-        self.version = self.version.max(last);
-        Ok(self.sorted())
+        read_commits(&*reader.engine, &unread, Arc::new(schema), cancel, |_, lines| {
+            self.add_lines(lines, only_changes).map(|()| true)
+        })
     }
 }
 
@@ -237,7 +257,7 @@ impl TableReader {
     /// What a version of a Delta table needs. With `last`, also all later versions up to that one, and their changes. Versions
     /// that were cleaned up are left out, and `None` means that all were.
     pub fn promised_files<'a>(
-        &'a self,
+        self: &'a Arc<Self>,
         table: &'a TableRef,
         first: u64,
         last: Option<u64>,
@@ -256,20 +276,32 @@ impl TableReader {
             };
             let has_changes = (first.version > wanted || only_changes && wanted == 0)
                 && self.find_commit(table, first.version).await?.is_some();
-            let read = move |cancel: &_| {
+            let first = self.with_last_checkpoint(&first).await?;
+            let index = if only_changes { None } else { self.delta_index(&first).await };
+            let changes = last.map(|last| first.version + u64::from(!has_changes)..=last);
+            let mut listed = Vec::new();
+            if let Some(versions) = changes.clone() {
+                // The listing only finds cached commits.
+                let found = self.log_of(&first.table).between(versions).await;
+                listed = found.unwrap_or_default().commits;
+                self.cache_lines(&first, &listed).await;
+            }
+            let reader = Arc::clone(self);
+            let read = move |cancel: &Cancel| {
                 let log = first.log()?;
-                let start = first.version + u64::from(!has_changes);
-                let needed = NeededFiles::read(
-                    log,
-                    first.table.clone(),
-                    Some(first.version),
-                    !only_changes,
-                    cancel,
-                )?;
-                match last {
-                    Some(last) => needed.extended(&*log.engine, start, last, only_changes, cancel),
-                    None => Ok(needed),
+                let table = first.table.clone();
+                let mut needed = NeededFiles::of_log(log, &log.kernel()?, table, true)?;
+                if !only_changes {
+                    needed.add_scanned(|take| match index {
+                        Some(index) => index.scan(take),
+                        None => scan_all(&reader, &first, cancel, take),
+                    })?;
                 }
+                if let Some(versions) = changes {
+                    let commits = reader.commit_reader(&first)?;
+                    needed.add_commits(&commits, versions, &listed, only_changes, cancel)?;
+                }
+                Ok(needed.sorted())
             };
             self.pool.run(SURVEY_DEADLINE, read).await.map(Some)
         })
@@ -296,7 +328,12 @@ impl TableReader {
             }
             // The cached snapshot may be older than the last checkpoint, so the log is listed again.
             let table = table.clone();
-            let read = move |cancel: &_| NeededFiles::read(&log, table, None, true, cancel);
+            let read = move |cancel: &Cancel| {
+                let kernel = load(&*log.engine, None, cancel)?.kernel;
+                let mut needed = NeededFiles::of_log(&log, &kernel, table, false)?;
+                needed.add_scanned(|take| scan_files(&*log.engine, kernel, cancel, take))?;
+                Ok(needed.sorted())
+            };
             self.pool.run(SNAPSHOT_DEADLINE, read).await.map(Arc::new)
         })
     }

@@ -43,6 +43,8 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'a, Result<ListingCursor, Error>> {
         Box::pin(async move {
+            let (Subject::Snapshot(snapshot) | Subject::Commits(_, snapshot)) = subject;
+            self.check_keys(snapshot).await?;
             let listing = self.listing(id, subject, from.block(), client).await?;
             Ok(ListingCursor {
                 reader: Arc::clone(self),

@@ -3,8 +3,9 @@
 use super::{BOUNDS_MAX, ListedFile, Lookups, changes_overwritten, has_uuid_in_name, written};
 use crate::changes::{ChangesOf, Commits};
 use crate::error::Error;
+use crate::file_stream::scan_all;
 use crate::iceberg::files::{Files, explain_store};
-use crate::kernel::{Cancel, FileAction, FileBatch, FileRow, read_commit_files, scan_files};
+use crate::kernel::{Cancel, FileAction, FileBatch, FileRow, read_commit_files};
 use crate::limits::COMMITS_DEADLINE;
 use crate::log_files::commit_path;
 use crate::published::Head;
@@ -17,6 +18,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use uuid::Uuid;
 
@@ -35,8 +37,8 @@ struct DeltaCheck {
 impl TableReader {
     /// Refuses a past version if one of its data files was overwritten.
     pub fn check_not_overwritten<'a>(
-        &'a self,
-        snapshot: &'a TableSnapshot,
+        self: &'a Arc<Self>,
+        snapshot: &'a Arc<TableSnapshot>,
         head: Option<&'a Head>,
         client: Uuid,
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -50,12 +52,18 @@ impl TableReader {
             }
             let mut check = self.delta_check(snapshot, head);
             let index = self.delta_index(snapshot).await;
+            let reader = Arc::clone(self);
+            let snapshot = Arc::clone(snapshot);
             let scan = move |cancel: &Cancel| {
                 check.cancel_with(cancel);
                 let Some(commit) = check.lister_of(version)? else {
                     return Ok(false);
                 };
-                if !check.find_changed(Some(&commit))? && log.has_unique_names.load(Relaxed) {
+                let has_unique_names = || {
+                    log.has_unique_names.load(Relaxed)
+                        || index.as_ref().is_some_and(|index| index.has_unique_names())
+                };
+                if !check.find_changed(Some(&commit))? && has_unique_names() {
                     return Ok(false);
                 }
                 let mut found = Ok(false);
@@ -65,7 +73,7 @@ impl TableReader {
                 };
                 match index {
                     Some(index) => index.scan(compare)?,
-                    None => scan_files(&*log.engine, log.kernel()?, cancel, compare)?,
+                    None => scan_all(&reader, &snapshot, cancel, compare)?,
                 }
                 if matches!(found, Ok(false)) && !check.has_reusable_names {
                     log.has_unique_names.store(true, Relaxed);

@@ -20,11 +20,13 @@ pub struct MemoryTableStore {
     objects: Mutex<Objects>,
     /// By the identity of the object.
     encryption: Mutex<BTreeMap<u64, Sse>>,
+    revoked: Mutex<Vec<Sse>>,
     /// By bucket and folder.
     log_revisions: Mutex<BTreeMap<(String, String), LogRevision>>,
     writes: AtomicU64,
     reads: AtomicU64,
     lists: AtomicU64,
+    encryption_lookups: AtomicU64,
 }
 
 impl MemoryTableStore {
@@ -75,6 +77,11 @@ impl MemoryTableStore {
         }
     }
 
+    /// Makes all reads of objects with this encryption fail.
+    pub fn revoke(&self, sse: Sse) {
+        self.revoked.lock().push(sse);
+    }
+
     /// How an object is recorded to be encrypted.
     pub fn sse(&self, bucket: &str, key: &str) -> Option<Sse> {
         let (facts, _) = self.find(bucket, key).ok()?;
@@ -109,6 +116,11 @@ impl MemoryTableStore {
         self.lists.load(Ordering::Relaxed)
     }
 
+    /// Calls of [`TableStore::encryption`] so far.
+    pub fn encryption_lookups(&self) -> u64 {
+        self.encryption_lookups.load(Ordering::Relaxed)
+    }
+
     fn find(&self, bucket: &str, key: &str) -> Result<(ObjectFacts, Bytes), StoreError> {
         let found = self.objects.lock().get(&(bucket.to_owned(), key.to_owned())).cloned();
         found.ok_or_else(|| StoreError::NotFound { key: format!("{bucket}/{key}") })
@@ -129,6 +141,9 @@ impl TableStore for MemoryTableStore {
     ) -> Result<(ObjectFacts, Range<u64>, Body), StoreError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let (facts, bytes) = self.find(bucket, key)?;
+        if self.sse(bucket, key).is_some_and(|sse| self.revoked.lock().contains(&sse)) {
+            return Err(StoreError::unavailable("the master key is revoked"));
+        }
         let range = range.unwrap_or(0..facts.size);
         let range = range.start..range.end.min(facts.size);
         if range.start > range.end {
@@ -174,6 +189,7 @@ impl TableStore for MemoryTableStore {
     }
 
     async fn encryption(&self, bucket: &str, key: &str) -> Result<SourceEncryption, StoreError> {
+        self.encryption_lookups.fetch_add(1, Ordering::Relaxed);
         self.find(bucket, key)?;
         Ok(SourceEncryption::of_sse(self.sse(bucket, key).as_ref()))
     }

@@ -96,6 +96,11 @@ pub trait TableStore: Send + Sync + 'static {
         None
     }
 
+    /// Whether it is a command's client of a server. What such a reader caches ends with the command, so it checks no master keys.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     /// Whether the identities of objects at different keys rise in the order in which they were written.
     async fn has_write_order(&self, _bucket: &str) -> Result<bool, StoreError> {
         Ok(true)
@@ -288,6 +293,10 @@ impl ReadOnlyStore {
         each: &mut (dyn FnMut(String, KeyContent) + Send),
     ) -> Result<(), StoreError> {
         self.store.list_overwritten(bucket, prefix, each).await
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        self.store.is_remote()
     }
 
     pub async fn has_write_order(&self, bucket: &str) -> Result<bool, StoreError> {

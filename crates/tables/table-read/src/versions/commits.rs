@@ -6,6 +6,7 @@ use crate::iceberg::{Digest, digest};
 use crate::kernel::{
     Cancel, CommitFacts, KernelEngine, ParsedCommit, parse_commits, read_commit_files,
 };
+use crate::limits::SNAPSHOT_DEADLINE;
 use crate::log_files::ListedCommit;
 use crate::reader::TableReader;
 use crate::snapshot::TableSnapshot;
@@ -41,7 +42,8 @@ impl CommitReader {
         }
     }
 
-    fn with_lines(&self, commit: &ListedCommit) -> Option<Arc<ParsedCommit>> {
+    /// Returns a commit if its lines are cached.
+    pub(crate) fn with_lines(&self, commit: &ListedCommit) -> Option<Arc<ParsedCommit>> {
         self.cached(commit).filter(|parsed| parsed.lines.is_some())
     }
 
@@ -88,10 +90,17 @@ impl TableReader {
     }
 
     /// The bytes that the lines of these commits may take in the cache. Zero if they are not expected to fit.
-    pub(crate) fn room_for_lines(&self, commits: &[ListedCommit]) -> u64 {
+    fn room_for_lines(&self, commits: &[ListedCommit]) -> u64 {
         let room = (self.cache.capacity() / REQUEST_PART).min(REQUEST_BYTES_MAX);
         let sizes = commits.iter().map(|commit| commit.size + ParsedCommit::BATCH_BYTES);
         if sizes.sum::<u64>() <= room { room } else { 0 }
+    }
+
+    /// Caches the lines of these commits if they fit. It ignores errors: a commit whose facts are invalid may still have valid files.
+    pub(crate) async fn cache_lines(&self, snapshot: &TableSnapshot, commits: &[ListedCommit]) {
+        if self.room_for_lines(commits) > 0 {
+            let _ = self.commit_facts(snapshot, commits, SNAPSHOT_DEADLINE).await;
+        }
     }
 
     /// Returns the facts of commits of a snapshot's log, whose versions must rise. It parses and caches those that it has not seen.

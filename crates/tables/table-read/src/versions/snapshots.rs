@@ -115,7 +115,7 @@ impl TableReader {
                 return Ok(None);
             };
             count_hit("snapshot");
-            self.check_keys_of_past(&found).await?;
+            self.check_keys(&found).await?;
             Ok(Some(found.with_files_of(table)))
         })
     }
@@ -218,7 +218,12 @@ impl TableReader {
                     return Ok(None);
                 };
                 let engine = Arc::clone(&log.engine);
-                Some(TableSnapshot::new(base.table.clone(), loaded, engine, log.revision)?)
+                let mut later =
+                    TableSnapshot::new(base.table.clone(), loaded, engine, log.revision)?;
+                if later.checkpoint() == own_checkpoint {
+                    later.key_check = base.key_check.for_version(version);
+                }
+                Some(later)
             }
             derived => derived,
         };

@@ -1,10 +1,16 @@
 //! Every version is cached alike, and gives what a reader without a cache gives.
 
 use crate::support::{EPOCH, Lake, add, load, metadata, metadata_with, protocol, remove};
-use lakeport_table_read::{At, ChangesOf, Error, Settings, TableReader, commit_path};
+use lakeport_proto::control::PublishedVersion;
+use lakeport_table_read::heads::{Published, Selection};
+use lakeport_table_read::{
+    At, ChangesOf, Error, FileRow, LogLife, Position, Settings, Sse, Subject, TableReader,
+    commit_path,
+};
 use lakeport_types::{ReadView, TimestampMs};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::time::Duration;
 use uuid::Uuid;
 
 const MINUTE: u64 = 60_000;
@@ -20,11 +26,12 @@ fn table_of(n_commits: u64) -> Lake {
     lake
 }
 
+fn name_of(version: u64) -> String {
+    format!("{}.parquet", Uuid::from_u128(version.into()))
+}
+
 fn append(lake: &Lake, version: u64) {
-    lake.commit(
-        version,
-        &[add(&format!("{}.parquet", Uuid::from_u128(version.into())), "a", 0, 9)],
-    );
+    lake.commit(version, &[add(&name_of(version), "a", 0, 9)]);
 }
 
 /// Another reader of the same table, which has no memory for a cache.
@@ -83,7 +90,134 @@ async fn a_missing_version_is_derived_from_the_nearest_one() {
         assert_eq!((snapshot.version, snapshot.timestamp), (98, Some(time_of(98))));
     };
     assert_eq!(cost_of(&lake, earlier).await.reads, 3);
-    assert_files(&lake, At::Version(98), 98).await;
+    assert_eq!(cost_of(&lake, assert_files(&lake, At::Version(98), 98)).await.reads, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_appends_are_undone() {
+    let replacement = || add(&name_of(3), "b", 5, 6);
+    for actions in [
+        vec![replacement()],
+        vec![remove(&name_of(3))],
+        vec![remove(&name_of(3)), add("new", "a", 0, 9)],
+        vec![remove("never")],
+    ] {
+        // The index of the latest version is scanned, or derived from an earlier one.
+        for is_scanned in [true, false] {
+            let lake = table_of(10);
+            if !is_scanned {
+                assert_files(&lake, At::Latest, 9).await;
+            }
+            (10..20).for_each(|version| append(&lake, version));
+            lake.commit(20, &actions);
+            append(&lake, 21);
+            for at in [At::Latest, At::Version(20), At::Version(19), At::Version(18)] {
+                let expected = describe(&uncached(&lake), at).await;
+                assert_eq!(describe(&lake, at).await, expected, "{actions:?}, {at:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_append_is_undone_unless_it_replaces_a_file_of_the_checkpoint() {
+    for replaces in [false, true] {
+        let lake = Lake::new();
+        load(&lake, "classic");
+        delete(&lake, &commit_path(5));
+        delete(&lake, &commit_path(6));
+        let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+        assert!(snapshot.log().unwrap().has_checkpoint());
+        let before = uncached(&lake).paths(At::Latest).await.unwrap();
+        lake.commit(5, &[add(if replaces { &before[0] } else { "new" }, "a", 0, 9)]);
+        assert_files(&lake, At::Latest, before.len() + usize::from(!replaces)).await;
+        if !replaces {
+            // A scan would fail from here on.
+            let checkpoint = format!("_delta_log/{:020}.checkpoint.parquet", 4);
+            lake.store.corrupt("lake", &lake.table.key(&checkpoint));
+        }
+        assert_eq!(lake.paths(At::Version(4)).await.unwrap(), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_for_overwritten_files_fills_the_index() {
+    let lake = table_of(50);
+    let snapshot = lake.reader.open(&lake.table, At::Version(40)).await.unwrap();
+    let query = async {
+        lake.reader.check_not_overwritten(&snapshot, None, CLIENT).await.unwrap();
+        assert_files(&lake, At::Version(40), 40).await;
+    };
+    assert_eq!(cost_of(&lake, query).await.reads, 41);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promised_files_need_only_the_new_commits() {
+    let lake = table_of(100);
+    let check = async |first: u64, last: u64| {
+        let found = lake.reader.promised_files(&lake.table, first, Some(last), false).await;
+        let needed = found.unwrap().unwrap();
+        let is_needed = |version: &u64| needed.contains(&lake.table.key(&name_of(*version)));
+        assert!((1..200).filter(is_needed).eq(1..=last));
+    };
+    check(80, 99).await;
+    append(&lake, 100);
+    // The new commit, and two attempts to read `_last_checkpoint`.
+    assert_eq!(cost_of(&lake, check(81, 100)).await.reads, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_version_ends_with_the_key_of_any_of_its_commits() {
+    let lake = table_of(10);
+    let key = Sse::Kms("logs".to_owned());
+    lake.store.encrypt("lake", &lake.table.key(&commit_path(5)), key.clone());
+    let versions = [At::Latest, At::Version(7), At::Version(5), At::Version(4)];
+    for at in versions {
+        lake.paths(at).await.unwrap();
+    }
+    let latest = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+    let id = latest.listing_id("");
+    let paged = Subject::Snapshot(latest);
+    let page = async || lake.reader.list_from(id, &paged, Position::default(), CLIENT).await;
+    assert!(page().await.is_ok());
+    lake.store.revoke(key);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for at in versions {
+        assert_eq!(lake.paths(at).await.is_ok(), at == At::Version(4), "{at:?}");
+    }
+    assert!(page().await.is_err());
+    append(&lake, 10);
+    assert!(lake.paths(At::Latest).await.is_err(), "a derived version needs the key too");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encryption_of_each_commit_is_looked_up_once() {
+    let lake = table_of(30);
+    for version in 30..40 {
+        append(&lake, version);
+        for at in [At::Latest, At::Latest, At::Version(version - 20)] {
+            lake.reader.open(&lake.table, at).await.unwrap();
+        }
+    }
+    // The first past version is derived backwards, and each of the other nine from the one before it.
+    assert_eq!(lake.store.encryption_lookups(), 40 + 9);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn remembered_heads_stay_within_the_budget() {
+    let cache_bytes = 1024 * 1024;
+    let lake = Lake::with(Settings { threads: 2, cache_bytes, ..Settings::default() });
+    lake.commit(0, &[protocol(), metadata()]);
+    let found = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+    let ids = (0..2_000).map(Uuid::from_u128);
+    for id in ids.clone() {
+        let selection = Selection::Pinned(PublishedVersion::default());
+        let life = LogLife::default();
+        let published = Published { selection, life, last_life: life };
+        lake.reader.remember_head(id, &lake.table, &found, published).await.unwrap();
+    }
+    let n_known = ids.filter(|id| lake.reader.known_head(*id, &lake.table).is_some()).count();
+    assert!((1..=cache_bytes / 8 / 512).contains(&(n_known as u64)), "{n_known}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -211,7 +345,9 @@ async fn describe(lake: &Lake, at: At) -> Result<String, Error> {
     let mut files = lake.reader.files(&snapshot).await?;
     let mut paths = Vec::new();
     while let Some(batch) = files.next().await {
-        paths.extend(batch?.rows().map(|row| row.path().to_owned()));
+        let describe =
+            |row: FileRow<'_>| format!("{} {:?}", row.path(), row.partition_values().next());
+        paths.extend(batch?.rows().map(describe));
     }
     let totals = lake.reader.totals(&snapshot).await?;
     let state = (snapshot.version, snapshot.timestamp, &snapshot.metadata.configuration);
@@ -245,6 +381,9 @@ impl Writer {
         }
         if self.n_files > 0 && self.draw(3) == 0 {
             actions.push(remove(&self.draw(self.n_files).to_string()));
+        }
+        if self.n_files > 0 && self.draw(8) == 0 {
+            actions.push(add(&self.draw(self.n_files).to_string(), "b", 0, 9));
         }
         actions.push(add(&self.n_files.to_string(), "a", 0, 9));
         self.n_files += 1;
