@@ -60,6 +60,11 @@ impl<R: Read> ManifestReader<R> {
         self.spec_id
     }
 
+    /// Returns a value of its Avro header.
+    pub fn metadata(&self, key: &str) -> Option<&[u8]> {
+        self.file.metadata.get(key).map(Vec::as_slice)
+    }
+
     /// The table schema that the writer of the manifest had, if the header has a valid one.
     pub fn table_schema(&self) -> Option<Schema> {
         let text = self.file.metadata.get("schema")?;

@@ -46,6 +46,15 @@ pub struct ManifestWriter {
 impl ManifestWriter {
     /// An empty manifest. `sync` is the Avro sync marker: random, and new for each file.
     pub fn new(head: &ManifestHead<'_>, sync: [u8; 16]) -> Result<Self, FileError> {
+        Self::with_metadata(head, sync, &[])
+    }
+
+    /// As [`Self::new`], with further keys and values in its Avro header.
+    pub fn with_metadata(
+        head: &ManifestHead<'_>,
+        sync: [u8; 16],
+        more: &[(&str, &str)],
+    ) -> Result<Self, FileError> {
         let partitions = Schema::parse(head.partition_type.as_bytes())
             .map_err(|error| FileError::invalid(format!("invalid partition type: {error}")))?;
         let [schema_id, spec_id] = [head.schema_id, head.spec_id].map(|id| id.to_string());
@@ -61,7 +70,7 @@ impl ManifestWriter {
         ];
         let schema = avro_schemas::manifest_entry(head.format_version, head.partition_type);
         Ok(Self {
-            container: ContainerWriter::new(&schema, &metadata, sync),
+            container: ContainerWriter::new(&schema, &[&metadata[..], more].concat(), sync),
             deleted: Vec::new(),
             format_version: head.format_version,
             partitions,
