@@ -4,8 +4,8 @@ use crate::batch::SourceBatch;
 use crate::view::TableView;
 use futures::future::BoxFuture;
 use lakeport_table_read::{
-    Change, ChangeStream, Changed, Error, FileAction, FileStream, Listed, ListingCursor, Position,
-    Pruning, Subject,
+    BatchId, Change, ChangeStream, Changed, Error, FileAction, FileStream, Listed, ListingCursor,
+    Position, Pruning, Subject,
 };
 
 /// The files of a [`crate::SourceTable`], batch after batch. Dropping it stops the reading.
@@ -60,6 +60,21 @@ impl SourceFiles {
     pub fn skip_unmatched(&mut self, pruning: &Pruning) {
         if let Files::Snapshot(files, _) = &mut self.0 {
             files.skip_unmatched(pruning);
+        }
+    }
+
+    /// Identifies the next batch of a snapshot. See [`FileStream::next_id`].
+    pub fn next_id(&mut self) -> Option<BatchId> {
+        match &mut self.0 {
+            Files::Snapshot(files, _) => files.next_id(),
+            _ => None,
+        }
+    }
+
+    /// Passes over the batch that [`Self::next_id`] has identified.
+    pub fn skip(&mut self) {
+        if let Files::Snapshot(files, _) = &mut self.0 {
+            files.skip();
         }
     }
 

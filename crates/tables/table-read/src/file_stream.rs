@@ -2,7 +2,7 @@ use crate::cache::Name;
 use crate::error::Error;
 use crate::handed_out::{Giver, HandedOut};
 use crate::iceberg::scan;
-use crate::index::{Builder, FileIndex, IndexCursor, Unit};
+use crate::index::{BatchId, Builder, FileIndex, IndexCursor, Unit};
 use crate::kernel::{Cancel, FileBatch, guarded, scan_counting_adds};
 use crate::limits::SNAPSHOT_DEADLINE;
 use crate::predicate::Pruning;
@@ -42,6 +42,21 @@ impl FileStream {
                 Some(batch) => Some(Ok(batch)),
                 None => files.next().await,
             },
+        }
+    }
+
+    /// Identifies the batch that [`Self::next`] returns next. `None` at the end, with hints, and while the table is scanned.
+    pub fn next_id(&mut self) -> Option<BatchId> {
+        match &mut self.0 {
+            Reading::Indexed(cursor) => cursor.next_id(),
+            Reading::Scan { .. } => None,
+        }
+    }
+
+    /// Passes over the batch that [`Self::next_id`] has identified, without decoding it.
+    pub fn skip(&mut self) {
+        if let Reading::Indexed(cursor) = &mut self.0 {
+            cursor.skip();
         }
     }
 

@@ -73,6 +73,7 @@ pub use iceberg::placement::MisplacedFiles;
 pub use iceberg::{
     GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,
 };
+pub use index::BatchId;
 pub use kernel::{DeletionVector, FileAction, FileBatch, FileRow};
 pub use lakeport_kms::{
     EncryptionConflict, EncryptionTarget, OTHER_THAN_TABLE_KEY, SourceEncryption, Sse,

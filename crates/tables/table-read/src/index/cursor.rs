@@ -8,6 +8,13 @@ use crate::kernel::FileBatch;
 use crate::predicate::{ColumnBounds, Pruning};
 use std::sync::Arc;
 
+/// Identifies the files of a batch within this process. The versions of a table share most of their batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct BatchId {
+    chunk: u64,
+    removed: Option<[u8; 32]>,
+}
+
 /// The files that have not been read yet. It holds no thread.
 pub(crate) struct IndexCursor {
     cache: Arc<FileIndexes>,
@@ -64,13 +71,34 @@ impl IndexCursor {
         }
     }
 
+    pub(crate) fn next_id(&mut self) -> Option<BatchId> {
+        let part = self.peek().filter(|_| self.pruning.is_none())?;
+        let hash = |removed: &Arc<[bool]>| {
+            blake3::hash(&Vec::from_iter(removed.iter().copied().map(u8::from))).into()
+        };
+        Some(BatchId { chunk: part.chunk.id, removed: part.removed.as_ref().map(hash) })
+    }
+
+    pub(crate) fn skip(&mut self) {
+        self.next_part();
+    }
+
     fn next_part(&mut self) -> Option<Part> {
+        let part = self.peek()?;
+        self.current.as_mut()?.1 += 1;
+        Some(part)
+    }
+
+    /// Moves to the next part that has live files, and returns it.
+    fn peek(&mut self) -> Option<Part> {
         loop {
-            if let Some((index, next)) = &mut self.current
+            while let Some((index, next)) = &mut self.current
                 && let Some(part) = index.parts.get(*next)
             {
+                if part.totals.n_files > 0 {
+                    return Some(part.clone());
+                }
                 *next += 1;
-                return Some(part.clone());
             }
             self.current = Some((self.indexes.next()?, 0));
         }

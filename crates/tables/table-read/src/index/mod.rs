@@ -15,6 +15,7 @@ mod delta;
 
 pub(crate) use builder::Builder;
 pub(crate) use chunk::FileIndex;
+pub use cursor::BatchId;
 pub(crate) use cursor::IndexCursor;
 
 use crate::iceberg::Digest;
