@@ -53,10 +53,11 @@ pub use growth::TableLimit;
 pub use json::{Json, Object, parsed_size};
 pub use limits::{JSON_DEPTH_MAX, METADATA_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use manifest::{
-    ColumnFacts, DataFile, DeletedAs, Entry, EntryStatus, FieldSummary, FileContent, IdentityField,
-    ListedManifest, ManifestCopier, ManifestCounts, ManifestFile, ManifestHead, ManifestList,
-    ManifestReader, ManifestWriter, NewDataFile, PartitionKey, Substitute, count_manifests,
-    deletes_nothing, read_listed_manifests, read_manifest_list, redact_manifest,
+    ColumnFacts, DataFile, DecodedManifest, DeletedAs, Entry, EntryStatus, FieldSummary,
+    FileContent, IdentityField, ListedManifest, ManifestCopier, ManifestCounts, ManifestFile,
+    ManifestHead, ManifestList, ManifestReader, ManifestWriter, NewDataFile, PartitionKey,
+    Substitute, count_manifests, deletes_nothing, read_listed_manifests, read_manifest_list,
+    redact_manifest,
 };
 pub use partition::{PartitionField, PartitionSpec};
 pub use refs::{MAIN, SnapshotRef};
@@ -67,8 +68,8 @@ pub use sinks::{SINK_RETENTION_HOURS, SINK_SNAPSHOTS_MAX, Sink, SinkPosition, Si
 pub use snapshot::{EncryptionKey, Snapshot, StatisticsFile};
 pub use sort::{SortField, SortOrder};
 pub use table::{
-    CreateTable, FORMAT_VERSION_MAX, MetadataLogEntry, NewTable, SnapshotLogEntry, TableMetadata,
-    TableSummary,
+    CreateTable, FORMAT_VERSION_MAX, MetadataFile, MetadataLogEntry, NewTable, SnapshotLogEntry,
+    TableMetadata, TableSummary,
 };
 pub use update::TableUpdate;
 pub use view::{

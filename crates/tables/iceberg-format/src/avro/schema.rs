@@ -58,6 +58,15 @@ impl Schema {
         Ok(Self { nodes: parser.nodes, root })
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let inside = self.nodes.iter().map(|node| match node {
+            Node::Union(branches) => branches.capacity() * size_of::<NodeId>(),
+            Node::Record(fields) => fields.capacity() * size_of::<Field>(),
+            _ => 0,
+        });
+        self.nodes.capacity() * size_of::<Node>() + inside.sum::<usize>()
+    }
+
     pub(crate) fn root(&self) -> NodeId {
         self.root
     }

@@ -13,8 +13,8 @@ mod write;
 
 pub(crate) use object::FromJson;
 pub use object::Object;
-pub(crate) use size::allocation;
 pub use size::parsed_size;
+pub(crate) use size::{allocation, string_length};
 pub(crate) use write::{check_length, objects, to_text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -91,7 +91,7 @@ impl Object {
 }
 
 /// Returns the length of a string up to its closing quote. `text` begins after the opening one.
-fn string_length(text: &[u8]) -> usize {
+pub(crate) fn string_length(text: &[u8]) -> usize {
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
         match byte {

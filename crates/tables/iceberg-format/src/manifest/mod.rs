@@ -24,7 +24,7 @@ pub use list::{
     read_listed_manifests, read_manifest_list,
 };
 pub use partition_key::PartitionKey;
-pub use reader::ManifestReader;
+pub use reader::{DecodedManifest, ManifestReader};
 pub use redact::redact_manifest;
 pub use write::{ColumnFacts, NewDataFile};
 pub use writer::{ManifestHead, ManifestWriter};

@@ -1,6 +1,6 @@
 use super::entry::{DataFile, Entry, EntryStatus, FileContent};
 use super::list::ManifestFile;
-use crate::avro::{Block, Container, Cursor, Position};
+use crate::avro::{self, Block, Container, Cursor, Position};
 use crate::file_error::FileError;
 use crate::json::{Json, Object, parsed_size};
 use crate::schema::Schema;
@@ -46,11 +46,7 @@ impl<R: Read> ManifestReader<R> {
             file,
             block: Block { n_values: 0, bytes: Vec::new() },
             position: None,
-            inherited: Inherited {
-                snapshot_id: manifest.added_snapshot_id,
-                sequence_number: manifest.sequence_number,
-                next_row_id: manifest.first_row_id.filter(|_| !manifest.has_deletes),
-            },
+            inherited: Inherited::of(manifest),
             spec_id,
         })
     }
@@ -91,23 +87,87 @@ impl<R: Read> ManifestReader<R> {
             let Some(block) = self.file.next_block()? else {
                 return Ok(None);
             };
-            (self.block, self.position) = (block, None);
+            self.block = block;
         }
-        let schema = &self.file.schema;
-        let fields = schema.fields(schema.root());
-        let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
-        let mut cursor = match self.position {
-            Some(position) => Cursor::resume(schema, &self.block.bytes, position),
-            None => Cursor::new(schema, &self.block.bytes),
-        };
-        let entry = Entry::read(&mut cursor, schema, fields, &mut self.inherited)?;
-        self.position = Some(cursor.position());
         self.block.n_values -= 1;
-        if self.block.n_values == 0 {
-            cursor.finish()?;
-        }
-        Ok(Some(entry))
+        let schema = &self.file.schema;
+        let is_last = self.block.n_values == 0;
+        read_entry(schema, &self.block.bytes, &mut self.position, is_last, &mut self.inherited)
+            .map(Some)
     }
+
+    /// Decompresses a manifest of which no entry has been read. `None` if that takes more than `bytes_max`.
+    pub fn decode(mut self, bytes_max: usize) -> Result<Option<DecodedManifest>, FileError> {
+        let mut blocks = Vec::new();
+        let mut bytes = 0;
+        while let Some(mut block) = self.file.next_block()? {
+            bytes += size_of::<Block>() + block.bytes.len();
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            block.bytes.shrink_to_fit();
+            blocks.push(block);
+        }
+        let bytes = bytes + self.file.schema.memory_bytes();
+        Ok(Some(DecodedManifest { schema: self.file.schema, blocks, spec_id: self.spec_id, bytes }))
+    }
+}
+
+/// A manifest in memory, whose entries can be read again without parsing its header or decompressing it.
+pub struct DecodedManifest {
+    schema: avro::Schema,
+    blocks: Vec<Block>,
+    spec_id: i32,
+    bytes: usize,
+}
+
+impl DecodedManifest {
+    /// The partition spec of all files in it.
+    pub fn spec_id(&self) -> i32 {
+        self.spec_id
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Its entries, which inherit from `manifest`. The iterator must not be used after an error.
+    pub fn entries<'a>(
+        &'a self,
+        manifest: &ManifestFile,
+    ) -> impl Iterator<Item = Result<Entry<'a>, FileError>> + use<'a> {
+        let mut inherited = Inherited::of(manifest);
+        let mut position = None;
+        let places = self.blocks.iter().flat_map(|block| {
+            (0..block.n_values).map(move |at| (&block.bytes[..], at + 1 == block.n_values))
+        });
+        places.map(move |(bytes, is_last)| {
+            read_entry(&self.schema, bytes, &mut position, is_last, &mut inherited)
+        })
+    }
+}
+
+/// Reads the entry at `position` of a block, and advances that. It is `None` before the first entry and after the last.
+fn read_entry<'a>(
+    schema: &'a avro::Schema,
+    block: &'a [u8],
+    position: &mut Option<Position>,
+    is_last: bool,
+    inherited: &mut Inherited,
+) -> Result<Entry<'a>, FileError> {
+    let fields = schema.fields(schema.root());
+    let fields = fields.ok_or_else(|| FileError::invalid("its Avro schema is not a record"))?;
+    let mut cursor = match position.take() {
+        Some(position) => Cursor::resume(schema, block, position),
+        None => Cursor::new(schema, block),
+    };
+    let entry = Entry::read(&mut cursor, schema, fields, inherited)?;
+    if is_last {
+        cursor.finish()?;
+    } else {
+        *position = Some(cursor.position());
+    }
+    Ok(entry)
 }
 
 /// The type of a record's field, by field id.
@@ -119,6 +179,14 @@ fn type_of_field(record: &Json, id: i32) -> Option<&Json> {
 }
 
 impl Inherited {
+    fn of(manifest: &ManifestFile) -> Self {
+        Self {
+            snapshot_id: manifest.added_snapshot_id,
+            sequence_number: manifest.sequence_number,
+            next_row_id: manifest.first_row_id.filter(|_| !manifest.has_deletes),
+        }
+    }
+
     /// Sequence number inheritance: only added entries may lack one, and entries of version 1 manifests.
     pub(super) fn sequence_number(
         &self,

@@ -3,6 +3,7 @@
 mod as_of;
 mod check;
 mod create;
+mod file;
 mod for_readers;
 mod foreign;
 mod outline;
@@ -14,6 +15,7 @@ mod write;
 
 pub use create::{CreateTable, NewTable};
 pub(crate) use create::{FORMAT_VERSION_DEFAULT, remove_reserved};
+pub use file::MetadataFile;
 pub(crate) use read::{check_format_version, read_properties, without_trailing_slash};
 pub use summary::TableSummary;
 
@@ -187,7 +189,8 @@ impl TableMetadata {
     }
 
     pub fn snapshot(&self, id: i64) -> Option<&Snapshot> {
-        self.snapshots.iter().find(|s| s.id == id)
+        // Recent ones are wanted most.
+        self.snapshots.iter().rfind(|s| s.id == id)
     }
 
     /// The current snapshot; `None` if the table has no data yet.

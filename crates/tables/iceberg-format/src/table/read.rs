@@ -16,7 +16,14 @@ impl TableMetadata {
         Self::read(Json::parse_object(text)?)
     }
 
-    pub(super) fn read(mut json: Object) -> Result<Self, Error> {
+    pub(super) fn read(json: Object) -> Result<Self, Error> {
+        let table = Self::read_unchecked(json)?;
+        table.check()?;
+        Ok(table)
+    }
+
+    /// Reads the fields, and leaves it to the caller to [check](Self::check) that they fit together.
+    pub(super) fn read_unchecked(mut json: Object) -> Result<Self, Error> {
         let format_version = check_format_version(json.need("format-version")?)?;
         if format_version == 1 {
             version1::complete(&mut json)?;
@@ -33,7 +40,7 @@ impl TableMetadata {
         let highest_column_id = schemas.iter().map(Schema::column_id_max);
         let highest_partition_id = specs.iter().map(PartitionSpec::field_id_max);
         let statistics = StatisticsFile::read;
-        let table = Self {
+        Ok(Self {
             format_version,
             uuid: match format_version {
                 1 => json.find("table-uuid")?,
@@ -71,9 +78,7 @@ impl TableMetadata {
                 EncryptionKey::read,
             )?,
             other: without_known(std::mem::take(json)),
-        };
-        table.check()?;
-        Ok(table)
+        })
     }
 }
 
