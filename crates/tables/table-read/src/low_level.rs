@@ -27,8 +27,9 @@ pub use crate::iceberg::files::{
 };
 pub use crate::iceberg::footers::{NameMapping, any_id};
 pub use crate::iceberg::for_view::{IcebergFacts, IcebergOrigin};
+pub use crate::iceberg::manifests::manifests_of;
 pub use crate::iceberg::placement::{PartitionCheck, Placement, fields_by_id};
-pub use crate::iceberg::state::{key_columns, manifests_of, without_partitions};
+pub use crate::iceberg::state::{key_columns, without_partitions};
 pub use crate::iceberg::transform::{EPOCH_YEAR, Transform, murmur3, shortest};
 pub use crate::kernel::{
     Cancel, CheckpointError, CheckpointFile, FileShape, NeededFiles, RemovedFile,

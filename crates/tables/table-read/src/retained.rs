@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::iceberg::IcebergState;
 use crate::iceberg::appends::{AppendCache, Candidate};
 use crate::iceberg::files::{Files, explain, split_uri};
-use crate::iceberg::metadata_file::read_metadata;
-use crate::iceberg::state::manifests_of;
+use crate::iceberg::manifests::manifests_of;
+use crate::iceberg::metadata_file::{read_metadata, read_newest_metadata};
 use crate::kernel::Cancel;
 use crate::limits::{SNAPSHOT_DEADLINE, SURVEY_DEADLINE};
 use crate::log_files::commit_path;
@@ -240,7 +240,7 @@ fn unless_lost<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
 impl IcebergState {
     /// The table's newest metadata, with the snapshots of [`Self::earlier`] that can still be found.
     pub(crate) fn read_metadata(&self, files: &Files) -> Result<TableMetadata, Error> {
-        let mut table = read_metadata(files, &self.metadata_location)?;
+        let mut table = read_newest_metadata(files, &self.metadata_location)?;
         if let Some(earlier) = &self.earlier {
             let uuid = table.uuid();
             earlier.restore(&|file| read_earlier(files, file, uuid), &mut table)?;
@@ -306,9 +306,9 @@ impl IcebergFiles {
         if snapshot.manifest_list().is_some_and(|list| !self.add(list)) {
             return Ok(());
         }
-        for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default() {
+        for manifest in unless_lost(manifests_of(files, snapshot))?.unwrap_or_default().iter() {
             if self.add(&manifest.path) {
-                unless_lost(self.add_entries(files, &manifest, added_by))?;
+                unless_lost(self.add_entries(files, manifest, added_by))?;
             }
         }
         Ok(())

@@ -145,3 +145,40 @@ def test_expired_snapshots(followed):
     assert followed.feed(3) == followed.differences(3)
     refused = query(followed.profile, startingVersion=2)
     assert refused.status_code == 400 and "expired" in refused.text
+
+
+def files_of(answer):
+    """The version and name of each file."""
+    files = (line.get("add") or line.get("file") for line in lines_of(answer))
+    return sorted((file["version"], file["url"].partition("?")[0].rpartition("/")[2]) for file in files if file)
+
+
+def test_a_batch_of_appends_with_merged_manifests(followed):
+    table, added = followed.table, []
+    merging = {"commit.manifest-merge.enabled": "true", "commit.manifest.min-count-to-merge": "4"}
+    table.transaction().set_properties(merging).commit_transaction()
+    for n in range(9):
+        table.append(rows([n]))
+        version = int(call(followed.profile, "GET", "schemas/s/tables/t/version").headers["delta-table-version"])
+        names = {task.file.file_path.rpartition("/")[2] for task in table.scan().plan_files()}
+        [name] = names - {name for _, name in added}
+        added.append((version, name))
+    assert len(table.current_snapshot().manifests(table.io)) < 4
+    for first in range(len(added)):
+        assert files_of(query(followed.profile, startingVersion=added[first][0])) == added[first:]
+
+
+def test_no_cache_outlives_an_overwritten_manifest(followed, s3):
+    table = followed.table
+    for n in range(2):
+        table.append(rows([n]))
+    [(_, first), (_, second)] = files_of(query(followed.profile, startingVersion=1))
+    assert files_of(query(followed.profile, version=1)) == [(1, first)]
+
+    bucket, _, _ = table.location().removeprefix("s3://").partition("/")
+    keys = [one.manifest_path.removeprefix(f"s3://{bucket}/") for one in table.current_snapshot().manifests(table.io)]
+    bodies = [s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys]
+    for key, body in zip(keys, reversed(bodies), strict=True):
+        s3.put_object(Bucket=bucket, Key=key, Body=body)
+    assert files_of(query(followed.profile, startingVersion=1)) == [(1, second), (2, first)]
+    assert files_of(query(followed.profile, version=1)) == [(1, second)]

@@ -60,7 +60,7 @@ impl TableReader {
         client: Uuid,
     ) -> BoxFuture<'_, Result<Arc<Commits>, Error>> {
         Box::pin(async move {
-            let files = self.files_in(latest.table_ref()?);
+            let files = self.cached_files_in(latest.table_ref()?).await?;
             let caches = Arc::clone(&self.deletes);
             let _permit = self.scan_limits.take(client).await?;
             let remedies = Remedies { table: latest.name.clone(), is_past: false };
@@ -191,7 +191,7 @@ impl IcebergChanges {
             let what = "a Delta table has no Iceberg changes".to_owned();
             return Err(Error::Internal { what });
         };
-        let files = reader.files_in(described_by.table.clone()).until(cancel);
+        let files = snapshot.cached(&reader.files_in(described_by.table.clone()).until(cancel));
         self.give(&files, snapshot, &reader.deletes, give)
     }
 
@@ -286,6 +286,9 @@ impl IcebergChanges {
                 let mut goes_on = Ok(true);
                 let mut each = |batch: FileBatch| {
                     let is_change = |row: &usize| {
+                        if gone.is_empty() {
+                            return action == FileAction::Add;
+                        }
                         let count = gone.get_mut(&step.identity(&batch.row(*row)));
                         let was_there = count.filter(|n| **n > 0).map(|n| *n -= 1).is_some();
                         was_there == (action == FileAction::Remove)

@@ -1,6 +1,6 @@
 //! Finds the data files of an Iceberg snapshot that hold dropped columns, by their Parquet schemas.
 
-use super::inventory::{FileGroup, paths_where};
+use super::inventory::{DataManifests, FileGroup, paths_where};
 use super::state::IcebergSnapshot;
 use crate::dropped::{CurrentColumns, LeafUse, Suspects};
 use crate::error::Error;
@@ -37,8 +37,9 @@ impl TableReader {
         let caches = Arc::clone(&self.deletes);
         let iceberg = Arc::clone(iceberg);
         let find = move |cancel: &Cancel| {
-            let manifests = iceberg.with_other_manifests.as_ref().unwrap_or(&iceberg.manifests);
-            let files = files.until(cancel);
+            let manifests =
+                DataManifests { own: &iceberg.manifests, other: &iceberg.other_manifests };
+            let files = iceberg.cached(&files).until(cancel);
             let has_dropped = |group: &FileGroup| {
                 let leaves = columns.leaves(&group.schema.fields)?;
                 Ok(leaves.iter().any(|leaf| *leaf != LeafUse::Kept)

@@ -46,8 +46,8 @@ pub(super) fn path_hash(entry: &Entry<'_>) -> u64 {
     hasher.finish()
 }
 
-fn key_of(manifest: &ManifestFile) -> Digest {
-    digest(&(&manifest.path, manifest.added_snapshot_id))
+fn key_of(files: &Files, manifest: &ManifestFile) -> Digest {
+    digest(&(files.revision(), &manifest.path, manifest.added_snapshot_id))
 }
 
 impl PathCache {
@@ -58,12 +58,12 @@ impl PathCache {
         }
     }
 
-    pub(super) fn insert(&self, manifest: &ManifestFile, paths: Vec<u64>) {
-        self.manifests.insert(key_of(manifest), paths.into());
+    pub(super) fn insert(&self, files: &Files, manifest: &ManifestFile, paths: Vec<u64>) {
+        self.manifests.insert(key_of(files, manifest), paths.into());
     }
 
     fn paths_of(&self, files: &Files, manifest: &ManifestFile) -> Result<Arc<[u64]>, Error> {
-        self.manifests.get_or_insert_with(&key_of(manifest), || {
+        self.manifests.get_or_insert_with(&key_of(files, manifest), || {
             let mut paths = Vec::new();
             for_each_listed(files, manifest, |_, entry| {
                 paths.push(path_hash(entry));
@@ -105,7 +105,7 @@ impl TableReader {
             let find = async {
                 let iceberg = Arc::clone(iceberg);
                 let caches = Arc::clone(&self.deletes);
-                let files = self.files_in(snapshot.table.clone());
+                let files = iceberg.cached(&self.files_in(snapshot.table.clone()));
                 let find = move |cancel: &Cancel| {
                     caches
                         .inventories
@@ -118,7 +118,7 @@ impl TableReader {
                     other => other,
                 })
             };
-            let key = digest(&(state.uuid, state.version, state.snapshot_id));
+            let key = digest(&(state.uuid, state.version, state.snapshot_id, iceberg.revision()));
             if !self
                 .deletes
                 .inventories

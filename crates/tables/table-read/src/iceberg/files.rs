@@ -1,9 +1,10 @@
 //! Files of one table, for threads that may wait.
 
+use super::file_cache::FileCache;
 use crate::error::Error;
 use crate::kernel::Cancel;
 use crate::limits::{FILE_WINDOW_BYTES, FILE_WINDOWS};
-use crate::store::{Body, ReadOnlyStore, StoreError};
+use crate::store::{Body, ObjectFacts, ReadOnlyStore, StoreError};
 use crate::table_ref::TableRef;
 use bytes::{Buf, Bytes};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
@@ -30,6 +31,8 @@ pub struct Files {
     /// The locations that may be read.
     pub table: TableRef,
     pub cancel: Cancel,
+    /// Set where the decoded metadata and manifests of an Iceberg table are kept.
+    pub cache: Option<FileCache>,
 }
 
 pub fn split_uri(uri: &str) -> Option<(&str, &str)> {
@@ -56,14 +59,24 @@ impl Files {
     /// A whole file, from its beginning.
     pub fn open(&self, uri: &str) -> Result<FileBody, Error> {
         let key = self.key(uri)?;
-        self.open_key(&self.table.bucket, key)
+        Ok(self.open_key(&self.table.bucket, key)?.1)
     }
 
-    /// The same for a file that the catalog itself names.
-    pub(crate) fn open_key(&self, bucket: &str, key: &str) -> Result<FileBody, Error> {
+    /// The same with its object, also for a file that the catalog itself names.
+    pub(crate) fn open_key(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> Result<(ObjectFacts, FileBody), Error> {
         let read = self.wait(self.store.read(bucket, key, None));
-        let (_, _, body) = read.map_err(explain_store)?;
-        Ok(FileBody { files: self.clone(), body: Some(body), piece: Bytes::new() })
+        let (object, _, body) = read.map_err(explain_store)?;
+        Ok((object, FileBody { files: self.clone(), body: Some(body), piece: Bytes::new() }))
+    }
+
+    /// Whether a key still has this object, and the object can be decrypted.
+    pub(super) fn can_read(&self, bucket: &str, object: &ObjectFacts) -> bool {
+        let read = self.wait(self.store.read(bucket, &object.key, Some(0..1)));
+        read.is_ok_and(|(found, _, _)| found == *object)
     }
 
     /// Some bytes of a file.

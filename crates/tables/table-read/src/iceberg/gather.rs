@@ -4,6 +4,7 @@ use super::appends::AppendCache;
 use super::deletes::{Applicable, DeleteFile, DeleteIndex, DeleteTarget, SetId, set_id};
 use super::equality::{DeletedKeys, Found, KeyBytes, KeyColumns};
 use super::fallbacks::Fallbacks;
+use super::file_cache::DecodedFiles;
 use super::file_schema::{Digest, digest};
 use super::files::{Files, explain, explain_store};
 use super::inventory::InventoryCaches;
@@ -54,6 +55,7 @@ pub(crate) struct DeleteCaches {
     keys: Arc<KeyBytes>,
     pub(super) inventories: InventoryCaches,
     pub(crate) appends: AppendCache,
+    pub(super) decoded: Arc<DecodedFiles>,
 }
 
 #[derive(Clone)]
@@ -89,15 +91,16 @@ impl Weighter<Digest, Gathered> for ByMemory {
 }
 
 impl DeleteCaches {
-    /// Vectors get `bytes`. Positions, manifests and timelines together get twice that.
+    /// The parts together get three times `bytes`.
     pub(crate) fn new(bytes: u64) -> Self {
         Self {
             manifests: cache(bytes / 8),
             positions: cache(bytes / 4 * 3),
-            vectors: cache(bytes),
+            vectors: cache(bytes / 4 * 3),
             timelines: cache(bytes / 8 * 3),
             keys: Arc::default(),
-            inventories: InventoryCaches::new(bytes / 4 * 3),
+            inventories: InventoryCaches::new(bytes / 2),
+            decoded: DecodedFiles::new(bytes / 2),
             appends: AppendCache::new(),
         }
     }
@@ -124,7 +127,7 @@ impl DeleteCaches {
         global_specs: &BTreeSet<i32>,
     ) -> Result<Arc<DeleteIndex>, Error> {
         let listed = (manifest.added_snapshot_id, manifest.spec_id, manifest.sequence_number);
-        let name = digest(&(&files.table, &manifest.path, listed, global_specs));
+        let name = digest(&(&files.table, files.revision(), &manifest.path, listed, global_specs));
         self.manifests.get_or_insert_with(&name, || {
             DeleteIndex::load(files, std::slice::from_ref(manifest), global_specs).map(Arc::new)
         })

@@ -1,19 +1,20 @@
 //! The live data files of a snapshot, grouped by partition spec and Parquet schema.
 //!
 //! A table has few such groups, however many files it has. Manifests never change, so the groups of each
-//! are cached, and a new snapshot costs only its new manifests.
+//! are cached. So are those of a whole list,
+//! which the next snapshot extends by its new manifests.
 
 use super::duplicates::{PathCache, path_hash};
 use super::file_schema::{CACHED_FILES, Digest, FileRef, FileSchema, SchemaCache, digest};
 use super::files::{Files, explain};
+use super::manifests::{ManifestList, for_each_entry, memory_of};
 use super::placement::{PartitionCheck, Placement};
 use super::remedy::Remedies;
 use crate::dropped::{PathSet, decoded_path_hash};
 use crate::error::Error;
 use crate::overwritten::has_uuid_in_name;
-use lakeport_iceberg_format::{
-    DataFile, Entry, FileContent, ManifestFile, ManifestReader, PartitionKey,
-};
+use lakeport_iceberg_format::{DataFile, Entry, FileContent, ManifestFile, PartitionKey};
+use lakeport_types::ReadView;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -63,7 +64,7 @@ pub(super) struct Sample {
 }
 
 /// What the live data files of a snapshot, or of one manifest, contain.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Inventory {
     groups: BTreeMap<(i32, Digest), FileGroup>,
     pub(super) n_files: u64,
@@ -72,6 +73,21 @@ pub(super) struct Inventory {
     pub(super) manifests_without_ids: HashSet<String>,
     /// Whether a file has no UUID in its name, so that a writer may use the name again.
     pub(super) has_reusable_names: bool,
+}
+
+/// The data manifests that a layout must fit.
+#[derive(Clone, Copy)]
+pub(super) struct DataManifests<'a> {
+    /// Those of a snapshot.
+    pub(super) own: &'a ManifestList,
+    /// The further ones of the changes that it describes.
+    pub(super) other: &'a [ManifestFile],
+}
+
+/// The inventory of all data manifests of a snapshot.
+struct ListInventory {
+    manifests: ManifestList,
+    inventory: Inventory,
 }
 
 /// Footers and manifests that were read before.
@@ -100,31 +116,36 @@ impl InventoryCaches {
     }
 }
 
+impl<'a> DataManifests<'a> {
+    fn all(self) -> impl Iterator<Item = &'a ManifestFile> {
+        self.own.iter().chain(self.other)
+    }
+}
+
 impl Inventory {
     /// Reads the data manifests of a snapshot and the footers of their files. Fails with
     /// [`Error::Unsupported`] for a file that can't be shared whatever its columns are.
     pub(super) fn read(
         files: &Files,
-        manifests: &[ManifestFile],
+        manifests: DataManifests<'_>,
         caches: &InventoryCaches,
         partition_check: &PartitionCheck,
         remedies: &Remedies,
     ) -> Result<Self, Error> {
         let mut reader = Reader::new(files, manifests, caches, partition_check, remedies);
-        let mut all = Self::default();
-        for manifest in manifests.iter().filter(|m| !m.is_empty()) {
-            let one = reader.cached(manifest)?;
-            if one.groups().any(|group| group.schema.lacks_ids) {
-                all.manifests_without_ids.insert(manifest.path.clone());
-            }
-            all.has_reusable_names |= one.has_reusable_names;
-            all.n_files += one.n_files;
-            all.bytes = all.bytes.saturating_add(one.bytes);
-            for group in one.groups() {
-                all.add(group.clone(), remedies)?;
-            }
+        let mut all = reader.list(manifests.own)?;
+        for manifest in manifests.other {
+            reader.add_manifest(manifest, &mut all)?;
         }
         Ok(all)
+    }
+
+    fn merge(&mut self, other: &Self, remedies: &Remedies) -> Result<(), Error> {
+        self.manifests_without_ids.extend(other.manifests_without_ids.iter().cloned());
+        self.has_reusable_names |= other.has_reusable_names;
+        self.n_files += other.n_files;
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        other.groups().try_for_each(|group| self.add(group.clone(), remedies))
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &FileGroup> {
@@ -205,22 +226,19 @@ pub(super) fn for_each_listed(
     manifest: &ManifestFile,
     mut each: impl FnMut(i32, &Entry<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let explain = |error| explain(&manifest.path, error);
-    let body = files.open(&manifest.path)?;
-    let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
-    let spec_id = reader.spec_id();
-    while let Some(entry) = reader.next_entry().map_err(explain)? {
+    let listed = |spec_id, entry: Entry<'_>| {
         if is_listed(&entry) {
             each(spec_id, &entry)?;
         }
-    }
-    Ok(())
+        Ok(true)
+    };
+    for_each_entry(files, manifest, listed).map(drop)
 }
 
 /// The paths of the live files in the groups that `is_wanted` accepts. Only manifests with such a file are read again.
 pub(super) fn paths_where(
     files: &Files,
-    manifests: &[ManifestFile],
+    manifests: DataManifests<'_>,
     caches: &InventoryCaches,
     partition_check: &PartitionCheck,
     remedies: &Remedies,
@@ -228,7 +246,7 @@ pub(super) fn paths_where(
 ) -> Result<PathSet, Error> {
     let mut reader = Reader::new(files, manifests, caches, partition_check, remedies);
     let mut paths = PathSet::new();
-    for manifest in manifests.iter().filter(|m| !m.is_empty()) {
+    for manifest in manifests.all().filter(|m| !m.is_empty()) {
         let mut has_wanted = false;
         for group in reader.cached(manifest)?.groups() {
             has_wanted |= is_wanted(group)?;
@@ -255,6 +273,8 @@ struct Reader<'a> {
     partition_check: &'a PartitionCheck,
     remedies: &'a Remedies,
     is_sampling: bool,
+    /// A hash of all that an inventory depends on besides its manifests.
+    context: Digest,
     /// The schema of the first file of each commit, by [`Pending::commit`].
     samples: HashMap<Digest, Arc<FileSchema>>,
     n_footers: usize,
@@ -274,28 +294,72 @@ struct Pending {
 impl<'a> Reader<'a> {
     fn new(
         files: &'a Files,
-        manifests: &[ManifestFile],
+        manifests: DataManifests<'_>,
         caches: &'a InventoryCaches,
         partition_check: &'a PartitionCheck,
         remedies: &'a Remedies,
     ) -> Self {
-        let counts = manifests.iter().filter_map(|m| m.n_live_files);
+        let counts = manifests.all().filter_map(|m| m.n_live_files);
+        let is_sampling = counts.fold(0, u64::saturating_add) > EVERY_FOOTER_MAX;
+        // An inventory vouches for the paths of its files too. Their view changes none of its facts.
+        let locations = files.table.with_views(ReadView::Live, ReadView::Live);
         Self {
             files,
             caches,
             members: None,
             partition_check,
             remedies,
-            is_sampling: counts.fold(0, u64::saturating_add) > EVERY_FOOTER_MAX,
+            is_sampling,
+            context: digest(&(locations, files.revision(), partition_check, is_sampling)),
             samples: HashMap::new(),
             n_footers: 0,
         }
     }
 
+    /// Returns the inventory of a list. If it ends with a cached list, it replaces that one in the cache.
+    fn list(&mut self, manifests: &ManifestList) -> Result<Inventory, Error> {
+        let files = self.files;
+        let context = self.context;
+        let name_from = |at: usize| (context, manifests[at].path.as_str(), manifests.len() - at);
+        let mut all = Inventory::default();
+        for (at, manifest) in manifests.iter().enumerate() {
+            if let Some(cache) = &files.cache
+                && let Some(known) = cache.get::<ListInventory>(&name_from(at))
+                && (Arc::ptr_eq(&known.manifests, manifests)
+                    || known.manifests[..] == manifests[at..])
+            {
+                if at == 0 {
+                    return Ok(known.inventory.clone());
+                }
+                all.merge(&known.inventory, self.remedies)?;
+                cache.remove::<ListInventory>(&name_from(at));
+                break;
+            }
+            self.add_manifest(manifest, &mut all)?;
+        }
+        if let Some(cache) = files.cache.as_ref().filter(|_| !manifests.is_empty()) {
+            let paths = all.manifests_without_ids.iter().map(|path| path.len() + 64);
+            let bytes = all.memory() + paths.sum::<usize>() + memory_of(manifests);
+            let list = ListInventory { manifests: Arc::clone(manifests), inventory: all.clone() };
+            cache.insert(&name_from(0), Arc::new(list), bytes);
+        }
+        Ok(all)
+    }
+
+    fn add_manifest(&mut self, manifest: &ManifestFile, all: &mut Inventory) -> Result<(), Error> {
+        if manifest.is_empty() {
+            return Ok(());
+        }
+        let one = self.cached(manifest)?;
+        if one.groups().any(|group| group.schema.lacks_ids) {
+            all.manifests_without_ids.insert(manifest.path.clone());
+        }
+        all.merge(&one, self.remedies)
+    }
+
     fn cached(&mut self, manifest: &ManifestFile) -> Result<Arc<Inventory>, Error> {
-        // With the table's locations: a summary vouches for the paths of its files too.
-        let listed = (manifest.added_snapshot_id, manifest.spec_id, self.partition_check);
-        let key = digest(&(&self.files.table, &manifest.path, listed, self.is_sampling));
+        let listed = (manifest.added_snapshot_id, manifest.spec_id);
+        let key = digest(&(self.context, &manifest.path, listed));
         if let Some(known) = self.caches.manifests.get(&key) {
             return Ok(known);
         }
@@ -305,24 +369,22 @@ impl<'a> Reader<'a> {
     }
 
     fn manifest(&mut self, manifest: &ManifestFile) -> Result<Inventory, Error> {
-        let explain = |error| explain(&manifest.path, error);
-        let body = self.files.open(&manifest.path)?;
-        let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
-        let spec_id = reader.spec_id();
+        let files = self.files;
+        let mut spec_id = 0;
         let mut inventory = Inventory::default();
         let mut pending = Vec::new();
         let mut paths = Vec::new();
-        while let Some(entry) = reader.next_entry().map_err(explain)? {
-            if is_listed(&entry) {
-                pending.push(self.pending(&entry, spec_id)?);
-                paths.push(path_hash(&entry));
-            }
+        for_each_listed(files, manifest, |spec, entry| {
+            spec_id = spec;
+            pending.push(self.pending(entry, spec_id)?);
+            paths.push(path_hash(entry));
             if pending.len() == PENDING_MAX {
                 self.settle(std::mem::take(&mut pending), spec_id, &mut inventory)?;
             }
-        }
+            Ok(())
+        })?;
         self.settle(pending, spec_id, &mut inventory)?;
-        self.caches.paths.insert(manifest, paths);
+        self.caches.paths.insert(files, manifest, paths);
         Ok(inventory)
     }
 

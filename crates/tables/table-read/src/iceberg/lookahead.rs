@@ -10,7 +10,8 @@ use super::equality::Found;
 use super::file_schema::{Digest, digest};
 use super::files::Files;
 use super::gather::DeleteCaches;
-use super::state::{manifests_of, without_partitions};
+use super::manifests::manifests_of;
+use super::state::without_partitions;
 use crate::error::Error;
 use lakeport_iceberg_format::{DeletedRows, Snapshot, TableMetadata};
 use std::collections::BTreeSet;
@@ -51,7 +52,7 @@ impl Lookahead {
         if let Some(deletes) = &self.deletes {
             return Ok(deletes.siblings(file));
         }
-        let mut manifests = manifests_of(files, &self.snapshot)?;
+        let mut manifests = manifests_of(files, &self.snapshot)?.to_vec();
         manifests.retain(|manifest| may_apply(manifest, self.oldest));
         let deletes = caches.index(files, &manifests, &self.global_specs)?;
         Ok(self.deletes.insert(Arc::new(deletes)).siblings(file))

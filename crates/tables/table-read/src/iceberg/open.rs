@@ -66,25 +66,26 @@ impl TableReader {
             let state = Arc::new(state.clone());
             // Concurrent queries wait for one load, and share it even if it is too large for the cache.
             let name = Name::Iceberg(Arc::clone(&state));
-            let waiters = match self.cache.get_value_or_guard_async(&name).await {
-                Ok(Cached::Iceberg(known)) => {
-                    metrics::counter!(
-                        "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
-                    )
-                    .increment(1);
-                    self.check_keys(&known).await?;
-                    return Ok(known);
+            let table = state.table_ref()?;
+            let files = self.cached_files_in(table.clone()).await?;
+            let waiters = loop {
+                match self.cache.get_value_or_guard_async(&name).await {
+                    Ok(Cached::Iceberg(known))
+                        if known.iceberg_revision() == Some(files.revision()) =>
+                    {
+                        metrics::counter!(
+                            "lakeport_sharing_snapshot_cache_hits_total", "kind" => "iceberg"
+                        )
+                        .increment(1);
+                        self.check_keys(&known).await?;
+                        return Ok(known);
+                    }
+                    Ok(_) => drop(self.cache.remove(&name)),
+                    Err(waiters) => break waiters,
                 }
-                Ok(_) => {
-                    let what = "the cache has another kind of entry for this table".to_owned();
-                    return Err(Error::Internal { what });
-                }
-                Err(waiters) => waiters,
             };
             metrics::counter!("lakeport_sharing_snapshot_cache_misses_total", "kind" => "iceberg")
                 .increment(1);
-            let table = state.table_ref()?;
-            let files = self.files_in(table.clone());
             let wanted = Arc::clone(&state);
             let caches = Arc::clone(&self.deletes);
             let load = move |cancel: &Cancel| load(&files.until(cancel), &wanted, &caches);
@@ -96,6 +97,8 @@ impl TableReader {
             let snapshot = Arc::new(TableSnapshot::of_iceberg(table, state, loaded));
             drop(waiters.insert(Cached::Iceberg(Arc::clone(&snapshot))));
             self.measure_cache();
+            // Its manifests may have come from the cache.
+            self.check_keys(&snapshot).await?;
             Ok(snapshot)
         })
     }
@@ -210,7 +213,7 @@ impl TableReader {
         let files = self.files_in(snapshot.table.clone());
         let caches = Arc::clone(&self.deletes);
         let gather = move |cancel: &Cancel| {
-            let files = files.until(cancel);
+            let files = iceberg.cached(&files).until(cancel);
             let uri = format!("{}://{}/{}", file.scheme, files.table.bucket, file.key);
             let target = DeleteTarget {
                 uri: &uri,
@@ -243,6 +246,7 @@ impl TableReader {
             store: self.store.for_files(table.files_view),
             handle: self.handle.clone(),
             cancel: Cancel::default(),
+            cache: None,
             table,
         }
     }
@@ -260,6 +264,14 @@ impl IcebergState {
 }
 
 impl TableSnapshot {
+    /// The [revision](super::file_cache) of an Iceberg table that it was read in.
+    pub(crate) fn iceberg_revision(&self) -> Option<u128> {
+        match &self.source {
+            Source::Iceberg(iceberg, _) => Some(iceberg.revision()),
+            Source::Log(_) => None,
+        }
+    }
+
     /// For the owner of an Iceberg table: clients that are known to fail on its files, and what helps.
     pub fn client_warnings(&self) -> &[String] {
         match &self.source {

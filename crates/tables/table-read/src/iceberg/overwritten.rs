@@ -3,7 +3,8 @@
 use super::file_schema::{Digest, digest};
 use super::files::{Files, explain};
 use super::inventory::for_each_listed;
-use super::state::{IcebergState, manifests_of};
+use super::manifests::manifests_of;
+use super::state::IcebergState;
 use crate::error::Error;
 use crate::kernel::Cancel;
 use crate::limits::{COMMITS_DEADLINE, MANIFESTS_MAX, SNAPSHOT_DEADLINE};
@@ -14,6 +15,7 @@ use crate::overwritten::{
 use crate::published::Head;
 use crate::reader::TableReader;
 use crate::snapshot::{Source, TableSnapshot};
+use crate::store::KeyContent;
 use futures::future::BoxFuture;
 use lakeport_iceberg_format::{ColumnType, Entry, ManifestFile, TableMetadata, read_manifest_list};
 use lakeport_types::ReadView;
@@ -148,7 +150,7 @@ impl TableReader {
         if !iceberg.remedies.is_past {
             return Ok(());
         }
-        let files = self.files_in(snapshot.table.clone());
+        let files = iceberg.cached(&self.files_in(snapshot.table.clone()));
         let served = self.served_files(&snapshot.table, head);
         let check = move |cancel: &Cancel| {
             let files = files.until(cancel);
@@ -162,7 +164,7 @@ impl TableReader {
             let list = state.snapshot_id.and_then(|id| table.snapshot(id)?.manifest_list());
             let mut check = OverwriteCheck { lookups, ..OverwriteCheck::new(&files, &table) };
             let mut has_reusable_names = false;
-            for manifest in &iceberg.manifests {
+            for manifest in iceberg.manifests.iter() {
                 let location = table.location();
                 let columns = &check.columns[..];
                 let listed = files_to_check(&files, manifest, location, columns, |key| {
@@ -322,12 +324,28 @@ impl<'a> OverwriteCheck<'a> {
             return Ok(false);
         }
         let files = &self.lookups.files;
-        let Some(lister) = written(files, files.key(path)?)? else {
-            return Ok(false);
-        };
+        let key = files.key(path)?;
+        let cache = files.cache.clone();
+        let name = digest(&(&files.table, key));
         let snapshot = snapshot_id.and_then(|id| self.table.snapshot(id));
         let last_ms = snapshot.map(|one| one.timestamp_ms.saturating_add(COPIED_AFTER_MS));
-        let is_original = last_ms.is_some_and(|ms| lister.since_ms.cast_signed() <= ms);
-        self.lookups.has_overwritten(&lister, listed, trusts_order && is_original)
+        let compare = |lookups: &mut Lookups, lister: &KeyContent| {
+            let is_original = last_ms.is_some_and(|ms| lister.since_ms.cast_signed() <= ms);
+            lookups.has_overwritten(lister, listed, trusts_order && is_original)
+        };
+        // The table may have been uploaded again since its lister was cached, so only a new lookup refuses a file.
+        let known = cache.as_ref().and_then(|cache| cache.get::<KeyContent>(&name));
+        if let Some(known) = known
+            && !compare(&mut self.lookups, &known)?
+        {
+            return Ok(false);
+        }
+        let Some(lister) = written(&self.lookups.files, key)? else {
+            return Ok(false);
+        };
+        if let Some(cache) = cache {
+            cache.insert(&name, Arc::new(lister), size_of::<KeyContent>());
+        }
+        compare(&mut self.lookups, &lister)
     }
 }

@@ -8,7 +8,8 @@ mod tests;
 
 use super::files::explain;
 use super::inventory::for_each_listed;
-use super::state::{IcebergState, key_columns_of, manifests_of};
+use super::manifests::manifests_of;
+use super::state::{IcebergState, key_columns_of};
 use super::transform::{Transform, bucket_of, shortest};
 use crate::error::Error;
 use crate::kernel::Cancel;

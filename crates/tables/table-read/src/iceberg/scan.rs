@@ -5,12 +5,13 @@ use super::files::{Files, explain};
 use super::for_view::{IcebergOrigin, ORIGIN_TAG};
 use super::gather::{DeleteCaches, Gathered, Gatherer};
 use super::inventory::{check, is_listed};
+use super::manifests::for_each_entry;
 use super::state::IcebergSnapshot;
 use super::virtual_vector::{GatheredFor, VirtualVector};
 use crate::error::Error;
 use crate::kernel::{FileBatch, OwnFile, OwnVector};
 use crate::limits::BATCH_ROWS;
-use lakeport_iceberg_format::{DataFile, Entry, ManifestFile, ManifestReader};
+use lakeport_iceberg_format::{DataFile, Entry, ManifestFile};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::HashSet;
 use std::ops::Range;
@@ -46,6 +47,7 @@ pub(crate) fn scan(
     if let Some(refusal) = snapshot.refusal.get() {
         return Err(refusal.clone());
     }
+    let files = &snapshot.cached(files);
     let whole = Part {
         version: snapshot.version,
         timestamp: snapshot.timestamp,
@@ -83,13 +85,10 @@ pub(super) fn scan_part(
     let mut batch = Batch::default();
     for manifest in part.manifests.iter().filter(|m| !m.is_empty()) {
         let explain = |error| explain(&manifest.path, error);
-        let body = files.open(&manifest.path)?;
-        let mut reader = ManifestReader::open(body, manifest).map_err(explain)?;
-        let spec_id = reader.spec_id();
         let has_stale_metrics = snapshot.manifests_without_ids.contains(&manifest.path);
-        while let Some(mut entry) = reader.next_entry().map_err(explain)? {
+        let goes_on = for_each_entry(files, manifest, |spec_id, mut entry| {
             if !is_listed(&entry) || !(part.is_wanted)(manifest, &entry) {
-                continue;
+                return Ok(true);
             }
             if has_stale_metrics {
                 remove_metrics(&mut entry.file, &snapshot.layout.stale_metrics);
@@ -105,9 +104,10 @@ pub(super) fn scan_part(
             }
             let values = scan.partition_values(&entry.file, spec_id)?;
             batch.push(scan.file(entry, spec_id)?, values);
-            if batch.is_full() && !give(std::mem::take(&mut batch).finish(snapshot)?) {
-                return Ok(());
-            }
+            Ok(!batch.is_full() || give(std::mem::take(&mut batch).finish(snapshot)?))
+        })?;
+        if !goes_on {
+            return Ok(());
         }
     }
     if !batch.files.is_empty() {

@@ -3,25 +3,26 @@
 use super::deletes::DeleteIndex;
 use super::equality::{KeyColumn, KeyColumns, common_type};
 use super::fallbacks::{Fallbacks, NAME_MAPPING};
-use super::files::{Files, explain};
+use super::file_cache::FileCache;
+use super::files::Files;
 use super::for_view::{IcebergFacts, IcebergUse};
 use super::gather::DeleteCaches;
-use super::inventory::Inventory;
+use super::inventory::{DataManifests, Inventory};
 use super::layout::{Context, Layout, Naming};
+use super::manifests::{ManifestList, manifests_of, memory_of};
 use super::names::NameHistory;
 use super::remedy::Remedies;
 use super::stats::StatsWriter;
 use super::translate::Translation;
+use super::units::Group;
 use crate::error::Error;
 use crate::features::Feature;
-use crate::limits::MANIFESTS_MAX;
 use crate::needs::Needs;
 use crate::retained::EarlierVersions;
 use crate::schema::{ColumnMapping, TableSchema};
 use crate::snapshot::{TableMetadata, TableProtocol};
 use lakeport_iceberg_format::{
     ColumnType, Json, ManifestFile, Schema, SimpleType, Snapshot, TableMetadata as IcebergMetadata,
-    read_manifest_list,
 };
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -65,9 +66,14 @@ pub(crate) struct IcebergSnapshot {
     /// When that was committed, in milliseconds since the epoch.
     pub(crate) timestamp: i64,
     /// Of data files.
-    pub(crate) manifests: Vec<ManifestFile>,
-    /// The same with those of the changes that it describes, if there are any.
-    pub(super) with_other_manifests: Option<Vec<ManifestFile>>,
+    pub(crate) manifests: ManifestList,
+    /// The further ones of the changes that it describes.
+    pub(super) other_manifests: Vec<ManifestFile>,
+    /// Its manifests as the file index divides them, once somebody had to know.
+    pub(super) groups: OnceLock<Vec<Group>>,
+    /// The cache of the revision that it was read in.
+    cache: Option<FileCache>,
+    memory: OnceLock<usize>,
     pub(crate) deletes: DeleteIndex,
     pub(crate) columns: KeyColumns,
     pub(crate) stats: StatsWriter,
@@ -92,9 +98,20 @@ pub(crate) struct IcebergSnapshot {
 impl IcebergSnapshot {
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> usize {
-        let manifests = self.manifests.iter().map(|m| m.path.len() + 128);
-        let facts = self.facts.memory();
-        facts + manifests.sum::<usize>() + self.deletes.memory() + 512 * self.columns.len()
+        *self.memory.get_or_init(|| {
+            let parts = self.facts.memory() + self.deletes.memory();
+            parts + memory_of(&self.manifests) + 512 * self.columns.len()
+        })
+    }
+
+    /// The [revision](super::file_cache) that it was read in.
+    pub(crate) fn revision(&self) -> u128 {
+        self.cache.as_ref().map_or(0, FileCache::revision)
+    }
+
+    /// The same files, with the cache of its revision.
+    pub(super) fn cached(&self, files: &Files) -> Files {
+        Files { cache: self.cache.clone(), ..files.clone() }
     }
 }
 
@@ -115,11 +132,25 @@ pub(super) struct OtherFiles {
 }
 
 impl OtherFiles {
-    /// These manifests and a snapshot's own, each once.
-    fn with(&self, own: &[ManifestFile]) -> Vec<ManifestFile> {
-        let mut seen = HashSet::new();
-        let all = own.iter().chain(&self.manifests);
-        all.filter(|m| seen.insert(&m.path)).cloned().collect()
+    /// Those of these manifests that a snapshot lacks.
+    fn not_in(&self, own: &[ManifestFile]) -> Vec<ManifestFile> {
+        let mut missing: HashSet<&str> = self.manifests.iter().map(|m| m.path.as_str()).collect();
+        // The manifests of recent changes come first.
+        for manifest in own {
+            if missing.is_empty() {
+                break;
+            }
+            missing.remove(manifest.path.as_str());
+        }
+        self.manifests.iter().filter(|m| missing.contains(m.path.as_str())).cloned().collect()
+    }
+}
+
+fn of_data_files(manifests: ManifestList) -> ManifestList {
+    if manifests.iter().any(|manifest| manifest.has_deletes) {
+        manifests.iter().filter(|manifest| !manifest.has_deletes).cloned().collect()
+    } else {
+        manifests
     }
 }
 
@@ -151,14 +182,14 @@ pub(super) fn load_with(
     let schema = table.schema(state.schema_id).ok_or_else(expired)?;
     let manifests = match snapshot {
         Some(snapshot) if !is_encrypted(&table, Some(snapshot)) => manifests_of(files, snapshot)?,
-        _ => Vec::new(),
+        _ => ManifestList::default(),
     };
     if is_encrypted(&table, snapshot) || manifests.iter().any(|manifest| manifest.is_encrypted) {
         let what = "it is encrypted".to_owned();
         return Err(Error::Inaccessible { what });
     }
     let deletes = caches.index(files, &manifests, &without_partitions(&table))?;
-    let manifests: Vec<_> = manifests.into_iter().filter(|m| !m.has_deletes).collect();
+    let manifests = of_data_files(manifests);
 
     let remedies = Remedies {
         table: state.name.clone(),
@@ -175,9 +206,9 @@ pub(super) fn load_with(
         converts: false,
         allows_newer_types: !state.leaves_out_columns,
     };
-    let all = other.with(&manifests);
-    let laid_out =
-        lay_out_for(state.used, files, &all, caches, translation, &fallbacks, &remedies)?;
+    let other_manifests = other.not_in(&manifests);
+    let all = DataManifests { own: &manifests, other: &other_manifests };
+    let laid_out = lay_out_for(state.used, files, all, caches, translation, &fallbacks, &remedies)?;
     let is_for_rewrite = laid_out.is_none();
     let (inventory, layout) = laid_out.unwrap_or_default();
     let converts = is_for_rewrite && !state.leaves_out_columns;
@@ -209,7 +240,10 @@ pub(super) fn load_with(
                 has_origins: is_for_rewrite || matches!(state.used, IcebergUse::Filtered(_)),
                 may_have_spark_times: is_for_rewrite || has_spark_times,
             },
-            with_other_manifests: (!other.manifests.is_empty()).then_some(all),
+            other_manifests,
+            groups: OnceLock::new(),
+            cache: files.cache.clone(),
+            memory: OnceLock::new(),
             refusal: OnceLock::new(),
             has_unique_names: if has_unique_names { OnceLock::from(()) } else { OnceLock::new() },
             may_need_delta_format,
@@ -226,7 +260,7 @@ pub(super) fn load_with(
 fn lay_out_for(
     used: IcebergUse,
     files: &Files,
-    manifests: &[ManifestFile],
+    manifests: DataManifests<'_>,
     caches: &DeleteCaches,
     translation: Translation<'_>,
     fallbacks: &Fallbacks,
@@ -268,7 +302,7 @@ fn is_read_by(needs: &Needs, translation: Translation<'_>) -> Result<bool, Error
 /// Looks at the data files, once `translation` has shown which columns can be shared at all.
 fn lay_out(
     files: &Files,
-    manifests: &[ManifestFile],
+    manifests: DataManifests<'_>,
     caches: &DeleteCaches,
     translation: Translation<'_>,
     fallbacks: &Fallbacks,
@@ -300,8 +334,8 @@ pub(super) fn shared_names(
     caches: &DeleteCaches,
 ) -> HashMap<i32, String> {
     let layout = |snapshot: &Snapshot| {
-        let mut manifests = manifests_of(files, snapshot)?;
-        manifests.retain(|manifest| !manifest.has_deletes);
+        let own = of_data_files(manifests_of(files, snapshot)?);
+        let manifests = DataManifests { own: &own, other: &[] };
         let schema = table.current_schema();
         let translation = Translation {
             table,
@@ -315,7 +349,7 @@ pub(super) fn shared_names(
         };
         let fallbacks = Fallbacks::new(table, schema)?;
         let remedies = Remedies::default();
-        lay_out(files, &manifests, caches, translation, &fallbacks, &remedies)
+        lay_out(files, manifests, caches, translation, &fallbacks, &remedies)
     };
     let has_mapping = table.properties().contains_key(NAME_MAPPING);
     match table.current_snapshot().filter(|_| has_mapping).map(layout) {
@@ -345,19 +379,6 @@ fn may_need_delta_format(table: &IcebergMetadata) -> bool {
 fn is_encrypted(table: &IcebergMetadata, snapshot: Option<&Snapshot>) -> bool {
     table.properties().contains_key("encryption.key-id")
         || snapshot.is_some_and(|snapshot| snapshot.key_id().is_some())
-}
-
-pub fn manifests_of(files: &Files, snapshot: &Snapshot) -> Result<Vec<ManifestFile>, Error> {
-    match snapshot.manifest_list() {
-        Some(uri) => {
-            let list = read_manifest_list(files.open(uri)?, MANIFESTS_MAX);
-            list.map_err(|error| explain(uri, error))
-        }
-        None => {
-            let manifests = snapshot.manifests().into_iter();
-            Ok(manifests.map(ManifestFile::without_list).collect())
-        }
-    }
 }
 
 /// Specs that divide nothing: also those all of whose fields were given up.

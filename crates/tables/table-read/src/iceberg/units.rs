@@ -5,6 +5,7 @@
 //! changes only the groups that it adds to or removes from.
 
 use super::file_schema::{Digest, digest};
+use super::manifests::is_small;
 use super::state::{IcebergSnapshot, IcebergState};
 use crate::index::Unit;
 use crate::table_ref::TableRef;
@@ -12,13 +13,11 @@ use lakeport_iceberg_format::ManifestFile;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A manifest with this many files is a unit by itself.
-const OWN_UNIT_FILES: u64 = 32;
 /// The mean number of manifests in a group.
 const GROUP_MANIFESTS: u8 = 32;
 
 /// Consecutive manifests.
-struct Group {
+pub(super) struct Group {
     names: Vec<Digest>,
     manifests: Range<usize>,
     n_files: Option<u64>,
@@ -32,7 +31,7 @@ fn groups(manifests: &[ManifestFile], name_of: impl Fn(&ManifestFile) -> Digest)
     for (at, manifest) in manifests.iter().enumerate().filter(|(_, one)| !one.is_empty()) {
         let name = name_of(manifest);
         let n_files = manifest.n_live_files;
-        let is_small = n_files.is_some_and(|n_files| n_files < OWN_UNIT_FILES);
+        let is_small = is_small(manifest);
         let begins = !is_small || name[0].is_multiple_of(GROUP_MANIFESTS);
         if is_open
             && !begins
@@ -56,7 +55,7 @@ impl IcebergSnapshot {
     pub(crate) fn units(&self, table: &TableRef, state: &IcebergState) -> Vec<Unit> {
         if !self.deletes.is_empty() {
             return vec![Unit {
-                key: digest(state),
+                key: digest(&(state, self.revision())),
                 manifests: 0..self.manifests.len(),
                 n_files: None,
             }];
@@ -65,17 +64,18 @@ impl IcebergSnapshot {
         let stale: BTreeSet<_> = self.layout.stale_metrics.iter().collect();
         let partitions = (&self.partition_keys, self.fallbacks.identities_digest());
         let is_for_view = self.facts.has_origins;
-        let layout = digest(&(table, state.uuid, columns, stale, partitions, is_for_view));
+        let layout =
+            digest(&(table, self.revision(), state.uuid, columns, stale, partitions, is_for_view));
         let name_of = |manifest: &ManifestFile| {
             let lacks_ids = self.manifests_without_ids.contains(&manifest.path);
             digest(&(&manifest.path, manifest.spec_id, manifest.added_snapshot_id, lacks_ids))
         };
-        let unit = |group: Group| Unit {
-            key: digest(&(layout, group.names)),
-            manifests: group.manifests,
+        let unit = |group: &Group| Unit {
+            key: digest(&(layout, group.names.as_flattened())),
+            manifests: group.manifests.clone(),
             n_files: group.n_files,
         };
-        groups(&self.manifests, name_of).into_iter().map(unit).collect()
+        self.groups.get_or_init(|| groups(&self.manifests, name_of)).iter().map(unit).collect()
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
     fn groups_have_each_file_once_and_large_manifests_stay_single() {
         let all = manifests((0..2_000_u64).map(|at| match at % 101 {
             0 => None,
-            50 => Some(OWN_UNIT_FILES),
+            50 => Some(32),
             rest => Some(rest % 3),
         }));
         let mut found = Vec::new();

@@ -68,6 +68,9 @@ impl TableSnapshot {
         let mut id = ListingId::default();
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{:?}", (table, state, part)).as_bytes());
+        if let Some(revision) = self.iceberg_revision().filter(|revision| *revision != 0) {
+            hasher.update(&revision.to_le_bytes());
+        }
         hasher.finalize_xof().fill(&mut id);
         id
     }

@@ -114,7 +114,8 @@ fn serve_task(
     });
     let mut store = ReadOnlyStore::of_reads(RemoteStore(Arc::clone(&node)));
     store.node = Some(Arc::clone(&node));
-    let files = Files { store, handle: runtime.clone(), table, cancel: cancel.clone() };
+    let files =
+        Files { store, handle: runtime.clone(), table, cancel: cancel.clone(), cache: None };
     let host = Host { files, node };
     let run = || match handlers.iter().find(|handler| handler.name == name) {
         Some(handler) => (handler.run)(&order.task, &host),

@@ -153,7 +153,7 @@ pub(super) fn begin(
         others: Oldest::default(),
         table,
     };
-    Ok(Some((survey, manifests)))
+    Ok(Some((survey, manifests.to_vec())))
 }
 
 /// Looks at the files that `main` has now; `None` if it has none.

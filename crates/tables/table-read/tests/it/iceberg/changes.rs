@@ -118,6 +118,25 @@ async fn changes_are_listed_without_reading_a_manifest_list_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repeated_changes_decode_no_file_again_but_need_their_metadata_and_lists() {
+    let lake = Lake::new();
+    let story = lake.story("plain");
+    let all = 1..=story.versions.len() - 1;
+    let expected = changes(&lake, &story, all.clone()).await.unwrap();
+    let keys = lake.store.keys("lake", "ns/plain/metadata/");
+    keys.iter().for_each(|key| lake.store.corrupt("lake", key));
+    assert_eq!(changes(&lake, &story, all.clone()).await.unwrap(), expected);
+
+    for part in ["/snap-", ".metadata.json"] {
+        let lake = Lake::new();
+        changes(&lake, &story, all.clone()).await.unwrap();
+        keys.iter().filter(|key| key.contains(part)).for_each(|key| lake.store.delete("lake", key));
+        let refused = changes(&lake, &story, all.clone()).await;
+        assert!(matches!(refused, Err(Error::InvalidMetadata { .. })), "{part}: {refused:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_of_overwritten_files_are_refused() {
     let lake = Lake::new();
     let story = lake.story("plain");

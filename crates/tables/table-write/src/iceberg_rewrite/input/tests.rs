@@ -58,6 +58,7 @@ fn deleted_by_a_column_that_was_dropped() {
         handle: runtime.handle().clone(),
         table: TableRef::new("lake", "t"),
         cancel: Cancel::default(),
+        cache: None,
     };
     let inputs = Inputs::new(&files, &survey).unwrap();
     let lacking = inputs.lacking(&file).unwrap();
