@@ -23,7 +23,7 @@ fn one_seed_is_one_run() {
 /// `make release-check` runs 500 seeds.
 #[test]
 fn many_seeds_break_nothing() {
-    let (is_fine, stdout) = simulate(&["--seeds", "1..41"]);
+    let (is_fine, stdout) = simulate(&["--seeds", "1..13"]);
     assert!(is_fine, "{stdout}");
 }
 
@@ -50,7 +50,7 @@ fn a_run_of_sites_is_reproducible() {
 /// `make release-check` runs 2,000 seeds.
 #[test]
 fn sites_keep_the_last_copy_and_converge() {
-    let (is_fine, stdout) = simulate(&["--sites", "--seeds", "1..25"]);
+    let (is_fine, stdout) = simulate(&["--sites", "--seeds", "1..9"]);
     assert!(is_fine, "{stdout}");
 }
 

@@ -1,6 +1,7 @@
 //! Power cuts: what was flushed is there, what was not is there as a prefix or not at all, and the
 //! store opens without anybody's help.
 
+use super::is_long;
 use super::on_disk::{files, image, newest_log};
 use super::store_image::{batches_found, open, write};
 use crate::RocksKv;
@@ -67,7 +68,7 @@ fn a_log_cut_anywhere_behind_the_flush() {
     let from = running.flushed.len();
     let to = running.written.len();
     assert!(to > from + 2000, "buffered batches reach the file");
-    for len in (from..=to).step_by(23) {
+    for len in (from..=to).step_by(if is_long() { 23 } else { 131 }) {
         check(&running, &running.written[..len], &format!("cut at {len}"));
         let mut zeroed = running.written[..len].to_vec();
         zeroed.resize(to, 0);
@@ -121,7 +122,7 @@ fn check_sector_mixes(running: &Running) {
         .collect();
     assert!(changed.len() > 4);
     let mut seed = 1_u64;
-    for round in 0..40 {
+    for round in 0..if is_long() { 40 } else { 10 } {
         seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         let mut log = old.clone();
         for (n, s) in changed.iter().enumerate() {

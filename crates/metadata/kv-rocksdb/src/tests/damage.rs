@@ -1,6 +1,7 @@
 //! Damage to the files of a cleanly closed store: the acknowledged state or a refusal, for every
 //! file, never an older state or one with holes.
 
+use super::is_long;
 use super::on_disk::{Damage, files, image};
 use super::store_image::{batches_found, open, write};
 use lakeport_kv::{Durability, Error};
@@ -28,7 +29,7 @@ fn a_damaged_file_gives_the_right_state_or_a_refusal() {
     for file in files(dir.path()) {
         let len = fs::metadata(&file).unwrap().len();
         let name = file.strip_prefix(dir.path()).unwrap().to_owned();
-        for damage in Damage::all(len, 12) {
+        for damage in Damage::all(len, if is_long() { 12 } else { 3 }) {
             let hurt = image(dir.path());
             damage.apply(&hurt.path().join(&name));
             let found = open(hurt.path()).and_then(|kv| batches_found(&kv));
@@ -42,7 +43,7 @@ fn a_damaged_file_gives_the_right_state_or_a_refusal() {
     // The test would prove little if nothing were found.
     for part in ["store.lp", "MANIFEST", "CURRENT", ".log", ".sst"] {
         let n = refused_because_of.iter().filter(|name| name.contains(part)).count();
-        assert!(n > 10, "{part}: {n} refusals");
+        assert!(n > if is_long() { 10 } else { 3 }, "{part}: {n} refusals");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The mirror over real RocksDB stores in directories.
 
+use super::is_long;
 use super::on_disk::{Damage, copy_tree, empty, files, image};
 use crate::{RocksKv, RocksMemory, RocksOptions};
 use crate::{RocksMirrorOptions, open_mirror};
@@ -298,10 +299,9 @@ fn damage_to_one_copy_costs_nothing() {
     }
     let killed = drives.killed();
     drop(kv);
-    let long = std::env::var_os("LAKEPORT_LONG_TESTS").is_some();
     for (left, hurt) in [(killed, 0), (drives, 1)] {
         damage_each_file(&left, hurt, n);
-        if long {
+        if is_long() {
             damage_each_file(&left, 1 - hurt, n);
         }
     }
@@ -316,7 +316,8 @@ fn damage_each_file(left: &Drives, hurt: usize, n: u32) {
             continue;
         }
         let len = fs::metadata(&file).unwrap().len();
-        for damage in Damage::all(len, 4) {
+        // Every fourth is still damage of each kind.
+        for damage in Damage::all(len, 4).into_iter().step_by(if is_long() { 1 } else { 4 }) {
             let copy = left.killed();
             damage.apply(&copy.root.path().join(name));
             let (kv, report) = open(&copy.dirs)

@@ -5,11 +5,11 @@
 //! byte for byte, what was deleted is gone, and what was under way is gone or whole. The drive then
 //! goes on, reclaims space, and all of it is checked again, and once more from the extents alone.
 
-use crate::rig::long_trailer;
 use crate::rig::{
     CAPACITY, assert_gone, assert_here, contents, format, get, hashes, id, maintenance, open,
     place, put, put_bytes, put_with, settings, trailer,
 };
+use crate::rig::{is_long, long_trailer};
 use lakeport_checksum::BLOCK;
 use lakeport_drive::{Drive, Error, Purpose, Settings};
 use lakeport_env::AlignedBuf;
@@ -250,7 +250,8 @@ fn boot<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
 }
 
-/// Cuts the power at every operation of a history.
+/// Cuts the power at every operation of a history. The long form combines every seed with every
+/// outcome of the map; otherwise the outcomes take the seeds in turn.
 fn enumerate(steps: &[Step], seeds: std::ops::Range<u64>) {
     enumerate_with(steps, seeds, &settings(), |_| {});
 }
@@ -265,7 +266,10 @@ fn enumerate_with(
     for cut in 0.. {
         let mut reached = false;
         for seed in seeds.clone() {
-            for map_outcome in MAP_OUTCOMES {
+            for (turn, map_outcome) in (cut..).zip(MAP_OUTCOMES) {
+                if !is_long() && seed != seeds.start + turn % (seeds.end - seeds.start) {
+                    continue;
+                }
                 let disk = SimDrive::new(CAPACITY);
                 prepare(&disk);
                 disk.shuffle(seed, u32::try_from(seed % 3).unwrap());

@@ -15,6 +15,11 @@ use uuid::Uuid;
 pub(crate) const SEGMENT: u64 = 256 * 1024;
 pub(crate) const CAPACITY: u64 = 48 * SEGMENT;
 
+/// Whether the crash tests try as many cases as the release check has time for.
+pub(crate) fn is_long() -> bool {
+    std::env::var_os("LAKEPORT_LONG_TESTS").is_some()
+}
+
 pub(crate) fn identity() -> Identity {
     Identity { cluster: ClusterId(Uuid::from_u128(0xc1)), drive: DriveId(Uuid::from_u128(0xd1)) }
 }
@@ -46,15 +51,8 @@ pub(crate) fn place() -> ShardPlacement {
 /// Bytes that differ between shards and between blocks.
 pub(crate) fn contents(shard: ShardId, len: usize) -> Vec<u8> {
     let seed = shard.write.counter * 31 + u64::from(shard.index);
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut out = Vec::with_capacity(len + 8);
-    while out.len() < len {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        out.extend(state.to_le_bytes());
-    }
-    out.truncate(len);
+    let mut out = vec![0; len];
+    blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof().fill(&mut out);
     out
 }
 

@@ -1,14 +1,10 @@
 //! Heals on request, of drives that were lost and replaced above all.
 
+use crate::whole::body;
 use crate::world::{World, drive};
-use bytes::Bytes;
 use lakeport_heal::{JobState, Settings};
 use lakeport_shard::testing::ReadFault;
 use std::time::Duration;
-
-fn body(seed: u8, len: usize) -> Bytes {
-    (0..len).map(|i| (i as u8).wrapping_mul(31) ^ seed).collect()
-}
 
 async fn filled(settings: Settings) -> World {
     let world = World::new(settings).await;

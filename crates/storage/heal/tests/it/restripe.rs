@@ -27,7 +27,8 @@ fn key(name: &str) -> ObjectKey {
 }
 
 fn pattern(seed: u8, len: usize) -> Bytes {
-    (0..len).map(|at| seed ^ (at / 251) as u8).collect()
+    let runs: Vec<[u8; 251]> = (0..len.div_ceil(251)).map(|run| [seed ^ run as u8; 251]).collect();
+    Bytes::copy_from_slice(&runs.as_flattened()[..len])
 }
 
 /// Objects of every kind, by name.

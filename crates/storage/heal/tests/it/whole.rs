@@ -8,7 +8,9 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub(crate) fn body(seed: u8, len: usize) -> Bytes {
-    (0..len).map(|i| (i as u8).wrapping_mul(31) ^ seed).collect()
+    // Copying is much faster than a loop over each byte, since this crate is not optimised.
+    let period: Vec<u8> = (0..=u8::MAX).map(|i| i.wrapping_mul(31) ^ seed).collect();
+    Bytes::from(period.repeat(len.div_ceil(period.len()))).slice(..len)
 }
 
 /// Objects in buckets of two index groups.

@@ -3,7 +3,7 @@
 //! What a power cut leaves beyond that only the simulated drive can show (`crash`).
 
 use super::subject::Subject;
-use crate::rig::{assert_gone, assert_here, contents, get, id, maintenance, put};
+use crate::rig::{assert_gone, assert_here, contents, get, id, is_long, maintenance, put};
 use lakeport_checksum::BLOCK;
 use lakeport_drive::{Drive, Error};
 use std::collections::BTreeMap;
@@ -23,7 +23,9 @@ type Known = BTreeMap<u64, ShardHistory>;
 pub(super) fn killed_before_every_operation(subject: impl Fn() -> Subject) {
     let subject = subject();
     let mut known = Known::new();
-    for cut in 0.. {
+    // Each boot of a folder opens a RocksDB, so only the long form kills those at every operation.
+    let step = if subject.data().is_some() && !is_long() { 7 } else { 1 };
+    for cut in (0..).step_by(step) {
         let hand = subject.hand();
         hand.cut_after(cut);
         let lived = subject.try_boot(async |drive| script(drive, cut, &mut known).await);
