@@ -232,7 +232,8 @@ impl Budgets {
     pub(crate) fn of_tables(&self) -> lakeport_table_read::Settings {
         lakeport_table_read::Settings {
             threads: self.query_threads,
-            cache_bytes: self.table_cache_bytes as u64,
+            // The mappings of restricted tables take a quarter as much again, which is the last fifth.
+            cache_bytes: self.table_cache_bytes as u64 / 5 * 4,
             ..lakeport_table_read::Settings::default()
         }
     }
