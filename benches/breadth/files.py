@@ -1,5 +1,6 @@
 """Delta tables of many files: with a mask or a filter, with deletion vectors, and with names that writers may reuse."""
 
+import time
 from collections.abc import Iterator
 
 import pyarrow as pa
@@ -15,6 +16,8 @@ from breadth.table import small_file
 
 N_FILES, USUAL_FILES = 1_500, 150
 RESTRICTED_MAX = 2.0
+# A node saves the files that it has mapped within this time.
+SAVED_AFTER_S = 2
 
 
 def restricted_shares(table: DeltaTable) -> dict[str, Share]:
@@ -42,6 +45,10 @@ def file_probes(site: Site, n_files: int) -> Iterator[Probe]:
     yield Probe("Iceberg load after a commit", {side: after(site, table.append, share.load()) for side, share in shares.items()})
     reads = {side: repeated(site, share.file_read()) for side, share in shares.items()}
     yield Probe("read of a file at the Iceberg endpoint", reads | {"the owner's": repeated(site, table.owners_read())})
+    # The restarts must find the copies of the files that were committed since the last query.
+    for share in shares.values():
+        share.query().send()
+    time.sleep(SAVED_AFTER_S)
     yield Probe("query after a restart", {side: after_restart(site, share.query()) for side, share in shares.items()})
 
     def first_load() -> Request:

@@ -6,9 +6,8 @@ use lakeport_gateway::Gateway;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::TableSource;
 use lakeport_object::{
-    BodyStream, BucketHandle, Committed, CreateBucket, DeleteItem, DeleteRequest, Engine,
-    Error as ObjectError, EtagHash, GetRequest, ObjectInfo, Precondition, PutRequest, RangeSpec,
-    Sse, Versioning, body_of,
+    BodyStream, BucketHandle, Committed, CreateBucket, Engine, Error as ObjectError, EtagHash,
+    GetRequest, ObjectInfo, Precondition, PutRequest, RangeSpec, Sse, Versioning, body_of,
 };
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::{Body, Error, StoreError};
@@ -29,6 +28,12 @@ pub const ENTRIES: &str = "entries/";
 
 /// The rewrites that a node is working on.
 pub(crate) const LEASES: &str = "leases/";
+
+/// The segments of saved mappings.
+pub(crate) const MAPPINGS: &str = "mappings/";
+
+/// An object among a table's [`ENTRIES`] that is deleted whenever one of them is. Saved mappings are named after its ETag.
+pub(crate) const GENERATION: &str = "generation";
 
 /// Owns the bucket and its objects.
 pub(crate) const OWNER: &str = "lakeport";
@@ -248,15 +253,7 @@ impl Cache {
     }
 
     pub async fn delete(&self, folder: &str, id: &str) -> Result<(), Error> {
-        let bucket = self.bucket().await?;
-        let request = DeleteRequest {
-            bucket: &bucket,
-            item: DeleteItem::new(key(folder, id)?, None),
-            owner: OWNER.to_owned(),
-            retry: None,
-        };
-        let deleted = self.engine.delete(&request).await;
-        deleted.map(drop).map_err(unavailable)
+        Box::pin(self.delete_keys(&[format!("{folder}{id}")])).await.map(drop)
     }
 
     /// An entry and its age. One that can't be parsed is written again.
@@ -288,12 +285,22 @@ impl Cache {
         put.await.map(drop)
     }
 
-    /// Takes or renews the lease of a rewrite, under a precondition. Each write changes its ETag.
-    pub(crate) async fn lease(&self, id: &str, precondition: Precondition) -> Result<bool, Error> {
+    /// Writes random bytes under a precondition, so that each write has another ETag. Returns whether the precondition held.
+    pub(crate) async fn put_nonce(
+        &self,
+        folder: &str,
+        id: &str,
+        precondition: Precondition,
+    ) -> Result<bool, Error> {
         let nonce = self.gateway.random().uuid_bytes().to_vec();
         let size = Some(nonce.len() as u64);
-        let put = self.put(LEASES, id, precondition, None, size, body_of(nonce));
+        let put = self.put(folder, id, precondition, None, size, body_of(nonce));
         Ok(put.await?.is_some())
+    }
+
+    /// Takes or renews the lease of a rewrite, under a precondition.
+    pub(crate) async fn lease(&self, id: &str, precondition: Precondition) -> Result<bool, Error> {
+        self.put_nonce(LEASES, id, precondition).await
     }
 
     pub fn age(&self, object: &ObjectInfo) -> Duration {

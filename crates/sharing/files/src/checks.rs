@@ -1,5 +1,6 @@
 //! Remembers what a node has found out about source files, so that each is read once.
 
+use crate::marks::SourceMarks;
 use lakeport_table_write::Trim;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
@@ -9,6 +10,9 @@ const FOOTERS_REMEMBERED: usize = 200_000;
 
 /// Files of which a node remembers whether they have surplus. A query of more files under a partition filter reads their footers each time.
 const CHECKS_REMEMBERED: usize = 2_000_000;
+
+/// Tables and past versions of which a node remembers the check of reusable file names, with about 200 bytes each.
+const VERSIONS_REMEMBERED: usize = 10_000;
 
 /// The sum of the keyed hashes of rows, which depends neither on their order nor on their files.
 pub(crate) type Digest = u128;
@@ -24,6 +28,10 @@ pub(crate) struct Checks {
     pub(crate) trims: Cache<blake3::Hash, Arc<Trim>>,
     /// The digests of the rows of copies, by the copies' ids.
     pub(crate) digests: Cache<String, Digest>,
+    /// The locations of tables with file names that writers may reuse.
+    pub(crate) reusing_tables: Cache<String, ()>,
+    /// Their past versions in which no file was overwritten, with the marks that were taken before the check.
+    pub(crate) intact_versions: Cache<blake3::Hash, Arc<SourceMarks>>,
 }
 
 impl Checks {
@@ -34,6 +42,8 @@ impl Checks {
             absent_columns: Cache::new(FOOTERS_REMEMBERED),
             trims: Cache::new(FOOTERS_REMEMBERED),
             digests: Cache::new(FOOTERS_REMEMBERED),
+            reusing_tables: Cache::new(VERSIONS_REMEMBERED),
+            intact_versions: Cache::new(VERSIONS_REMEMBERED),
         }
     }
 }

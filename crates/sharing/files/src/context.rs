@@ -1,5 +1,6 @@
 //! One shared table under one set of rules, and the lookup of its files.
 
+use crate::cache::unavailable;
 use crate::footer_checks::CheckPlain;
 use crate::plan::Plan;
 use crate::resources::Resources;
@@ -8,8 +9,8 @@ use crate::tasks::{Operation, Work};
 use futures::TryStreamExt;
 use lakeport_iceberg_format::DeletedRows;
 use lakeport_metadata::control::TableSource;
-use lakeport_object::ReadView;
-use lakeport_sharing_policy::{Rules, in_catalog};
+use lakeport_object::{EncryptionTarget, ReadView, Sse};
+use lakeport_sharing_policy::{Rules, in_catalog, internal};
 use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{
     At, Error, IcebergState, StoreError, TableReader, TableRef, TableSnapshot, VirtualVector,
@@ -17,6 +18,7 @@ use lakeport_table_read::{
 };
 use lakeport_table_store::CatalogTable;
 use lakeport_table_write::StoredFile;
+use lakeport_types::{BucketName, ErrorClass, HasClass};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,6 +151,26 @@ impl Context {
         let mut table = self.table.whole_bucket(bucket);
         table.files_view = ReadView::CommitOrder(identity);
         self.reader.files_in(table)
+    }
+
+    /// Returns the encryption of data that is derived from the object with this commit order, as if it were written beside that.
+    pub(crate) async fn encryption_beside(
+        &self,
+        bucket: &str,
+        key: &str,
+        identity: u64,
+    ) -> Result<Option<Sse>, Error> {
+        let engine = &self.resources.cache.engine;
+        let store = self.files_of(bucket, identity).store;
+        let source = store.encryption(bucket, key).await?;
+        let name = BucketName::new(bucket).map_err(internal)?;
+        let target = match engine.bucket(&name).await {
+            Ok(bucket) => engine.encryption_target(&bucket, key).await,
+            Err(error) if error.class() == ErrorClass::NotFound => Ok(EncryptionTarget::default()),
+            Err(error) => Err(error),
+        };
+        let derived = source.derive(&target.map_err(unavailable)?);
+        derived.map_err(|conflict| Error::Unsupported { what: conflict.to_string() })
     }
 
     /// The object of a file, if that has just the shared columns.

@@ -6,6 +6,7 @@ use crate::job::Job;
 use crate::passes::Passes;
 use crate::progress::{CopyProgress, Running};
 use crate::resources::Resources;
+use crate::saved::Saver;
 use futures::future::join_all;
 use lakeport_fair_queue::Party;
 use lakeport_metadata::control::ControlView;
@@ -24,6 +25,7 @@ pub struct Copier {
     pub resources: Arc<Resources>,
     pub(crate) passes: Arc<Passes>,
     pub running: Running,
+    pub saver: Saver,
 }
 
 impl Copier {
@@ -32,6 +34,7 @@ impl Copier {
             resources: Arc::clone(resources),
             passes: Arc::new(Passes::new(resources)),
             running: Running::default(),
+            saver: Saver::default(),
         })
     }
 

@@ -1,12 +1,16 @@
-//! Deletes the copies of whole tables from the cache.
+//! Deletes objects from the cache, and the copies of whole tables.
 
-use crate::cache::{Cache, ENTRIES, FILES, OWNER, PAGE, folder_of, iceberg_table_of, unavailable};
+use crate::cache::{
+    Cache, ENTRIES, FILES, GENERATION, MAPPINGS, OWNER, PAGE, folder_of, iceberg_table_of,
+    unavailable,
+};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, IcebergSource, TableSource};
 use lakeport_object::{DeleteItem, ListObjects, ObjectInfo, ObjectsPage};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::Error;
 use lakeport_types::ObjectKey;
+use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Erased {
@@ -36,6 +40,16 @@ fn is_dropped(view: &ControlView, folder: &str) -> Result<bool, Error> {
     Ok(view.published_entry(&source)?.is_none())
 }
 
+fn keys_of(objects: &[ObjectInfo]) -> Vec<String> {
+    objects.iter().map(|object| object.key.clone()).collect()
+}
+
+/// The folder of the table whose entry has this key.
+fn table_of_entry(key: &str) -> Option<&str> {
+    let name = key.strip_prefix(ENTRIES)?;
+    Some(&name[..=name.find('/')?])
+}
+
 impl Cache {
     /// The next page of a listing that began with `Some("")` in `next`.
     pub async fn page(
@@ -60,19 +74,49 @@ impl Cache {
         Ok(Some(page))
     }
 
-    async fn delete_all(&self, objects: &[ObjectInfo]) -> Result<(), Error> {
-        let bucket = self.existing_bucket().await?;
-        let Some(bucket) = bucket.filter(|_| !objects.is_empty()) else {
-            return Ok(());
-        };
-        let mut items = Vec::with_capacity(objects.len());
-        for object in objects {
-            let key = ObjectKey::new(object.key.as_str()).map_err(internal)?;
-            items.push(DeleteItem::new(key, None));
+    /// Deletes up to a [`PAGE`] of objects, and returns how many existed.
+    ///
+    /// Deleting an entry ends the saved mappings of its table. They end before, in case this node dies, and again afterwards,
+    /// because another node may have saved some in between.
+    pub(crate) async fn delete_keys(&self, keys: &[String]) -> Result<u64, Error> {
+        let tables: BTreeSet<&str> = keys.iter().filter_map(|key| table_of_entry(key)).collect();
+        for table in &tables {
+            self.erase_saved_mappings(table).await?;
         }
-        let deleted = self.engine.delete_many(&bucket, items, OWNER).await;
-        let mut deleted = deleted.map_err(unavailable)?.into_iter();
-        deleted.try_for_each(|one| one.map(drop).map_err(unavailable))
+        let deleted = self.delete_objects(keys).await;
+        for table in &tables {
+            self.erase_saved_mappings(table).await?;
+        }
+        deleted
+    }
+
+    async fn delete_objects(&self, keys: &[String]) -> Result<u64, Error> {
+        let bucket = self.existing_bucket().await?;
+        let Some(bucket) = bucket.filter(|_| !keys.is_empty()) else {
+            return Ok(0);
+        };
+        let mut items = Vec::with_capacity(keys.len());
+        for key in keys {
+            items.push(DeleteItem::new(ObjectKey::new(key.as_str()).map_err(internal)?, None));
+        }
+        let mut n_existing = 0;
+        for deleted in self.engine.delete_many(&bucket, items, OWNER).await.map_err(unavailable)? {
+            n_existing += u64::from(deleted.map_err(unavailable)?.existed);
+        }
+        Ok(n_existing)
+    }
+
+    async fn erase_saved_mappings(&self, folder: &str) -> Result<(), Error> {
+        let generation = format!("{folder}{GENERATION}");
+        if self.head(ENTRIES, &generation).await?.is_some() {
+            self.delete_objects(&[format!("{ENTRIES}{generation}")]).await?;
+        }
+        let segments = format!("{MAPPINGS}{folder}");
+        let mut next = Some(String::new());
+        while let Some(page) = self.page(&segments, "/", &mut next).await? {
+            self.delete_objects(&keys_of(&page.objects)).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the objects directly in a folder.
@@ -80,7 +124,7 @@ impl Cache {
         let mut erased = Erased::default();
         let mut next = Some(String::new());
         while let Some(page) = self.page(folder, "/", &mut next).await? {
-            self.delete_all(&page.objects).await?;
+            Box::pin(self.delete_keys(&keys_of(&page.objects))).await?;
             erased.files += page.objects.len() as u64;
             erased.bytes += page.objects.iter().map(|object| object.size).sum::<u64>();
         }
@@ -90,6 +134,7 @@ impl Cache {
     /// The entries go first: with one, a URL would write its file again.
     pub async fn erase(&self, folder: &str) -> Result<Erased, Error> {
         self.empty(&format!("{ENTRIES}{folder}")).await?;
+        self.erase_saved_mappings(folder).await?;
         let erased = self.empty(&format!("{FILES}{folder}")).await;
         self.usage.forget().await;
         erased
@@ -115,7 +160,7 @@ impl Cache {
     pub async fn erase_dropped(&self) -> Result<(), Error> {
         // Files from before feature level 11 have no folder, and may be of any table.
         self.empty(FILES).await?;
-        for root in [ENTRIES, FILES] {
+        for root in [ENTRIES, FILES, MAPPINGS] {
             let mut next = Some(String::new());
             while let Some(page) = self.page(root, "/", &mut next).await? {
                 let view = self.catalog().await?;

@@ -4,14 +4,12 @@
 //! sixteenth of the limit since it last looked. So each other node can add that much unnoticed.
 
 use crate::cache::{
-    Cache, ENTRIES, ENTRY_REFRESH, Estimate, FILES, LEASES, OWNER, PAGE, unavailable,
+    Cache, ENTRIES, ENTRY_REFRESH, Estimate, FILES, LEASES, MAPPINGS, PAGE, unavailable,
 };
 use lakeport_gateway::MAX_URL_TTL_S;
 use lakeport_metadata::Freshness;
-use lakeport_object::{BucketHandle, DeleteItem, ListObjects};
-use lakeport_sharing_policy::internal;
+use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_table_read::Error;
-use lakeport_types::ObjectKey;
 use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::time::Duration;
@@ -23,6 +21,7 @@ const SLACK: u64 = 16;
 const SHORT_PERCENT: u64 = 10;
 
 /// Entries may take a sixteenth of the limit beside it, and at least this much. Those that a URL may name stay in any case.
+/// Saved mappings may take as much again.
 const ENTRY_BYTES_MIN: u64 = 64 << 20;
 
 /// Copies of data that the owner has deleted go after this time at the latest.
@@ -98,7 +97,7 @@ impl Cache {
         self.trim_entries(ENTRY_BYTES_MIN.max(limit / SLACK)).await
     }
 
-    /// Evicts old entries, and removes the leases of nodes that died.
+    /// Evicts old entries and saved mappings, and removes the leases of nodes that died.
     pub async fn trim_entries(&self, limit: u64) -> Result<(), Error> {
         let Some(bucket) = self.existing_bucket().await? else {
             return Ok(());
@@ -108,6 +107,7 @@ impl Cache {
         let url_ttl = self.gateway.longest_url_ttl(&view.map_err(unavailable)?, now);
         let ages = url_ttl + ENTRY_REFRESH..Duration::from_secs(MAX_URL_TTL_S) + ENTRY_REFRESH;
         self.trim(&bucket, ENTRIES, limit, ages, "").await?;
+        self.trim(&bucket, MAPPINGS, limit, Duration::ZERO..ENTRY_REFRESH, "").await?;
         self.trim(&bucket, LEASES, u64::MAX, Duration::ZERO..LEASE_AGE_MAX, "").await.map(drop)
     }
 
@@ -133,7 +133,7 @@ impl Cache {
             let (mut bytes, oldest) = self.list(bucket, folder, &ages).await?;
             let is_all = oldest.len() < CANDIDATES_MAX;
             let goal = if bytes > limit { limit - limit / SLACK } else { limit };
-            let mut items = Vec::new();
+            let mut keys = Vec::new();
             let mut is_done = is_all;
             for candidate in oldest.into_iter().filter(|c| c.key != spared) {
                 if candidate.is_current && bytes <= goal {
@@ -141,14 +141,13 @@ impl Cache {
                     break;
                 }
                 bytes -= candidate.size;
-                items.push(DeleteItem::new(ObjectKey::new(candidate.key).map_err(internal)?, None));
+                keys.push(candidate.key);
             }
-            for items in items.chunks(PAGE.into()) {
-                let deleted = self.engine.delete_many(bucket, items.to_vec(), OWNER).await;
-                for deleted in deleted.map_err(unavailable)? {
-                    if deleted.map_err(unavailable)?.existed && folder == FILES {
-                        metrics::counter!("lakeport_sharing_rewrite_evictions_total").increment(1);
-                    }
+            for keys in keys.chunks(PAGE.into()) {
+                let n_evicted = Box::pin(self.delete_keys(keys)).await?;
+                if folder == FILES {
+                    metrics::counter!("lakeport_sharing_rewrite_evictions_total")
+                        .increment(n_evicted);
                 }
             }
             if is_done {

@@ -13,12 +13,12 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use lakeport_fair_queue::Permit;
 use lakeport_iceberg_format::DeletedRows;
-use lakeport_object::{BodyError, EncryptionTarget, Precondition, Sse};
+use lakeport_object::{BodyError, Precondition, Sse};
 use lakeport_sharing_policy::internal;
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::REWRITE_DEADLINE;
 use lakeport_table_write::StoredFile;
-use lakeport_types::{BucketName, ErrorClass, HasClass};
+use lakeport_types::ErrorClass;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -169,18 +169,7 @@ impl Job {
 
     /// The copy is encrypted as if it were written beside its source.
     pub async fn encryption(&self) -> Result<Option<Sse>, Error> {
-        let engine = &self.context.resources.cache.engine;
-        let key = &self.object.key;
-        let store = self.context.files_of(&self.bucket, self.identity).store;
-        let source = store.encryption(&self.bucket, key).await?;
-        let name = BucketName::new(&self.bucket).map_err(internal)?;
-        let target = match engine.bucket(&name).await {
-            Ok(bucket) => engine.encryption_target(&bucket, key).await,
-            Err(error) if error.class() == ErrorClass::NotFound => Ok(EncryptionTarget::default()),
-            Err(error) => Err(error),
-        };
-        let derived = source.derive(&target.map_err(unavailable)?);
-        derived.map_err(|conflict| Error::Unsupported { what: conflict.to_string() })
+        self.context.encryption_beside(&self.bucket, &self.object.key, self.identity).await
     }
 
     /// Returns the cached entry, which then lasts for the life of a URL. With `needs_file`, the cache must have the file too.

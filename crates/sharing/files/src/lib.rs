@@ -10,7 +10,7 @@
 //! most of them (`screen`), and the others are *trimmed*: they lose deleted rows and dropped columns (`mapping/stored`).
 //!
 //! A node remembers what each file of a snapshot was mapped to (`mapped`), for as long as nothing that decided it has changed
-//! (`mapping/cached`).
+//! (`mapping/cached`). It also saves that in the hidden bucket, for other nodes and for its next start (`saved`).
 //!
 //! Only worker processes open source files (`tasks`).
 //!
@@ -39,8 +39,10 @@ mod layouts;
 mod located;
 mod mapped;
 mod mapping;
+mod marks;
 mod note;
 mod output;
+mod overwrites;
 mod packs;
 mod parts;
 mod passes;
@@ -53,6 +55,7 @@ mod resources;
 mod rewrite;
 mod row_groups;
 mod sample;
+mod saved;
 mod schema_changes;
 mod screen;
 mod selection;
@@ -78,7 +81,7 @@ pub use handlers::TASKS;
 pub use in_memory::UnstoredFile;
 pub use job::Job;
 pub use layouts::Layouts;
-pub use mapped::Mapped;
+pub use mapped::{ID_DIGITS, Mapped};
 pub use mapping::{KnownPartitions, Mapping, Partition};
 pub use packs::read_packed;
 pub use parts::Opening;
@@ -91,6 +94,7 @@ pub use progress::{CopyProgress, Progress, Running};
 pub use resources::Resources;
 pub use row_groups::RowGroups;
 pub use sample::{Sample, TextRow};
+pub use saved::Saver;
 pub use screen::may_misread_times;
 pub use selection::Selection;
 pub use source_file::{Decision, SourceFile, Vector};

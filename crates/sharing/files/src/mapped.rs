@@ -1,12 +1,14 @@
 //! What recipients get for a source file, and a node's cache of that.
 
 use crate::entry::StoredEntry;
-use lakeport_metadata::ranges::FolderMark;
+use crate::marks::Marks;
 use lakeport_table_read::ListingId;
 use lakeport_table_read::low_level::{VectorContent, ViewFile};
 use lakeport_types::{ReadView, TimestampMs};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -16,18 +18,26 @@ const OVERHEAD_BYTES: usize = 192;
 /// Memory of a typical cached file, for sizing the cache's index.
 const TYPICAL_BYTES: u64 = 1_024;
 
+/// Scopes of which a node remembers that it has loaded their saved mappings, with about 300 bytes each.
+const LOADED_SCOPES_MAX: usize = 16_384;
+
+/// Hexadecimal digits of each of the two hashes in the id of a listed file.
+pub const ID_DIGITS: usize = 32;
+
 /// A file for recipients.
-#[derive(Clone, Default)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Mapped {
     pub file: ViewFile,
-    /// A digest of the file's bytes, unless it is the source file.
+    /// A hash of the file's bytes, which ends its id. The source file itself has none.
     pub content: Option<String>,
-    pub(crate) basis: Basis,
 }
 
 impl Mapped {
-    pub fn new(file: ViewFile, content: Option<String>) -> Self {
-        Self { file, content, basis: Basis::Source }
+    /// `content` identifies the bytes of a generated file.
+    pub(crate) fn new(file: ViewFile, content: Option<&str>) -> Self {
+        let hash =
+            |content: &str| blake3::hash(content.as_bytes()).to_hex()[..ID_DIGITS].to_owned();
+        Self { file, content: content.map(hash) }
     }
 
     fn memory(&self) -> usize {
@@ -36,32 +46,34 @@ impl Mapped {
             .iter()
             .map(|pair| size_of_val(pair) + pair.0.len() + pair.1.as_ref().map_or(0, String::len));
         let vector = vector.as_ref().map_or(0, |vector| match &vector.content {
-            VectorContent::Inline(text) => text.len(),
-            VectorContent::Virtual(location) => location.to_string().len(),
+            VectorContent::Inline(text) | VectorContent::Virtual(text) => text.len(),
         });
         let content = self.content.as_ref().map_or(0, String::len);
         size_of::<Self>() + path.len() + stats.len() + values.sum::<usize>() + vector + content
     }
 }
 
+/// A file while it is being mapped.
+#[derive(Default)]
+pub(crate) struct Draft {
+    pub(crate) file: ViewFile,
+    /// Identifies the bytes of a generated file.
+    pub(crate) content: Option<String>,
+    pub(crate) basis: Basis,
+}
+
 /// What must still exist for a file to be listed in the same way again.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) enum Basis {
-    /// Only the table's objects.
+    /// Only the table's metadata. No object was looked up.
     #[default]
+    Metadata,
+    /// Also the table's objects.
     Source,
     /// Also the entry with this name in the rewrite cache.
     Entry { name: String, stored: Option<StoredEntry> },
     /// The source is missing, or its entry could not be stored. The next query looks again.
     Transient,
-}
-
-/// The state of the folders that a table's files are mapped from, at one moment.
-pub(crate) struct Marks {
-    /// One for each of the table's locations.
-    pub(crate) sources: Vec<FolderMark>,
-    /// The table's entries in the rewrite cache, if their state is known.
-    pub(crate) entries: Option<FolderMark>,
 }
 
 /// The publications of a pinned or delayed table that select the object from which a file was mapped.
@@ -87,6 +99,7 @@ pub(crate) enum VectorSource {
 }
 
 /// The entry that the URL of a cached file needs.
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum NeededEntry {
     None,
     Plaintext,
@@ -96,7 +109,7 @@ pub(crate) enum NeededEntry {
 /// The result of mapping one file, with the conditions under which it holds.
 pub(crate) struct CachedFile {
     /// `None` if the file has no rows for the recipient.
-    pub(crate) mapped: Option<Box<Mapped>>,
+    pub(crate) mapped: Option<Arc<Mapped>>,
     /// Taken before the file's objects and its entry were looked up.
     pub(crate) marks: Arc<Marks>,
     /// Wall-clock times. It ends when the entry is due to be written again.
@@ -105,6 +118,17 @@ pub(crate) struct CachedFile {
     pub(crate) vector: VectorSource,
     pub(crate) entry: NeededEntry,
 }
+
+impl CachedFile {
+    /// Whether its source objects and its entry are as they were when it was mapped.
+    pub(crate) fn has_its_objects(&self, marks: &Marks) -> bool {
+        marks.sources.are_unchanged_since(&self.marks.sources)
+            && (matches!(self.entry, NeededEntry::None) || marks.have_all_entries_of(&self.marks))
+    }
+}
+
+/// The marks under which the saved mappings of a scope were last loaded. It is locked during a load.
+pub(crate) type LastLoad = Arc<tokio::sync::Mutex<Option<Arc<Marks>>>>;
 
 #[derive(Clone)]
 struct ByMemory;
@@ -121,30 +145,49 @@ impl Weighter<blake3::Hash, Arc<CachedFile>> for ByMemory {
 }
 
 /// The mapped files of a node, by a hash of their rules and of their rows in the table's metadata.
-pub(crate) struct MappingCache(Cache<blake3::Hash, Arc<CachedFile>, ByMemory>);
+pub(crate) struct MappingCache {
+    files: Cache<blake3::Hash, Arc<CachedFile>, ByMemory>,
+    /// By scope.
+    loads: Cache<blake3::Hash, LastLoad>,
+}
 
 impl MappingCache {
     pub(crate) fn new(bytes: u64) -> Self {
         let n_files = usize::try_from(bytes / TYPICAL_BYTES).unwrap_or(usize::MAX);
-        Self(Cache::with_weighter(n_files.max(1), bytes, ByMemory))
+        Self {
+            files: Cache::with_weighter(n_files.max(1), bytes, ByMemory),
+            loads: Cache::new(LOADED_SCOPES_MAX),
+        }
+    }
+
+    /// The most bytes that it holds.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.files.capacity()
     }
 
     pub(crate) fn get(&self, key: &blake3::Hash) -> Option<Arc<CachedFile>> {
-        self.0.get(key)
+        self.files.get(key)
     }
 
-    pub(crate) fn insert(&self, key: blake3::Hash, file: CachedFile) {
-        self.0.insert(key, Arc::new(file));
+    pub(crate) fn insert(&self, key: blake3::Hash, file: Arc<CachedFile>) {
+        self.files.insert(key, file);
+    }
+
+    pub(crate) fn last_load(&self, scope: &blake3::Hash) -> LastLoad {
+        let Ok(found) =
+            self.loads.get_or_insert_with(scope, || Ok::<_, Infallible>(Arc::default()));
+        found
     }
 
     pub(crate) fn clear(&self) {
-        self.0.clear();
+        self.files.clear();
+        self.loads.clear();
         self.report();
     }
 
     /// Publishes its size as a metric.
     pub(crate) fn report(&self) {
         metrics::gauge!("lakeport_sharing_snapshot_cache_bytes", "kind" => "mappings")
-            .set(self.0.weight() as f64);
+            .set(self.files.weight() as f64);
     }
 }

@@ -8,13 +8,13 @@ use crate::changes::{ChangesView, Pairs, survey};
 use crate::context::Context;
 use crate::copier::Copier;
 use crate::job::Job;
-use crate::mapped::{Basis, Mapped};
+use crate::mapped::{Basis, Draft, Mapped};
 use crate::plan::Plan;
 use crate::progress::Progress;
 use crate::screen::Screen;
 use crate::source_file::SourceFile;
 use crate::unchanged::Unchanged;
-use cached::{Attempt, Lookup, Vacancy};
+use cached::{CacheUse, Lookup, Vacancy};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use lakeport_fair_queue::Party;
@@ -61,9 +61,8 @@ pub struct Mapping {
     pub reads_removed: bool,
     known_partitions: Option<Box<dyn KnownPartitions>>,
     progress: Arc<Progress>,
-    /// Whether it maps a snapshot. The files of commits depend on each other, and are not cached.
     is_of_snapshot: bool,
-    last_attempt: tokio::sync::Mutex<Option<Attempt>>,
+    cache_use: CacheUse,
     /// Whether the cache had all files of the last batch.
     was_cached: AtomicBool,
 }
@@ -126,7 +125,7 @@ impl Mapping {
             pairs,
             known_partitions,
             is_of_snapshot: changes.is_none(),
-            last_attempt: tokio::sync::Mutex::default(),
+            cache_use: CacheUse::default(),
             was_cached: AtomicBool::new(false),
         };
         if let Some((commits, request)) =
@@ -190,9 +189,10 @@ impl Mapping {
         plan: &Arc<Plan>,
         mut file: SourceFile,
         row: &FileRow<'_>,
-        mapped: &mut Mapped,
+        mapped: &mut Draft,
     ) -> Result<bool, Error> {
         let context = &self.context;
+        mapped.basis = Basis::Source;
         if Box::pin(context.is_ruled_out(plan, &file)).await? {
             return Ok(false);
         }
@@ -223,7 +223,7 @@ impl Mapping {
         job: &Arc<Job>,
         to_splice: Option<&str>,
         cause: &'static str,
-        mapped: &mut Mapped,
+        mapped: &mut Draft,
     ) -> Result<bool, Error> {
         let spliced = match to_splice {
             Some(stats) => Box::pin(job.spliced(stats)).await?,
@@ -256,46 +256,50 @@ impl Mapping {
         self: Arc<Self>,
         wanted: Wanted,
         vacancy: Option<Vacancy>,
-    ) -> Result<Option<Mapped>, Error> {
+    ) -> Result<Option<Arc<Mapped>>, Error> {
         let row = wanted.batch.row(wanted.at);
         let candidate = self.candidate(wanted.version, wanted.action, &row)?;
-        let mapped = match &candidate {
-            Some((file, all_pass)) => self.map_candidate(&wanted, file, *all_pass).await?,
-            None => None,
+        let mut draft = Draft::default();
+        let has_rows = match &candidate {
+            Some((file, all_pass)) => {
+                self.map_candidate(&wanted, file, *all_pass, &mut draft).await?
+            }
+            None => false,
         };
+        let Draft { file, content, basis } = draft;
+        let mapped = has_rows.then(|| Arc::new(Mapped::new(file, content.as_deref())));
         if let Some(vacancy) = vacancy {
-            let source = candidate.as_ref().map(|(file, _)| file);
-            Box::pin(self.remember(vacancy, source, mapped.as_ref())).await;
+            let source = candidate.map(|(file, _)| file);
+            Box::pin(self.remember(vacancy, source, mapped.clone(), basis)).await;
         }
         Ok(mapped)
     }
 
+    /// Makes `mapped` describe what recipients get for a file. Returns `false` if that is nothing.
     async fn map_candidate(
         &self,
         wanted: &Wanted,
         file: &SourceFile,
         all_pass: bool,
-    ) -> Result<Option<Mapped>, Error> {
+        mapped: &mut Draft,
+    ) -> Result<bool, Error> {
         let Wanted { version, action, is_for_stream, .. } = *wanted;
         let plan = self.plan_of(version);
         let row = wanted.batch.row(wanted.at);
         if self.unchanged.contains(&self.context, plan, version, action, file).await? {
-            return Ok(None);
+            return Ok(false);
         }
         let value = |field| file.partition_value(field).map(str::to_owned);
-        let partition_values = if plan.is_plain {
+        mapped.file.partition_values = if plan.is_plain {
             let partitions = plan.listed_partitions();
             partitions.map(|f| (plan.projection.shared_name(&f.name), value(f))).collect()
         } else {
             file.partition_values.clone()
         };
-        let listed =
-            ViewFile { modified: row.modification_time(), partition_values, ..ViewFile::default() };
-        let mut mapped = Mapped { file: listed, ..Mapped::default() };
         let has_rows = if plan.is_plain {
-            Box::pin(self.list_plain(plan, file.clone(), &row, &mut mapped)).await
+            Box::pin(self.list_plain(plan, file.clone(), &row, mapped)).await
         } else {
-            Box::pin(self.list_stored(plan, file.clone(), all_pass, &row, &mut mapped)).await
+            Box::pin(self.list_stored(plan, file.clone(), all_pass, &row, mapped)).await
         };
         let has_rows = match has_rows {
             Err(Error::Store(StoreError::NotFound { key })) => {
@@ -327,7 +331,7 @@ impl Mapping {
         if matches!(action, Some(FileAction::Remove | FileAction::Cdc)) {
             mapped.file.stats.clear();
         }
-        Ok(has_rows.then_some(mapped))
+        Ok(has_rows)
     }
 
     async fn knows_partition(&self, file: &SourceFile) -> Result<bool, Error> {
@@ -345,12 +349,8 @@ impl Mapping {
         batch: &FileBatch,
         rows: &[usize],
         is_for_stream: bool,
-    ) -> Result<Vec<Option<Mapped>>, Error> {
-        let lookups = if self.is_of_snapshot && action.is_none() {
-            self.look_up(batch, rows).await
-        } else {
-            rows.iter().map(|_| Lookup::Miss(None)).collect()
-        };
+    ) -> Result<Vec<Option<Arc<Mapped>>>, Error> {
+        let lookups = self.look_up(version, action, batch, rows).await;
         let mut files = Vec::with_capacity(rows.len());
         let mut missing = Vec::new();
         let batch = Arc::new(batch.clone());
@@ -435,9 +435,9 @@ impl Mapping {
                 Err(Error::CopyRefused { .. }) => return Ok(Totals::UNKNOWN),
                 files => files?,
             };
-            for Mapped { file, .. } in files.iter().flatten() {
+            for mapped in files.iter().flatten() {
                 totals.n_files += 1;
-                totals.bytes += file.size;
+                totals.bytes += mapped.file.size;
             }
         }
         Ok(totals)

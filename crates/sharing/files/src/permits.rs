@@ -13,6 +13,8 @@ pub struct Permits {
     /// There are more leases than rewrites, so that those run while others wait for the commits of their leases and entries.
     pub(crate) leases: FairQueue,
     pub(crate) footers: FairQueue,
+    /// A load of saved mappings holds them all in memory while it checks their sources.
+    pub(crate) mapping_loads: FairQueue,
 }
 
 impl Permits {
@@ -22,6 +24,7 @@ impl Permits {
             rewrites: FairQueue::new("rewrites", n_rewrites),
             leases: FairQueue::new("rewrite_leases", 2 * n_rewrites),
             footers: FairQueue::new("footers", n_rewrites.max(FOOTERS_AT_ONCE_MIN)),
+            mapping_loads: FairQueue::new("mapping_loads", 1),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Parquet files without rows, which keep the slots of files that have no rows for a stream's recipient.
 
+use crate::mapped::Mapped;
 use crate::plan::Plan;
 use crate::source_file::CHANGE_TYPE;
 use arrow::datatypes::{Fields, Schema};
@@ -64,13 +65,13 @@ impl Placeholder {
         Ok(Self { bytes: bytes.into(), hash, metrics, listed })
     }
 
-    /// The file, under a path of its own, and what identifies its bytes.
-    pub fn in_slot(&self, slot_id: &str, action: Option<FileAction>) -> (ViewFile, Option<String>) {
+    /// Returns the file, under a path of its own.
+    pub fn in_slot(&self, slot_id: &str, action: Option<FileAction>) -> Mapped {
         let mut file = self.listed.clone();
         file.path = format!("{}-{slot_id}.parquet", file.path);
         if matches!(action, None | Some(FileAction::Add)) {
             file.stats.push_str(r#"{"numRecords":0}"#);
         }
-        (file, Some(self.hash.clone()))
+        Mapped::new(file, Some(&self.hash))
     }
 }

@@ -96,6 +96,11 @@ impl Unchanged {
         self.0.entry(version).or_insert(commit).bytes
     }
 
+    /// Whether the files of a commit are compared, so that each depends on the others.
+    pub(crate) fn compares(&self, version: u64) -> bool {
+        self.0.contains_key(&version)
+    }
+
     /// Whether a file is left out. The first call for a commit reads its files.
     pub(crate) async fn contains(
         &self,

@@ -1,8 +1,8 @@
-//! The job that evicts and erases copies.
+//! The jobs that maintain the rewrite cache: one evicts and erases copies, the other saves mappings.
 
 use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
-use lakeport_sharing_files::Resources;
+use lakeport_sharing_files::{Copier, Resources};
 use lakeport_sharing_history::CopyErasure;
 use lakeport_types::BucketName;
 use std::sync::Arc;
@@ -14,6 +14,21 @@ const SETTING_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the cache is checked for objects that are too old, or have lost their source.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
+
+/// How long newly mapped files are collected, so that one write saves those of many requests.
+const SAVE_AFTER: Duration = Duration::from_secs(1);
+
+/// Starts the job that saves the files which this node has mapped.
+pub(crate) fn start_saving(copier: &Arc<Copier>, jobs: &mut JobSet) {
+    jobs.spawn("save-mappings", copier, |copier, job| async move {
+        job.allow_long_rounds();
+        loop {
+            job.idle(copier.saver.wait_for_files()).await;
+            job.round_after(SAVE_AFTER, async { copier.saver.save().await.map_err(Failure::from) })
+                .await;
+        }
+    });
+}
 
 /// The state that the job last acted on, and when it did.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Creates the stages of a node, and starts their jobs.
 
-use crate::cache_job::CacheJob;
+use crate::cache_job::{self, CacheJob};
 use crate::downloads::Downloads;
 use crate::mapper::Mapper;
 use crate::peers;
@@ -101,6 +101,7 @@ impl Pipeline {
             erasure: Arc::clone(&history.erasure),
         };
         cache_job.start(jobs, is_leader);
+        cache_job::start_saving(&self.copier, jobs);
         Preparer::start(&self.copier, &history.versions, jobs, node);
         Prefill::start(&self.tables, &self.downloads, jobs, node);
     }

@@ -136,7 +136,7 @@ impl SourceTable {
             return Ok(());
         };
         let head = self.table.rules.head.as_deref();
-        self.tables.resources.reader.check_not_overwritten(snapshot, head, client).await
+        self.tables.resources.check_not_overwritten(snapshot, head, client).await
     }
 
     fn snapshot(&self) -> &Arc<TableSnapshot> {

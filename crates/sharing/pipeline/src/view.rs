@@ -217,10 +217,11 @@ impl TableView {
                     labels =
                         fill_slots(&mapping, &slots, version, action, &source, &rows, &mut files)?;
                 }
-                let listed = rows.iter().zip(&files).filter(|(_, file)| file.is_some());
-                let sources = listed.map(|(at, _)| source.row(*at).path().to_owned()).collect();
-                let files = files.into_iter().flatten().map(|mapped| mapped.file).collect();
-                FileBatch::of_view(files, sources)?
+                let listed = rows
+                    .iter()
+                    .zip(&files)
+                    .filter_map(|(at, mapped)| Some((source.row(*at), &mapped.as_ref()?.file)));
+                FileBatch::of_view(&Vec::from_iter(listed))?
             } else {
                 let batch = source.take(&rows)?;
                 if let Some(slots) = slots {
@@ -260,7 +261,7 @@ fn fill_slots(
     action: Option<FileAction>,
     batch: &FileBatch,
     rows: &[usize],
-    files: &mut [Option<Mapped>],
+    files: &mut [Option<Arc<Mapped>>],
 ) -> Result<Vec<Label>, Error> {
     // Only a stream of the change data feed counts removed files. Others stop at them.
     let is_counted =
@@ -270,7 +271,7 @@ fn fill_slots(
     let placeholder = (is_counted && files.iter().any(Option::is_none))
         .then(|| Placeholder::new(plan, &mapping.context.options, is_change_data))
         .transpose()?;
-    let mut labels = Vec::new();
+    let mut labels = Vec::with_capacity(rows.len());
     let rows = rows.iter().map(|at| batch.row(*at));
     for (row, file) in rows.zip(files).filter(|(_, file)| is_counted || file.is_some()) {
         let mut label = match slots.label(version, action, &row)? {
@@ -279,15 +280,14 @@ fn fill_slots(
             None => continue,
         };
         if let (None, Some(placeholder)) = (&file, &placeholder) {
-            let (empty, content) = placeholder.in_slot(&label.id, action);
-            *file = Some(Mapped::new(empty, content));
+            *file = Some(Arc::new(placeholder.in_slot(&label.id, action)));
         }
-        if let Some(Mapped { content: Some(content), .. }) = file {
+        if let Some(Mapped { content: Some(content), .. }) = file.as_deref() {
             // The two sides of a pair have one path, and their order must not depend on their bytes.
             if mapping.is_pair(version, action, row.path()) {
                 label.id.push(if action == Some(FileAction::Add) { '0' } else { '1' });
             }
-            label.add_content(content);
+            label.id.push_str(content);
         }
         labels.push(label);
     }

@@ -44,6 +44,10 @@ def mapped(store):
     return counted(store, 'lakeport_sharing_snapshot_cache_misses_total{kind="mapping"}')
 
 
+def saved(store, event="saved"):
+    return counted(store, f'lakeport_sharing_saved_mappings_total{{event="{event}"}}')
+
+
 def query(store, reader, table):
     """The listed files without their signatures, and how many files the node had to look at."""
     before = mapped(store)
@@ -55,6 +59,14 @@ def fill(store, reader, table):
     """Queries until the node looks at no file, and returns the files."""
     wait_for(lambda: query(store, reader, table)[1] == 0, "the files are cached", 10)
     return query(store, reader, table)[0]
+
+
+def save(store, reader, table):
+    """Queries, waits until the node has saved all files that it has looked at, and returns the listed ones."""
+    before = saved(store)
+    files, n_mapped = query(store, reader, table)
+    wait_for(lambda: saved(store) >= before + n_mapped, "the files are saved", 20)
+    return files
 
 
 def downloaded(reader, table):
@@ -103,6 +115,96 @@ def test_a_query_looks_only_at_new_files(store, options):
         assert n_mapped == 1
         assert query(store, reader, table) == (files, 0)
         assert 16 in ids(reader, table)
+
+
+def test_changes_and_batches_of_a_stream_look_at_each_file_once(store):
+    owner = Owner(store, rows(range(2 * N_FILES)), "part").share_history(*MASK)
+    reader = owner.recipient()
+    starts = {table: int(reader.ask(table).headers["delta-table-version"]) + 1 for table in TABLES}
+    owner.append(rows([16, 17]))
+    owner.delete("id = 17")
+    for table, start in starts.items():
+        def changes(kind, table=table, start=start):
+            before = mapped(store)
+            return [(file["id"], file["version"]) for file in reader.lines(table, kind, startingVersion=start)], mapped(store) - before
+
+        added, n_mapped = changes("add")
+        assert len(added) == 2 and n_mapped >= 2
+        assert changes("add") == (added, 0)
+        (removed,), n_mapped = changes("remove")
+        assert n_mapped == 0 and removed[1] > start
+    owner.update("--row-filter", "id = 17")
+    for table, start in starts.items():
+        files = [requests.get(file["url"], timeout=60).content for file in reader.lines(table, "add", startingVersion=start)]
+        assert [row["id"] for file in files for row in pq.read_table(io.BytesIO(file)).to_pylist()] == [17]
+
+
+@pytest.mark.parametrize("options", [MASK, ("--row-filter", "tenant = 'a'"), ("--row-filter", "id < 50"), ("--columns", "id")],
+                         ids=" ".join)
+def test_a_restarted_node_looks_at_no_file(own_store, options):
+    store = own_store(n_drives=1)
+    owner = owner_of(store, *options)
+    reader = owner.recipient()
+    files = {table: save(store, reader, table) for table in TABLES}
+    expected = {table: downloaded(reader, table) for table in TABLES}
+    store.restart()
+    for table in TABLES:
+        assert query(store, reader, table) == (files[table], 0)
+        assert downloaded(reader, table) == expected[table]
+
+
+def test_saved_files_outlast_the_merging_of_their_segments(own_store):
+    store = own_store(n_drives=1)
+    owner = owner_of(store, *MASK)
+    owner.update("--publish", "manual")
+    reader = owner.recipient()
+    save(store, reader, "d")
+    for n in range(16, 26):
+        owner.append(rows([n]))
+        store.cli("share", "publish", owner.path)
+        files = save(store, reader, "d")
+    store.restart()
+    assert query(store, reader, "d") == (files, 0)
+    assert saved(store, "loaded") == len(files) == N_FILES + 10
+
+
+def test_saved_files_end_with_their_source_their_entries_and_their_options(own_store):
+    store = own_store(n_drives=1)
+    owner = owner_of(store, "--row-filter", "id < 50", "--history", "off")
+    reader = owner.recipient()
+
+    def restart_after(change):
+        save(store, reader, "d")
+        change()
+        store.restart()
+        before = mapped(store)
+        save(store, reader, "d")
+        return mapped(store) - before, ids(reader, "d")
+
+    assert restart_after(lambda: overwrite(owner, "d", [0, 99])) == (1, [0, 1, 2, 3, 5, 6, 7])
+    assert restart_after(lambda: store.cli("share", "erase-copies", owner.path, "--table", "s/d")) == (N_FILES, [0, 1, 2, 3, 5, 6, 7])
+    assert restart_after(lambda: owner.update("--row-filter", "tenant = 'a'")) == (N_FILES, [0, 1, 2, 3])
+    s3, place = first_file(owner, "d")
+    s3.delete_object(**place)
+    store.restart()
+    assert not reader.ask("d").ok
+
+
+def test_a_saved_file_ends_with_its_deletion_vector(own_store):
+    store = own_store(n_drives=1)
+    owner = owner_of(store, "--history", "off")
+    writer = DeltaWriter(store.s3(), owner.name, "v", rows([0]).schema, "none")
+    writer.append(rows(range(3)))
+    writer.delete({0})
+    owner.update("--add", f"s:v:delta:{owner.name}:v", "--history", "off", "--rewrite", "on")
+    reader = owner.recipient()
+    files = save(store, reader, "v")
+    store.restart()
+    assert query(store, reader, "v") == (files, 0)
+    (vector,) = store.s3().list_objects_v2(Bucket=owner.name, Prefix="v/deletion_vector_")["Contents"]
+    store.s3().delete_object(Bucket=owner.name, Key=vector["Key"])
+    store.restart()
+    assert not reader.ask("v").ok
 
 
 def test_the_iceberg_endpoint_looks_only_at_new_files(store):
@@ -272,14 +374,19 @@ def test_cached_files_end_with_the_key_of_their_source(own_store, vault):  # noq
     store.cli("admin", "kms", "create", "it", "finance")
     owner = owner_of(store, *MASK)
     reader = owner.recipient()
-    before = fill(store, reader, "d")
+    before = save(store, reader, "d")
     s3, place = first_file(owner, "d")
     s3.copy_object(**place, CopySource=place, ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
-    after = fill(store, reader, "d")
+    after = save(store, reader, "d")
     assert len([file for file in after if file not in before]) == 1
+    store.restart()
+    assert query(store, reader, "d") == (after, 0)
     in_vault(url, "transit/keys/finance/config", {"deletion_allowed": True})
     in_vault(url, "transit/keys/finance", method="DELETE")
     wait_for(lambda: not reader.ask("d").ok, "the statistics are no longer listed", 20)
+    store.restart()
+    assert not reader.ask("d").ok
+    assert saved(store, "loaded") == N_FILES - 1
 
 
 def test_every_node_notices_what_another_has_changed(tmp_path):
@@ -289,19 +396,21 @@ def test_every_node_notices_what_another_has_changed(tmp_path):
         reader = owner.recipient()
         readers = {node: at_node(reader, node) for node in others}
 
-        def check(change, expected):
-            for node, reader in readers.items():
-                fill(node, reader, "d")
+        def check(change, n_changed, expected):
+            """The first of the nodes looks at the changed files, and the others load what it has saved."""
             change()
-            for node, reader in readers.items():
-                assert query(node, reader, "d")[1] == N_FILES
-                assert ids(reader, "d") == [1, 2, 3, 5, 6, 7, *expected]
+            for n, (node, reader) in enumerate(readers.items()):
+                before = mapped(node)
+                save(node, reader, "d")
+                assert mapped(node) - before == (0 if n else n_changed)
+                assert ids(reader, "d") == sorted([1, 2, 3, 5, 6, 7, *expected])
 
-        check(lambda: overwrite(owner, "d", [100, 104]), [100, 104])
-        check(lambda: first.cli("share", "erase-copies", owner.path, "--table", "s/d"), [100, 104])
+        check(lambda: None, N_FILES, [0, 4])
+        check(lambda: overwrite(owner, "d", [100, 104]), 1, [100, 104])
+        check(lambda: first.cli("share", "erase-copies", owner.path, "--table", "s/d"), N_FILES, [100, 104])
         # The overwritten file is in the second of the table's three ranges.
-        check(lambda: first.cli("admin", "range", "split", owner.path, "--prefix", "d/part=0/", "--wait"), [100, 104])
-        check(lambda: overwrite(owner, "d", [200, 204]), [200, 204])
+        check(lambda: first.cli("admin", "range", "split", owner.path, "--prefix", "d/part=0/", "--wait"), 0, [100, 104])
+        check(lambda: overwrite(owner, "d", [200, 204]), 1, [200, 204])
 
 
 @needs_old

@@ -74,6 +74,27 @@ def test_time_travel_to_an_overwritten_file_is_refused(store, options):
     assert reader.ids("i") == [2] and reader.ask("i", version=1).ok
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_checked_version_is_refused_once_its_reusable_name_has_other_rows(store, is_deleted):
+    owner = Owner(store, rows(1))
+    put(store, url := f"s3://{owner.name}/n/0.parquet", rows(1))
+    convert_to_deltalake(location := url.rpartition("/")[0], storage_options=store.storage_options())
+    write_deltalake(location, rows(2), mode="append", storage_options=store.storage_options())
+    shared = "--add", f"s:n:delta:{owner.name}:n", "--history", "on"
+    reader = owner.share_history().recipient()
+    owner.update(*shared)
+    assert all(reader.ask("n", version=0).ok for _ in range(3))
+    if is_deleted:
+        # The store keeps no checksum of a file that is deleted while its table is not shared.
+        owner.update("--remove", "s.n")
+        store.s3().delete_object(Bucket=owner.name, Key="n/0.parquet")
+    put(store, url, rows(3).set_column(1, "note", [["a longer note"]]))
+    if is_deleted:
+        owner.update(*shared)
+    refused = reader.ask("n", version=0)
+    assert refused.status_code == 400 and "overwritten" in refused.text, refused.text
+
+
 def upload_again(s3, url, edit=bytes):
     where = {"Bucket": url.split("/")[2], "Key": url.split("/", 3)[3]}
     s3.put_object(**where, Body=edit(s3.get_object(**where)["Body"].read()))

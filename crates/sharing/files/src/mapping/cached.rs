@@ -1,4 +1,4 @@
-//! Takes the mapped files of a snapshot from the node's cache, and puts new ones into it.
+//! Takes mapped files from the node's cache, and puts new ones into it.
 //!
 //! A file is cached under a hash of its row and of the *scope*: the rules, the values of their parameters, the client's needs
 //! and the schema. The version is no part of that, so a commit costs only its new files.
@@ -7,42 +7,48 @@
 //! of the table was replaced or deleted since its mark, and no entry deleted. Where that is unknown, the cache is not used.
 
 use super::Mapping;
-use crate::cache::{ENTRIES, ENTRY_REFRESH, folder_of, stored_entry, unavailable};
-use crate::mapped::{Basis, CachedFile, Mapped, Marks, NeededEntry, Publication, VectorSource};
+use crate::cache::{ENTRIES, ENTRY_REFRESH, stored_entry};
+use crate::mapped::{Basis, CachedFile, Mapped, NeededEntry, Publication, VectorSource};
+use crate::marks::{MARKS_TIMEOUT, Marks};
+use crate::plan::Plan;
+use crate::saved::{self, Unsaved};
 use crate::source_file::{SourceFile, Vector};
 use lakeport_metadata::index::is_table_metadata;
-use lakeport_metadata::ranges::FolderMark;
-use lakeport_object::BucketHandle;
 use lakeport_sharing_policy::Rules;
-use lakeport_table_read::{Error, FileBatch, ListingId, PublishedFiles, VirtualVector};
-use lakeport_types::{BucketName, ReadView, TimestampMs};
+use lakeport_table_read::{Error, FileAction, FileBatch, ListingId, PublishedFiles, VirtualVector};
+use lakeport_types::{ReadView, TimestampMs};
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// A long response takes new marks this often, so that it notices a change as soon as a revocation.
 const MARKS_KEPT: Duration = Duration::from_secs(1);
 
-/// How long a request waits for marks before it goes on without the cache.
-const MARKS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Of a table with more locations, the whole buckets are marked.
-const LOCATIONS_MAX: usize = 16;
+/// One request's use of the cache.
+#[derive(Default)]
+pub(super) struct CacheUse {
+    last_attempt: tokio::sync::Mutex<Option<Attempt>>,
+    /// The scope of each plan, by the plan's version.
+    scopes: Mutex<BTreeMap<u64, blake3::Hash>>,
+    /// The files that the node's memory has lacked.
+    n_missed: Arc<AtomicU64>,
+}
 
 /// What one request validates cached files against.
-pub(super) struct Validator {
-    scope: blake3::Hash,
-    snapshot: ListingId,
+struct Validator {
+    /// `None` if the request lists commits.
+    snapshot: Option<ListingId>,
     marks: Arc<Marks>,
     /// The bucket keys that have decrypted an entry since the marks were taken.
     working_keys: Mutex<HashSet<Vec<u8>>>,
 }
 
 /// A request's last attempt to get a [`Validator`].
-pub(super) struct Attempt {
+struct Attempt {
     ended: Instant,
     validator: Option<Arc<Validator>>,
 }
@@ -50,14 +56,14 @@ pub(super) struct Attempt {
 /// The place in the cache for a file that is being mapped.
 pub(super) struct Vacancy {
     validator: Arc<Validator>,
+    scope: blake3::Hash,
     key: blake3::Hash,
 }
 
 /// The result of looking for one file in the cache.
-#[allow(clippy::large_enum_variant, reason = "a box would cost each hit an allocation")]
 pub(super) enum Lookup {
     /// `None` if the file has no rows for the recipient.
-    Hit(Option<Mapped>),
+    Hit(Option<Arc<Mapped>>),
     /// `None` if the cache is not used.
     Miss(Option<Vacancy>),
 }
@@ -77,33 +83,59 @@ impl Hasher for Encoding {
 }
 
 impl Mapping {
-    /// Looks for some files of the snapshot in the cache.
-    pub(super) async fn look_up(&self, batch: &FileBatch, rows: &[usize]) -> Vec<Lookup> {
-        let Some(validator) = self.validator().await else {
+    /// Looks for some files of a batch in the node's memory, and then among the saved mappings.
+    pub(super) async fn look_up(
+        &self,
+        version: u64,
+        action: Option<FileAction>,
+        batch: &FileBatch,
+        rows: &[usize],
+    ) -> Vec<Lookup> {
+        let scope = self.scope_at(version).filter(|_| !self.unchanged.compares(version));
+        let Some((scope, validator)) = scope.zip(self.validator().await) else {
             return rows.iter().map(|_| Lookup::Miss(None)).collect();
         };
-        let resources = &self.context.resources;
-        let now = resources.cache.gateway.clock().wall();
-        let mut lookups = Vec::with_capacity(rows.len());
-        let mut n_entries = 0;
-        for (key, at) in self.keys_of(&validator, batch, rows).into_iter().zip(rows) {
-            let cached = resources.mappings.get(&key);
-            if let Some(cached) = cached.filter(|cached| self.holds(cached, &validator, now))
-                && self.can_decrypt(&cached.entry, &validator).await
-            {
-                n_entries += u64::from(!matches!(cached.entry, NeededEntry::None));
-                let mut mapped = cached.mapped.as_deref().cloned();
-                if let Some(mapped) = &mut mapped {
-                    mapped.file.modified = batch.row(*at).modification_time();
-                }
-                lookups.push(Lookup::Hit(mapped));
-            } else {
-                let validator = Arc::clone(&validator);
-                lookups.push(Lookup::Miss(Some(Vacancy { validator, key })));
+        let keys = self.keys_of(&scope, version, action, batch, rows);
+        let mut found = self.find_cached(&keys, &validator).await;
+        let n_missed = found.iter().filter(|cached| cached.is_none()).count();
+        if n_missed > 0 {
+            let total = &self.cache_use.n_missed;
+            total.fetch_add(n_missed as u64, Relaxed);
+            if Box::pin(saved::load(&self.context, scope, &validator.marks, total)).await {
+                found = self.find_cached(&keys, &validator).await;
             }
         }
-        metrics::counter!("lakeport_sharing_rewrite_cache_hits_total").increment(n_entries);
-        lookups
+        let with_entry =
+            found.iter().flatten().filter(|one| !matches!(one.entry, NeededEntry::None));
+        metrics::counter!("lakeport_sharing_rewrite_cache_hits_total")
+            .increment(with_entry.count() as u64);
+        let lookup = |(cached, key): (Option<Arc<CachedFile>>, blake3::Hash)| match cached {
+            Some(cached) => Lookup::Hit(cached.mapped.clone()),
+            None => Lookup::Miss(Some(Vacancy { validator: Arc::clone(&validator), scope, key })),
+        };
+        found.into_iter().zip(keys).map(lookup).collect()
+    }
+
+    /// Returns for each key the file in the node's memory, if that still holds.
+    async fn find_cached(
+        &self,
+        keys: &[blake3::Hash],
+        validator: &Validator,
+    ) -> Vec<Option<Arc<CachedFile>>> {
+        let resources = &self.context.resources;
+        let now = resources.cache.gateway.clock().wall();
+        let mut found = Vec::with_capacity(keys.len());
+        for key in keys {
+            if let Some(cached) = resources.mappings.get(key)
+                && self.holds(&cached, validator, now)
+                && self.can_decrypt(&cached.entry, validator).await
+            {
+                found.push(Some(cached));
+            } else {
+                found.push(None);
+            }
+        }
+        found
     }
 
     /// Caches what a file was mapped to, unless a later change of that would go unnoticed. `source` is `None` if the table's
@@ -111,41 +143,51 @@ impl Mapping {
     pub(super) async fn remember(
         &self,
         vacancy: Vacancy,
-        source: Option<&SourceFile>,
-        mapped: Option<&Mapped>,
+        source: Option<SourceFile>,
+        mapped: Option<Arc<Mapped>>,
+        basis: Basis,
     ) -> Option<()> {
-        let Vacancy { validator, key } = vacancy;
+        let Vacancy { validator, scope, key } = vacancy;
         let resources = &self.context.resources;
         let now = resources.cache.gateway.clock().wall();
         let mut written = now;
-        let entry = match mapped.map(|mapped| &mapped.basis) {
-            None | Some(Basis::Source) => NeededEntry::None,
+        let needed_lookups = !matches!(basis, Basis::Metadata);
+        let entry = match mapped.as_ref().and(Some(basis)) {
+            None | Some(Basis::Metadata | Basis::Source) => NeededEntry::None,
             Some(Basis::Transient) => return None,
             Some(Basis::Entry { name, stored }) => {
                 let stored = match stored {
-                    Some(stored) => stored.clone(),
-                    None => stored_entry(&resources.cache.head(ENTRIES, name).await.ok()??),
+                    Some(stored) => stored,
+                    None => stored_entry(&resources.cache.head(ENTRIES, &name).await.ok()??),
                 };
                 written = stored.written.min(now);
-                let encrypted = |key_id| NeededEntry::Encrypted { name: name.clone(), key_id };
+                let encrypted = |key_id| NeededEntry::Encrypted { name, key_id };
                 stored.key_id.map_or(NeededEntry::Plaintext, encrypted)
             }
         };
-        let mapped = mapped.map(|mapped| Mapped::new(mapped.file.clone(), mapped.content.clone()));
         let mut cached = CachedFile {
-            mapped: mapped.map(Box::new),
+            mapped,
             marks: Arc::clone(&validator.marks),
             life: now..TimestampMs(written.0.saturating_add(ENTRY_REFRESH.as_secs() * 1_000)),
             publication: Publication::Any,
             vector: VectorSource::Metadata,
             entry,
         };
-        if let Some(source) = source {
+        if let Some(source) = &source {
             cached.publication = self.publication_of(source).await?;
             cached.vector = self.vector_source_of(source, &validator)?;
         }
         // This also rejects a file that was mapped from another object than its publication selects.
-        self.holds(&cached, &validator, now).then(|| resources.mappings.insert(key, cached))
+        if !self.holds(&cached, &validator, now) {
+            return None;
+        }
+        let cached = Arc::new(cached);
+        resources.mappings.insert(key, Arc::clone(&cached));
+        if let Some(source) = source.filter(|_| needed_lookups) {
+            let context = Arc::clone(&self.context);
+            self.copier.saver.add(scope, Unsaved { context, source, key, cached });
+        }
+        Some(())
     }
 
     fn published_files(&self) -> Option<&PublishedFiles> {
@@ -154,11 +196,6 @@ impl Mapping {
 
     /// Whether mapping the file again would give the same result.
     fn holds(&self, cached: &CachedFile, validator: &Validator, now: TimestampMs) -> bool {
-        let marks = &validator.marks;
-        let mut sources = marks.sources.iter().zip(&cached.marks.sources);
-        let entries = marks.entries.as_ref().zip(cached.marks.entries.as_ref());
-        let has_entry = matches!(cached.entry, NeededEntry::None)
-            || entries.is_some_and(|(mark, earlier)| mark.has_no_deletes_since(earlier));
         let files = self.published_files();
         let is_published = match cached.publication {
             Publication::Any => true,
@@ -170,11 +207,10 @@ impl Mapping {
         let has_vector = match cached.vector {
             VectorSource::Metadata => true,
             VectorSource::Object(view) => view == self.context.table.files_view,
-            VectorSource::Snapshot(id) => id == validator.snapshot,
+            VectorSource::Snapshot(id) => Some(id) == validator.snapshot,
         };
-        sources.all(|(mark, earlier)| mark.is_unchanged_since(earlier))
+        cached.has_its_objects(&validator.marks)
             && cached.life.contains(&now)
-            && has_entry
             && is_published
             && has_vector
     }
@@ -216,51 +252,72 @@ impl Mapping {
         }
     }
 
-    /// Finds where a file's deleted rows are. `None` if changes of their object are not noted.
+    /// Finds where a file's deletion vectors are. `None` if changes of them would go unnoticed.
     fn vector_source_of(&self, file: &SourceFile, validator: &Validator) -> Option<VectorSource> {
         let table = &self.context.table;
-        let location = match &file.deleted {
-            Some(vector) => table.own_record(&vector.as_row()).ok()?,
-            None => None,
-        };
-        match &location {
-            None => Some(VectorSource::Metadata),
-            Some(VirtualVector::Gathered { .. }) => {
-                Some(VectorSource::Snapshot(validator.snapshot))
-            }
-            Some(stored @ VirtualVector::Stored { key, .. }) => {
-                let key = stored.delta_object().map_or_else(|| key.clone(), |(_, key)| key);
-                (!is_table_metadata(&key)).then_some(VectorSource::Object(table.files_view))
+        let mut source = VectorSource::Metadata;
+        for vector in file.deleted.iter().chain(&file.only) {
+            match &table.own_record(&vector.as_row()).ok()? {
+                None => {}
+                // Only the file of a commit can have two vectors.
+                Some(VirtualVector::Gathered { .. }) => {
+                    return validator.snapshot.map(VectorSource::Snapshot);
+                }
+                Some(stored @ VirtualVector::Stored { key, .. }) => {
+                    let key = stored.delta_object().map_or_else(|| key.clone(), |(_, key)| key);
+                    if is_table_metadata(&key) {
+                        return None;
+                    }
+                    source = VectorSource::Object(table.files_view);
+                }
             }
         }
+        Some(source)
     }
 
     /// Hashes the scope with all that a mapping reads of each row.
     fn keys_of(
         &self,
-        validator: &Validator,
+        scope: &blake3::Hash,
+        version: u64,
+        action: Option<FileAction>,
         batch: &FileBatch,
         rows: &[usize],
     ) -> Vec<blake3::Hash> {
         // The files of an Iceberg table all have the time of the snapshot.
         let has_file_times = self.head.iceberg.is_none();
-        let mut screening = self.head.screen.start();
+        // A file that a commit adds is mapped as that of a snapshot.
+        let kind = action.unwrap_or(FileAction::Add) as u8;
+        let mut screening = self.plan_of(version).screen.start();
         let mut encoding = Encoding::default();
         let mut keys = Vec::with_capacity(rows.len());
         for row in rows.iter().map(|at| batch.row(*at)) {
             encoding.0.clear();
             let modified = has_file_times.then(|| row.modification_time());
             (row.path(), row.size(), modified, row.stats(), Vector::of(&row)).hash(&mut encoding);
+            let opposite = self.pairs.opposite(version, action, row.path());
+            (kind, opposite.is_some()).hash(&mut encoding);
+            opposite.iter().for_each(|vector| vector.hash(&mut encoding));
             (screening.dropped(&row) as u8).hash(&mut encoding);
             row.partition_values().for_each(|value| (false, value).hash(&mut encoding));
             row.tags().for_each(|tag| (true, tag).hash(&mut encoding));
-            keys.push(blake3::keyed_hash(validator.scope.as_bytes(), &encoding.0));
+            keys.push(blake3::keyed_hash(scope.as_bytes(), &encoding.0));
         }
         keys
     }
 
+    /// Returns the scope of the files of a version.
+    fn scope_at(&self, version: u64) -> Option<blake3::Hash> {
+        let plan = self.plan_of(version);
+        let mut scopes = self.cache_use.scopes.lock();
+        if let Some(scope) = scopes.get(&plan.version) {
+            return Some(*scope);
+        }
+        Some(*scopes.entry(plan.version).or_insert(self.scope(plan).ok()?))
+    }
+
     /// Hashes everything that decides the mapping of a file, except its row and what a [`CachedFile`] records.
-    fn scope(&self) -> Result<blake3::Hash, Error> {
+    fn scope(&self, plan: &Plan) -> Result<blake3::Hash, Error> {
         let context = &self.context;
         // A new field does not compile until it is hashed, or is known not to matter.
         let Rules {
@@ -301,13 +358,13 @@ impl Mapping {
         let table = context.table.with_views(ReadView::Live, files_view);
         let objects = format!("{:?}", (&context.source, table, published));
 
-        let plan = &self.head;
         let iceberg = self.source.iceberg_facts()?.map(|facts| {
             let table = &facts.table;
             let flags = [facts.is_for_rewrite, facts.has_origins, facts.may_have_spark_times];
             (table.schema(facts.schema_id), table.partition_specs(), table.properties(), flags)
         });
-        let schema = format!("{:?}", (&plan.source_metadata, iceberg, self.applies_vectors));
+        let form = [self.applies_vectors, self.keeps_table(), plan.checks_layout];
+        let schema = format!("{:?}", (&plan.source_metadata, iceberg, form));
         let fingerprint = plan.fingerprint_with_conditions();
         let mask_key = mask_key.as_ref().map_or(&[0; 32], |key| key.expose());
         Ok(context.hash(&[
@@ -323,7 +380,7 @@ impl Mapping {
 
     /// Returns `None` if the cache can't be used now.
     async fn validator(&self) -> Option<Arc<Validator>> {
-        let mut last = self.last_attempt.lock().await;
+        let mut last = self.cache_use.last_attempt.lock().await;
         if let Some(last) = last.as_ref().filter(|last| last.ended.elapsed() < MARKS_KEPT) {
             return last.validator.clone();
         }
@@ -340,49 +397,19 @@ impl Mapping {
     }
 
     async fn new_validator(&self) -> Result<Option<Validator>, Error> {
-        let engine = &self.context.resources.cache.engine;
-        let mut locations: BTreeSet<_> = self.context.table.all_locations().collect();
-        if locations.len() > LOCATIONS_MAX {
-            locations = locations.into_iter().map(|(bucket, _)| (bucket, "")).collect();
+        let context = &self.context;
+        let cache = &context.resources.cache;
+        // A bucket that does not exist has no mark, so the store's first copies would not be cached.
+        if self.head.is_plain
+            && let Err(error) = cache.bucket().await
+        {
+            tracing::debug!(%error, "failed to create the rewrite cache");
         }
-        let mut sources = Vec::new();
-        for (bucket, folder) in locations {
-            let name = BucketName::new(bucket).map_err(unavailable)?;
-            let bucket = engine.bucket(&name).await.map_err(unavailable)?;
-            let Some(mark) = self.mark(&bucket, folder).await? else {
-                return Ok(None);
-            };
-            sources.push(mark);
-        }
-        // Without it, the files that need no entry are still cached.
-        let entries = self.mark_entries().await.ok().flatten();
-        Ok(Some(Validator {
-            scope: self.scope()?,
-            snapshot: self.source.listing_id("deletes"),
-            marks: Arc::new(Marks { sources, entries }),
+        let marks = cache.marks(&context.table, &context.source).await?;
+        Ok(marks.map(|marks| Validator {
+            snapshot: self.is_of_snapshot.then(|| self.source.listing_id("deletes")),
+            marks: Arc::new(marks),
             working_keys: Mutex::default(),
         }))
-    }
-
-    async fn mark_entries(&self) -> Result<Option<FolderMark>, Error> {
-        let cache = &self.context.resources.cache;
-        // A bucket that does not exist has no mark, so the store's first copies would not be cached.
-        let bucket = if self.head.is_plain {
-            Some(cache.bucket().await?)
-        } else {
-            cache.existing_bucket().await?
-        };
-        let folder = format!("{ENTRIES}{}", folder_of(&self.context.source));
-        match bucket {
-            Some(bucket) => self.mark(&bucket, folder.trim_end_matches('/')).await,
-            None => Ok(None),
-        }
-    }
-
-    async fn mark(&self, bucket: &BucketHandle, folder: &str) -> Result<Option<FolderMark>, Error> {
-        let cache = &self.context.resources.cache;
-        let group_of = |key: &str| cache.engine.group_of(bucket, key);
-        let client = &**cache.gateway.metadata();
-        FolderMark::read(client, bucket.id, folder, &group_of).await.map_err(unavailable)
     }
 }

@@ -5,7 +5,7 @@ use crate::context::{FOOTER_DEADLINE, Found};
 use crate::flaws::Flaws;
 use crate::footer_checks::{FindLocalTimes, FindTrim};
 use crate::job::Job;
-use crate::mapped::{Basis, Mapped};
+use crate::mapped::{Basis, Draft};
 use crate::plan::Plan;
 use crate::screen::{Findings, has_only_local_times};
 use crate::source_file::SourceFile;
@@ -83,7 +83,7 @@ impl Mapping {
         mut file: SourceFile,
         all_pass: bool,
         row: &FileRow<'_>,
-        mapped: &mut Mapped,
+        mapped: &mut Draft,
     ) -> Result<bool, Error> {
         if !self.applies_vectors {
             // A copy has its rows in the same positions, so it takes the same vector.
@@ -93,6 +93,7 @@ impl Mapping {
             return Ok(false);
         }
         if !all_pass && Box::pin(self.context.is_ruled_out(plan, &file)).await? {
+            mapped.basis = Basis::Source;
             return Ok(false);
         }
         let findings = plan.screen.start().findings(row);
@@ -109,6 +110,7 @@ impl Mapping {
             }
             found => found?,
         };
+        mapped.basis = Basis::Source;
         let trim = self.trim(plan, &file, findings, &found).await?;
         let cause = if !all_pass {
             Some("a filter withholds some of its rows")
@@ -142,7 +144,7 @@ impl Mapping {
     /// A file's own vector, without the vectors of other files that share an object with it.
     fn vector(&self, vector: DeletionVector<'_>) -> Result<ViewVector, Error> {
         let content = match self.context.table.own_record(&vector)? {
-            Some(location) => VectorContent::Virtual(location),
+            Some(location) => VectorContent::Virtual(location.to_string()),
             None => VectorContent::Inline(vector.path_or_inline.to_owned()),
         };
         Ok(ViewVector {
@@ -249,7 +251,7 @@ impl Mapping {
         &self,
         file: &SourceFile,
         row: &FileRow<'_>,
-        mapped: &mut Mapped,
+        mapped: &mut Draft,
     ) -> Result<bool, Error> {
         file.locate(&self.context.table)?;
         let ViewFile { path, size, stats, .. } = &mut mapped.file;

@@ -8,7 +8,6 @@ use arrow::array::{
 use arrow::buffer::NullBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int32Type, Int64Type};
-use std::sync::Arc;
 
 /// Some files of a table. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -24,7 +23,7 @@ pub struct FileBatch {
     pub(super) default_row_commit_version: Int64Array,
     pub(super) clustering_provider: StringArray,
     /// For the files of a view, the paths of the table's files that they stand for.
-    pub(super) sources: Option<Arc<[String]>>,
+    pub(super) sources: Option<StringArray>,
     pub(super) bytes: usize,
 }
 
@@ -280,8 +279,7 @@ impl<'a> FileRow<'a> {
 
     /// The path of the table's file that this one is, or is derived from. Not for recipients: it may contain withheld values.
     pub fn source_path(&self) -> &'a str {
-        let source = self.batch.sources.as_ref().and_then(|sources| sources.get(self.row));
-        source.map_or_else(|| self.path(), String::as_str)
+        self.batch.sources.as_ref().unwrap_or(&self.batch.path).value(self.row)
     }
 
     /// Which rows of it are deleted.

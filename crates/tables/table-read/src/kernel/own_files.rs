@@ -50,7 +50,7 @@ impl OwnVector {
         Self::new(vector.to_string(), Some(1), len, n_rows)
     }
 
-    fn new(
+    pub(super) fn new(
         path_or_inline: String,
         offset: Option<i32>,
         len: u64,
@@ -77,7 +77,8 @@ impl FileBatch {
             size: files.iter().map(|file| file.size).collect::<Vec<_>>().into(),
             modified: files.iter().map(|file| file.modified).collect::<Vec<_>>().into(),
             stats: StringArray::from_iter_values(files.iter().map(|file| &file.stats)),
-            vectors: has_vectors.then(|| Vectors::of_own(files)),
+            vectors: has_vectors
+                .then(|| Vectors::of_own(files.iter().map(|file| file.vector.as_ref()))),
             partition_values: None,
             tags: None,
             base_row_id: nothing(),
@@ -121,8 +122,8 @@ impl FileBatch {
 }
 
 impl Vectors {
-    fn of_own(files: &[OwnFile]) -> Self {
-        let vectors = || files.iter().map(|file| file.vector.as_ref());
+    pub(super) fn of_own<'a>(all: impl Iterator<Item = Option<&'a OwnVector>> + Clone) -> Self {
+        let vectors = || all.clone();
         let text = |of: fn(&OwnVector) -> &str| -> StringArray {
             vectors().map(|vector| vector.map(of)).collect()
         };

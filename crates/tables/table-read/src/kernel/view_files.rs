@@ -1,23 +1,21 @@
 //! The files of the view of a shared table. They have no tags or row ids, which could describe withheld rows.
 
-use super::columns::{FileBatch, FileRow, StringMap};
-use super::own_files::{OwnFile, OwnVector};
+use super::columns::{FileBatch, FileRow, StringMap, Vectors};
+use super::own_files::OwnVector;
 use crate::error::Error;
-use crate::iceberg::VirtualVector;
-use arrow::array::{MapBuilder, StringBuilder};
+use arrow::array::{Int64Array, MapBuilder, StringArray, StringBuilder};
+use serde::{Deserialize, Serialize};
 
 /// Begins the paths of rewritten files. No table's location has this scheme.
 const REWRITTEN: &str = "lakeport-rewritten:";
 
 /// A file as recipients get it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ViewFile {
     /// As in the source's log, or from [`Self::rewritten_path`].
     pub path: String,
     /// Bytes.
     pub size: u64,
-    /// Milliseconds since the epoch.
-    pub modified: i64,
     /// JSON; empty if there are none.
     pub stats: String,
     /// By physical name.
@@ -25,7 +23,7 @@ pub struct ViewFile {
     pub vector: Option<ViewVector>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ViewVector {
     pub content: VectorContent,
     /// Bytes of the vector alone.
@@ -34,12 +32,12 @@ pub struct ViewVector {
     pub cardinality: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum VectorContent {
     /// In the line of its file, as this text.
     Inline(String),
-    /// Behind a URL.
-    Virtual(VirtualVector),
+    /// Behind a URL, as the path of a [`crate::VirtualVector`].
+    Virtual(String),
 }
 
 impl ViewFile {
@@ -64,38 +62,65 @@ impl<'a> FileRow<'a> {
     }
 }
 
-impl FileBatch {
-    /// `sources` has each file's [`FileRow::source_path`].
-    pub fn of_view(files: Vec<ViewFile>, sources: Vec<String>) -> Result<Self, Error> {
-        let mut values = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
-        let mut own = Vec::with_capacity(files.len());
-        for file in files {
-            for (key, value) in file.partition_values {
-                values.keys().append_value(key);
-                values.values().append_option(value);
-            }
-            values.append(true).map_err(internal)?;
-            let vector = file.vector.map(|vector| match vector.content {
-                VectorContent::Virtual(location) => {
-                    OwnVector::virtual_one(&location, vector.size, vector.cardinality)
-                }
-                VectorContent::Inline(text) => {
-                    OwnVector::inline(text, vector.size, vector.cardinality)
-                }
-            });
-            own.push(OwnFile {
-                path: file.path,
-                size: i64::try_from(file.size).unwrap_or(i64::MAX),
-                modified: file.modified,
-                stats: file.stats,
-                vector: vector.transpose()?,
-            });
-        }
-        let mut batch = Self::of_own(&own);
-        batch.partition_values = StringMap::new(&values.finish());
-        batch.sources = Some(sources.into());
-        Ok(batch)
+impl ViewVector {
+    fn as_own(&self) -> Result<OwnVector, Error> {
+        let (text, offset) = match &self.content {
+            VectorContent::Inline(text) => (text, None),
+            // It follows the version that begins Delta's files.
+            VectorContent::Virtual(path) => (path, Some(1)),
+        };
+        OwnVector::new(text.clone(), offset, self.size, self.cardinality)
     }
+}
+
+impl FileBatch {
+    /// Lists the files of a view. Each comes with the table's file that it stands for, whose time it gets.
+    pub fn of_view(files: &[(FileRow<'_>, &ViewFile)]) -> Result<Self, Error> {
+        let listed = || files.iter().map(|(_, file)| *file);
+        let mut partition_values = None;
+        if listed().any(|file| !file.partition_values.is_empty()) {
+            let mut map = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
+            for file in listed() {
+                for (key, value) in &file.partition_values {
+                    map.keys().append_value(key);
+                    map.values().append_option(value.as_ref());
+                }
+                map.append(true).map_err(internal)?;
+            }
+            partition_values = StringMap::new(&map.finish());
+        }
+        let mut vectors = None;
+        if listed().any(|file| file.vector.is_some()) {
+            let own = listed().map(|file| file.vector.as_ref().map(ViewVector::as_own).transpose());
+            let own: Vec<_> = own.collect::<Result<_, _>>()?;
+            vectors = Some(Vectors::of_own(own.iter().map(Option::as_ref)));
+        }
+        let path = strings(listed().map(|file| file.path.as_str()));
+        let stats = strings(listed().map(|file| file.stats.as_str()));
+        let sizes = listed().map(|file| i64::try_from(file.size).unwrap_or(i64::MAX));
+        let times = files.iter().map(|(source, _)| source.modification_time());
+        Ok(Self {
+            bytes: path.values().len() + stats.values().len(),
+            path,
+            size: Int64Array::from_iter_values(sizes),
+            modified: Int64Array::from_iter_values(times),
+            stats,
+            vectors,
+            partition_values,
+            tags: None,
+            base_row_id: Int64Array::new_null(files.len()),
+            default_row_commit_version: Int64Array::new_null(files.len()),
+            clustering_provider: StringArray::new_null(files.len()),
+            sources: Some(strings(files.iter().map(|(source, _)| source.path()))),
+        })
+    }
+}
+
+/// Builds an array whose buffer never has to grow.
+fn strings<'a>(texts: impl ExactSizeIterator<Item = &'a str> + Clone) -> StringArray {
+    let mut builder = StringBuilder::with_capacity(texts.len(), texts.clone().map(str::len).sum());
+    texts.for_each(|text| builder.append_value(text));
+    builder.finish()
 }
 
 fn internal(error: impl std::fmt::Display) -> Error {

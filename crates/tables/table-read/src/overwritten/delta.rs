@@ -30,27 +30,35 @@ struct DeltaCheck {
     buckets: Vec<Lookups>,
     /// Whether it has met a file without a UUID in its name.
     has_reusable_names: bool,
+    /// Whether one of those is named unlike a data file, so that the store may not note its deletion.
+    has_odd_names: bool,
+    /// Whether those files are known to have been the listed ones, and to be unchanged since.
+    are_names_checked: bool,
     /// By the hash of its key, the first version that has a file which arrived after its commit, and whose original is unknown.
     late: HashMap<u64, u64>,
 }
 
 impl TableReader {
     /// Refuses a past version if one of its data files was overwritten.
+    ///
+    /// Returns whether it has looked up names that writers may reuse, and that result holds until an object of the table is
+    /// replaced or deleted. Until then, `are_names_checked` saves those lookups.
     pub fn check_not_overwritten<'a>(
         self: &'a Arc<Self>,
         snapshot: &'a Arc<TableSnapshot>,
         head: Option<&'a Head>,
         client: Uuid,
-    ) -> BoxFuture<'a, Result<(), Error>> {
+        are_names_checked: bool,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let version = snapshot.version;
             let Source::Log(log) = snapshot.source.clone() else {
-                return self.check_iceberg_version(snapshot, head, client).await;
+                return self.check_iceberg_version(snapshot, head, client).await.map(|()| false);
             };
             if log.head.is_some() || head.is_some_and(|head| head.version == version) {
-                return Ok(());
+                return Ok(false);
             }
-            let mut check = self.delta_check(snapshot, head);
+            let mut check = DeltaCheck { are_names_checked, ..self.delta_check(snapshot, head) };
             let index = self.delta_index(snapshot).await;
             let reader = Arc::clone(self);
             let snapshot = Arc::clone(snapshot);
@@ -63,7 +71,8 @@ impl TableReader {
                     log.has_unique_names.load(Relaxed)
                         || index.as_ref().is_some_and(|index| index.has_unique_names())
                 };
-                if !check.find_changed(Some(&commit))? && has_unique_names() {
+                if !check.find_changed(Some(&commit))? && (are_names_checked || has_unique_names())
+                {
                     return Ok(false);
                 }
                 let mut found = Ok(false);
@@ -78,14 +87,13 @@ impl TableReader {
                 if matches!(found, Ok(false)) && !check.has_reusable_names {
                     log.has_unique_names.store(true, Relaxed);
                 }
-                Ok(found? || check.find_reused(&*log.engine, cancel)?.is_some())
+                if found? || check.find_reused(&*log.engine, cancel)?.is_some() {
+                    return Err(Error::FilesOverwritten { version });
+                }
+                Ok(log.commit.is_some() && check.has_lasting_lookups())
             };
             let _permit = self.scan_limits.take(client).await?;
-            if self.pool.run(COMMITS_DEADLINE, scan).await? {
-                Err(Error::FilesOverwritten { version })
-            } else {
-                Ok(())
-            }
+            self.pool.run(COMMITS_DEADLINE, scan).await
         })
     }
 
@@ -154,6 +162,8 @@ impl TableReader {
             log: self.files_in(table.with_views(table.log_view, table.log_view)),
             buckets: [own].into_iter().chain(others).collect(),
             has_reusable_names: false,
+            has_odd_names: false,
+            are_names_checked: false,
             late: HashMap::new(),
         }
     }
@@ -169,6 +179,15 @@ impl DeltaCheck {
         for files in self.buckets.iter_mut().map(|one| &mut one.files).chain([&mut self.log]) {
             files.cancel = cancel.clone();
         }
+    }
+
+    /// Whether it has looked up reusable names, and no new object or commit can change what it has found.
+    fn has_lasting_lookups(&self) -> bool {
+        self.has_reusable_names
+            && !self.are_names_checked
+            && !self.has_odd_names
+            && self.late.is_empty()
+            && !self.buckets.iter().any(|one| one.has_missing)
     }
 
     /// The commit of a version, or its checkpoint if the commit was cleaned up.
@@ -204,7 +223,10 @@ impl DeltaCheck {
             let Some((at, key)) = self.locate(row.path()) else { continue };
             let has_unique_name = has_uuid_in_name(&key);
             self.has_reusable_names |= !has_unique_name;
-            if !has_unique_name || self.buckets[at].has_changed(&key) {
+            let is_doubtful = !has_unique_name && !self.are_names_checked;
+            self.has_odd_names |=
+                is_doubtful && (!key.ends_with(".parquet") || key.contains("_delta_log/"));
+            if is_doubtful || self.buckets[at].has_changed(&key) {
                 listed[at].push(listed_file(&row, key, has_unique_name));
             }
         }

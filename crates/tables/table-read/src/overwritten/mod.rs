@@ -53,6 +53,8 @@ pub(crate) struct Lookups {
     n_footers_left: usize,
     /// The keys of the last [`Self::has_overwritten`] that arrived after their lister, and whose originals are unknown.
     late: Vec<String>,
+    /// Whether a file that was looked up has no object.
+    has_missing: bool,
 }
 
 /// Whether a file is in the table's location and has a UUID in its name, as the files that engines write do.
@@ -61,7 +63,7 @@ pub(crate) fn is_generated_name(path: &str, location: &str) -> bool {
     inside.is_some_and(|rest| rest.starts_with('/') && has_uuid_in_name(rest))
 }
 
-pub(crate) fn has_uuid_in_name(path: &str) -> bool {
+pub fn has_uuid_in_name(path: &str) -> bool {
     let mut parts =
         path.rsplit('/').next().unwrap_or_default().as_bytes().windows(Hyphenated::LENGTH);
     parts.any(|part| Uuid::try_parse_ascii(part).is_ok())
@@ -102,6 +104,7 @@ impl Lookups {
             changed,
             n_footers_left: FOOTERS_MAX,
             late: Vec::new(),
+            has_missing: false,
         }
     }
 
@@ -159,6 +162,7 @@ impl Lookups {
         let found: Result<Vec<_>, _> =
             files.wait(histories.buffered(LOOKUPS_AT_ONCE).try_collect());
         for (contents, file) in found.map_err(explain_store)?.into_iter().zip(listed) {
+            self.has_missing |= contents.is_empty();
             match order.verdict(file, &contents) {
                 Verdict::Unchanged => {}
                 Verdict::Overwritten => return Ok(true),

@@ -145,10 +145,35 @@ async fn the_check_for_overwritten_files_fills_the_index() {
     let lake = table_of(50);
     let snapshot = lake.reader.open(&lake.table, At::Version(40)).await.unwrap();
     let query = async {
-        lake.reader.check_not_overwritten(&snapshot, None, CLIENT).await.unwrap();
+        lake.reader.check_not_overwritten(&snapshot, None, CLIENT, false).await.unwrap();
         assert_files(&lake, At::Version(40), 40).await;
     };
     assert_eq!(cost_of(&lake, query).await.reads, 41);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_of_a_reusable_name_lasts_only_if_its_file_came_before_its_commit() {
+    for (name, is_stored, lasts) in [
+        ("0.parquet", true, true),
+        ("0.parquet", false, false),
+        ("0.json", true, false),
+        (&name_of(9), true, false),
+    ] {
+        let lake = table_of(1);
+        if is_stored {
+            lake.store.put("lake", &lake.table.key(name), "rows", TimestampMs(EPOCH));
+        }
+        lake.commit(1, &[add(name, "a", 0, 9)]);
+        append(&lake, 2);
+        let snapshot = lake.reader.open(&lake.table, At::Version(1)).await.unwrap();
+        let check =
+            |is_checked| lake.reader.check_not_overwritten(&snapshot, None, CLIENT, is_checked);
+        assert_eq!(check(false).await, Ok(lasts), "{name}");
+        if lasts {
+            lake.store.put("lake", &lake.table.key(name), "other rows", TimestampMs(EPOCH));
+            assert_eq!(check(false).await, Err(Error::FilesOverwritten { version: 1 }));
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
