@@ -93,24 +93,26 @@ test-build: setup
 	@$(call FAST,build) $(ALL_TARGETS)
 
 # Each starts its own servers, so several run at once. The longest come first, so that all workers end together.
-CI_SUITES := ci-rust ci-faults ci-clients ci-tables ci-releases ci-model ci-demo ci-tools
+CI_SUITES := ci-rust ci-faults ci-tables ci-clients ci-releases ci-model ci-demo ci-tools
 # One per CPU, up to 6. With more than that, servers miss their deadlines for drives and peers.
 CI_JOBS ?= $(shell n=$$(nproc); echo $$((n > 6 ? 6 : n)))
+CI_PYTEST = $(PYTEST) -p harness.overhead --ci --durations=25 --durations-min=2
 CI_TABLES := $(addprefix $(SUITES)/,sharing catalog maintenance imports)
 # The Rust tests use every CPU, so they yield to the servers of the fault tests, which mostly wait.
+# `make unit` runs each property test's own number of cases.
 ci-rust:
-	@nice -n 5 env $(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
+	@nice -n 5 env -u MAKEFLAGS PROPTEST_CASES=40 $(call FAST,test) $(ALL_TARGETS) --no-fail-fast -- --quiet $(UNIT_SKIP)
 ci-tables:
-	@$(PYTEST) --ci $(CI_TABLES)
+	@$(CI_PYTEST) $(CI_TABLES)
 ci-clients:
-	@$(PYTEST) --ci $(SUITES) $(CI_TABLES:%=--ignore=%)
+	@$(CI_PYTEST) $(SUITES) $(CI_TABLES:%=--ignore=%)
 ci-faults:
-	@$(PYTEST) --ci tests/faults
+	@$(CI_PYTEST) tests/faults
 ci-model:
-	@$(PYTEST) --ci tests/model
+	@$(CI_PYTEST) tests/model
 	@$(PYTHON) -m model --seeds 3,4
 ci-releases:
-	@$(PYTEST) tests/compat
+	@$(CI_PYTEST) tests/compat
 	@$(PYTHON) deploy/reference.py --check
 ci-demo:
 	@$(DEMOS)

@@ -107,7 +107,7 @@ def all_suites(root: Path) -> list[Suite]:
     return [
         *gate_suites(),
         Suite("ci", ("test",), builds=True),
-        Suite("rust-long", ("unit", "CRATE=kv-rocksdb", "LAKEPORT_LONG_TESTS=1")),
+        Suite("rust-long", ("unit", "LAKEPORT_LONG_TESTS=1")),
         Suite("demo", ("demo-check",)),
         Suite("demo/unoptimised", ("demo", "DEMO=--exit", "DEMO_BUILD=always", "ROCKSDB=source"), builds=True),
         Suite("releases/stores", ("releases",)),

@@ -5,10 +5,14 @@ from contextlib import closing
 
 import pytest
 from compat import backed_up, release
+from harness import last_release
 from harness.sites import replication, status
 from harness.store import BINARY, Store, wait_for
 
-each_release = pytest.mark.parametrize("recorded", sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
+each_release = pytest.mark.parametrize("recorded", [
+    pytest.param(folder, id=folder.name, marks=[pytest.mark.ci] * (folder.name == last_release.COMMIT))
+    for folder in sorted(release.RELEASES.iterdir())
+])
 # After a restore or a rebuild, streams get another table id.
 CHANGED = ("stream of ",)
 # A rebuilt store is another site, with its own node, master keys, key ranges, unfinished uploads and list of erasures.
@@ -48,6 +52,7 @@ def test_the_off_site_backup_is_rebuilt_and_continued(recorded, tmp_path):
             replication(store, "verify", "s3", "--data")
 
 
+@pytest.mark.ci
 def test_a_plaintext_off_site_backup_is_encrypted_and_stays_usable_meanwhile(tmp_path):
     recorded = release.RELEASES / "7d184170"
     backed_up.extract(recorded, tmp_path)

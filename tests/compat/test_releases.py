@@ -18,9 +18,12 @@ from harness.written_files import column_orders
 
 # A store below this feature level rises to it before it serves.
 OLDEST_LEVEL = 20
+# The oldest store has the most to convert, and the last one has every feature.
+IN_CI = "aafda74", last_release.COMMIT
+STORES = [pytest.param(folder, marks=[pytest.mark.ci] * (folder.name in IN_CI)) for folder in sorted(release.RELEASES.iterdir())]
 
 
-@pytest.fixture(scope="module", params=sorted(release.RELEASES.iterdir()), ids=lambda folder: folder.name)
+@pytest.fixture(scope="module", params=STORES, ids=lambda folder: folder.name)
 def recorded(request):
     return request.param
 
@@ -189,6 +192,7 @@ def test_the_audit_log_goes_on(store):
             assert all(records[row["id"]].get(field) == row[field] for field in ("event", "action", "outcome", "principal", "path"))
 
 
+@pytest.mark.release_only("runs the help of every command; CI compares the reference pages with it")
 def test_the_documented_interface_of_the_last_release_is_still_there(store, recorded):
     if recorded.name != last_release.COMMIT:
         pytest.skip("only the last release's interface is kept")

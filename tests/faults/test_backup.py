@@ -173,7 +173,7 @@ def test_objects_without_shards_are_reported(make_store, tmp_path):
     assert s3.get_object(Bucket=BUCKET, Key="inline")["Body"].read() == b"in the backup"
 
 
-@pytest.mark.parametrize("has_snapshot", [pytest.param(True, marks=pytest.mark.ci), False])
+@pytest.mark.parametrize("has_snapshot", [True, False])
 def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     store, folder, key = make_store(n_drives=1, env=FAST_TIMERS).start(), tmp_path / "backups", key_file(tmp_path / "key")
     s3 = store.s3()
@@ -204,7 +204,6 @@ def test_garbage_waits_for_the_confirmation(make_store, tmp_path, has_snapshot):
     assert s3.get_object(Bucket=BUCKET, Key="kept")["Body"].read() == bytes(100_000)
 
 
-@pytest.mark.ci
 def test_shards_of_later_groups_are_deleted_after_the_confirmation(make_store, tmp_path):
     store, folder, key = make_store().start(), tmp_path / "backups", key_file(tmp_path / "key")
     store.cli("admin", "config", "set", "it", "rebalance", "off")

@@ -10,6 +10,8 @@ from harness.gauges import metric
 from harness.last_release import OLD, needs_old
 from harness.store import BINARY, wait_for
 
+pytestmark = pytest.mark.release_only("the demo reads from four nodes while one is killed")
+
 SEEDS = itertools.count()
 
 
@@ -50,7 +52,6 @@ def start(cluster):
     return cluster.nodes
 
 
-@pytest.mark.ci
 def test_reads_and_writes_continue_when_a_peer_is_killed_and_returns(make_cluster):
     cluster = make_cluster(n_nodes=4, n_drives=1)
     first, *_, last = start(cluster)

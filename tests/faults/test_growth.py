@@ -9,6 +9,8 @@ from harness.selection import FAST_TIMERS
 from harness.writers import Load
 from harness.store import wait_for
 
+pytestmark = pytest.mark.release_only("test_zones.py adds a node, and the Rust tests of heal drain drives")
+
 # How the process of such a node ends.
 TAKEN_OUT = 77
 
@@ -111,7 +113,6 @@ def census(node):
     return job
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("n_nodes", [3, pytest.param(4, marks=pytest.mark.long(205))], ids=["replicated", "erasure-coded"])
 def test_a_node_is_drained_and_leaves(make_cluster, tmp_path, n_nodes):
     cluster = make_cluster(n_nodes=n_nodes, n_drives=1, env=FAST_TIMERS).start()

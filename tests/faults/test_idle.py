@@ -7,6 +7,8 @@ import pytest
 from harness.cluster import Cluster
 from harness.store import wait_for
 
+pytestmark = pytest.mark.release_only("counts the heartbeats of four idle nodes")
+
 
 def calls(cluster: Cluster) -> Counter[str]:
     counts: Counter[str] = Counter()
@@ -17,7 +19,6 @@ def calls(cluster: Cluster) -> Counter[str]:
     return counts
 
 
-@pytest.mark.ci
 def test_confirmations_and_health_polls_add_few_heartbeats(make_cluster: Callable[..., Cluster]) -> None:
     """The polls of drives serve as the clock: four nodes make 24 a second, beside 55 regular heartbeats."""
     cluster = make_cluster(n_nodes=4, n_drives=1).start()

@@ -10,6 +10,8 @@ from harness.selection import FAST_TIMERS
 from harness.store import wait_for
 from test_backup import backup, backup_json, key_file
 
+pytestmark = pytest.mark.release_only("the Rust tests of heal retire layouts, and test_zones.py loses a zone")
+
 WITHIN_S = 300
 BODY = random.Random(1).randbytes(200_000)
 
@@ -58,7 +60,6 @@ def lose_zone_a(cluster):
     wait_for(lambda: asked.get("/_lakeport/health/cluster")[0] == 200, "the cluster is healthy without the zone", 60)
 
 
-@pytest.mark.ci
 def test_an_empty_cluster_that_was_expanded_for_zones_can_lose_one(make_cluster):
     cluster, _ = expanded_for_zones(make_cluster, lambda _: None)
     lose_zone_a(cluster)

@@ -21,6 +21,8 @@ from harness.share_load import ShareLoad
 from harness.store import BINARY, wait_for
 from harness.writers import Load
 
+pytestmark = pytest.mark.release_only("CI lacks the last release, and tests/compat holds and raises the feature level")
+
 
 def info(node):
     return node.cli_json("admin", "cluster", "info", "it")[0]
@@ -31,7 +33,6 @@ def supported_level(node):
     return min(row["featureLevel"] for row in info(node)["nodes"])
 
 
-@pytest.mark.ci
 def test_a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_for_good(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1)
     first, second, last = cluster.nodes

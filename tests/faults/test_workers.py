@@ -57,7 +57,6 @@ class Shared:
         return requests.post(url, json={}, headers={"Authorization": f"Bearer {self.token}"}, timeout=120)
 
 
-@pytest.mark.ci
 def test_a_file_that_ends_a_worker_is_tried_once_in_the_cluster_until_the_limit_changes(make_cluster):
     cluster = make_cluster(n_nodes=3, n_drives=1, env={"LAKEPORT_WORKER_MEMORY": "128MiB"}).start()
     nodes = cluster.nodes

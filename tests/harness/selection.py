@@ -25,7 +25,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def runs_in_ci(item: pytest.Item) -> bool:
-    return item.get_closest_marker("ci") is not None and item.get_closest_marker("long") is None
+    return item.get_closest_marker("ci") is not None and not any(map(item.get_closest_marker, ("long", "release_only")))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import certifi
 from harness.movable_clock import workers_with_clocks
+from harness.overhead import trust_one_certificate
 
 from .actions import ACTIONS
 from .defaults import events as defaults
@@ -110,13 +110,6 @@ def print_summary(outcomes: list[Outcome], names: list[str], seconds: float) -> 
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     print(f"{len(outcomes)} seeds, {sum(len(one.steps) for one in outcomes)} steps, {sum(bool(one.violations) for one in outcomes)} failed;"
           f" {seconds:.0f} s, {(usage.ru_utime + usage.ru_stime) / len(outcomes):.1f} CPU-seconds a seed")
-
-
-def trust_one_certificate(folder: Path) -> None:
-    """deltalake parses all trusted certificates for each client that it makes, and the CLI needs one. Nothing here uses TLS."""
-    folder.mkdir()
-    (folder / "one.pem").write_text("".join(certifi.contents().partition("-----END CERTIFICATE-----\n")[:2]))
-    os.environ |= {"SSL_CERT_FILE": str(folder / "one.pem"), "SSL_CERT_DIR": str(folder)}
 
 
 def main() -> int:

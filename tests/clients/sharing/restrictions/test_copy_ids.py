@@ -80,8 +80,8 @@ def test_urls_and_ids_outlast_rotations_of_the_sealing_key(own_store, kind):
         assert counted(store, SPLICED) == 0
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(("commit", "agent"), [("566f0a91", STREAM), ("1a1af416", UNKNOWN)], ids=["order", "placeholders"])
+@pytest.mark.parametrize(("commit", "agent"), [pytest.param("566f0a91", STREAM, marks=pytest.mark.ci), ("1a1af416", UNKNOWN)],
+                         ids=["order", "placeholders"])
 def test_a_stream_in_a_version_from_before_level_20_must_reload(tmp_path, commit, agent):
     with release.opened(release.RELEASES / commit, tmp_path, {}) as (store, _):
         token = store.cli_json("share", "token", "create", "it/views")[0]["profile"]["bearerToken"]

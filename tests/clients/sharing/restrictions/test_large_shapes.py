@@ -231,8 +231,7 @@ def nested(kind, depth):
     return pa.table({"id": [1, 2, 3], "deep": column})
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(("kind", "depth"), [("struct", 41), ("array", 64)])
+@pytest.mark.parametrize(("kind", "depth"), [pytest.param("struct", 41, marks=pytest.mark.ci), ("array", 64)])
 def test_a_delta_schema_at_the_limit_of_nesting(store, kind, depth):
     def values(files):
         return [value for file in files for value in pq.read_table(io.BytesIO(file))["deep"].to_pylist()]

@@ -100,8 +100,8 @@ def revoke_and_grant(owner, reader, how, meanwhile):
     return reader
 
 
-@pytest.mark.parametrize("how", ["grant", "token"])
-@pytest.mark.parametrize("kind", [pytest.param("filtered", marks=pytest.mark.ci), *sorted(SHARES.keys() - {"filtered"})])
+@pytest.mark.parametrize(("kind", "how"), [pytest.param(*case, marks=[pytest.mark.ci] * (case == ("filtered", "token")))
+                                           for case in itertools.product(sorted(SHARES), ["grant", "token"])])
 def test_one_stream_fails_on_the_files_from_before_a_grant_and_the_next_starts(own_store, kind, how):
     owner = create_tables(own_store).share_history(*SHARES[kind])
     reader = owner.recipient() if how == "grant" else new_token(owner)

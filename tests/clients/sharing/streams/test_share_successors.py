@@ -57,8 +57,7 @@ def assert_streams_end(reader, table):
     assert "replaced by another" in reader.ask(table, startingVersion=1).text
 
 
-@pytest.mark.parametrize("is_discovered", [False, True])
-@pytest.mark.ci
+@pytest.mark.parametrize("is_discovered", [False, pytest.param(True, marks=pytest.mark.ci)])
 def test_a_refused_publication_keeps_the_predecessor(store, is_discovered):
     owner, reader = by_name(store, is_discovered, "--publish", "manual")
     swap(owner, 2, "tax")
