@@ -53,7 +53,7 @@ impl IndexCursor {
         loop {
             // Nothing else in a long listing lets the thread's other requests run.
             tokio::task::yield_now().await;
-            let Some(part) = self.next_part() else {
+            let Some(part) = self.next_possible_part() else {
                 return Ok(None);
             };
             let mut wanted = self.candidates(&part.chunk)?;
@@ -89,6 +89,25 @@ impl IndexCursor {
         Some(part)
     }
 
+    /// Passes the parts that the hints rule out as a whole, without a look at their files.
+    fn next_possible_part(&mut self) -> Option<Part> {
+        loop {
+            let part = self.next_part()?;
+            let is_ruled_out = self.pruning.as_ref().is_some_and(|(pruning, keys)| {
+                let bounds = self.cached_bounds(&part.chunk, keys);
+                bounds.is_some_and(|bounds| pruning.rules_out_all(&bounds))
+            });
+            if !is_ruled_out {
+                return Some(part);
+            }
+            self.n_skipped += part.totals.n_files;
+        }
+    }
+
+    fn cached_bounds(&self, chunk: &Chunk, keys: &[Digest]) -> Option<Vec<Arc<ColumnBounds>>> {
+        keys.iter().map(|key| self.cache.bounds.get(&(chunk.id, *key))).collect()
+    }
+
     /// Moves to the next part that has live files, and returns it.
     fn peek(&mut self) -> Option<Part> {
         loop {
@@ -110,8 +129,7 @@ impl IndexCursor {
             return Ok(vec![true; chunk.n_files()]);
         };
         let cache = &self.cache.bounds;
-        let cached = keys.iter().map(|key| cache.get(&(chunk.id, *key)));
-        let bounds = match cached.collect::<Option<Vec<_>>>() {
+        let bounds = match self.cached_bounds(chunk, keys) {
             Some(bounds) => bounds,
             None => {
                 let bounds = ColumnBounds::of(&chunk.decode(|_| true)?, pruning.columns());

@@ -19,6 +19,16 @@ const UNKNOWN: u16 = u16::MAX;
 pub(crate) struct ColumnBounds {
     sorted: Sorted,
     files: Box<[FileBounds]>,
+    /// Encloses the bounds of all files.
+    whole: FileBounds,
+}
+
+/// What a predicate is evaluated for.
+#[derive(Clone, Copy)]
+pub(super) enum Extent {
+    /// The batch as if it were one file. What is ruled out for that is ruled out for each file.
+    Whole,
+    EachFile,
 }
 
 struct FileBounds {
@@ -27,6 +37,21 @@ struct FileBounds {
     may_be_null: bool,
     may_be_value: bool,
     may_be_nan: bool,
+}
+
+impl FileBounds {
+    fn enclosing(files: &[Self]) -> Self {
+        let with_values = || files.iter().filter(|file| file.may_be_value);
+        let min = with_values().map(|file| (file.min != UNKNOWN).then_some(file.min)).min();
+        Self {
+            min: min.flatten().unwrap_or(UNKNOWN),
+            // No rank is as high as an unknown one.
+            max: with_values().map(|file| file.max).max().unwrap_or(UNKNOWN),
+            may_be_null: files.iter().any(|file| file.may_be_null),
+            may_be_value: files.iter().any(|file| file.may_be_value),
+            may_be_nan: files.iter().any(|file| file.may_be_nan),
+        }
+    }
 }
 
 /// Distinct values in rising order. The common kinds are stored compactly.
@@ -76,7 +101,15 @@ impl ColumnBounds {
             may_be_value: file.may_be_value,
             may_be_nan: file.may_be_nan,
         });
-        Self { files: files.collect(), sorted: Sorted::new(kind, &sorted) }
+        let files: Box<[FileBounds]> = files.collect();
+        Self { whole: FileBounds::enclosing(&files), files, sorted: Sorted::new(kind, &sorted) }
+    }
+
+    fn of_extent(&self, extent: Extent) -> &[FileBounds] {
+        match extent {
+            Extent::Whole => std::slice::from_ref(&self.whole),
+            Extent::EachFile => &self.files,
+        }
     }
 
     /// Bytes of memory, about.
@@ -90,13 +123,18 @@ impl ColumnBounds {
     }
 
     /// The result of `IS NULL` for each file.
-    pub(super) fn null_tests(&self) -> Vec<MayBe> {
+    pub(super) fn null_tests(&self, extent: Extent) -> Vec<MayBe> {
         let test = |file: &FileBounds| MayBe::new(file.may_be_null, file.may_be_value);
-        self.files.iter().map(test).collect()
+        self.of_extent(extent).iter().map(test).collect()
     }
 
     /// The result of a comparison for each file.
-    pub(super) fn compare(&self, comparison: Comparison, literal: &LiteralRange) -> Vec<MayBe> {
+    pub(super) fn compare(
+        &self,
+        extent: Extent,
+        comparison: Comparison,
+        literal: &LiteralRange,
+    ) -> Vec<MayBe> {
         let high = self.sorted.rank(&literal.high);
         let low = self.sorted.rank(&literal.low);
         let test = |file: &FileBounds| {
@@ -111,7 +149,7 @@ impl ColumnBounds {
                 MayBe::NULL
             }
         };
-        self.files.iter().map(test).collect()
+        self.of_extent(extent).iter().map(test).collect()
     }
 }
 

@@ -1,5 +1,5 @@
 use super::bounds::{FileFacts, PrunedColumn, Values};
-use super::columnar::ColumnBounds;
+use super::columnar::{ColumnBounds, Extent};
 use super::literal::LiteralRange;
 use super::{ColumnRef, Comparison, Predicate, Value, ValueType, json, sql};
 use crate::kernel::{FileBatch, FileRow};
@@ -181,8 +181,14 @@ impl Pruning {
 
     /// Which files may have matching rows, given their bounds for each of [`Self::columns`].
     pub(crate) fn candidates(&self, bounds: &[Arc<ColumnBounds>], n_files: usize) -> Vec<bool> {
-        let all = fold(&self.predicates, bounds, vec![MayBe::TRUE; n_files], MayBe::and);
+        let all = vec![MayBe::TRUE; n_files];
+        let all = fold(&self.predicates, bounds, Extent::EachFile, all, MayBe::and);
         all.iter().map(|file| file.yes).collect()
+    }
+
+    /// Whether the bounds of all files together show that none is among the [`Self::candidates`].
+    pub(crate) fn rules_out_all(&self, bounds: &[Arc<ColumnBounds>]) -> bool {
+        !fold(&self.predicates, bounds, Extent::Whole, vec![MayBe::TRUE], MayBe::and)[0].yes
     }
 
     /// Which files of a batch may have matching rows.
@@ -239,19 +245,19 @@ impl Bound {
     }
 
     /// As [`Self::on`], for many files at once.
-    fn on_all(&self, bounds: &[Arc<ColumnBounds>], n_files: usize) -> Vec<MayBe> {
+    fn on_all(&self, bounds: &[Arc<ColumnBounds>], extent: Extent, n_files: usize) -> Vec<MayBe> {
         let each = |value: MayBe| vec![value; n_files];
         let known = match self {
             Self::Unknown => None,
             Self::Not(inner) => {
-                let inner = inner.on_all(bounds, n_files).into_iter();
+                let inner = inner.on_all(bounds, extent, n_files).into_iter();
                 Some(inner.map(MayBe::negated).collect())
             }
-            Self::And(all) => Some(fold(all, bounds, each(MayBe::TRUE), MayBe::and)),
-            Self::Or(all) => Some(fold(all, bounds, each(MayBe::FALSE), MayBe::or)),
-            Self::IsNull(column) => column.indexed.map(|at| bounds[at].null_tests()),
+            Self::And(all) => Some(fold(all, bounds, extent, each(MayBe::TRUE), MayBe::and)),
+            Self::Or(all) => Some(fold(all, bounds, extent, each(MayBe::FALSE), MayBe::or)),
+            Self::IsNull(column) => column.indexed.map(|at| bounds[at].null_tests(extent)),
             Self::Compare { column, comparison, literal } => {
-                column.indexed.map(|at| bounds[at].compare(*comparison, literal))
+                column.indexed.map(|at| bounds[at].compare(extent, *comparison, literal))
             }
         };
         known.unwrap_or_else(|| each(MayBe::ANYTHING))
@@ -262,11 +268,12 @@ impl Bound {
 fn fold(
     predicates: &[Bound],
     bounds: &[Arc<ColumnBounds>],
+    extent: Extent,
     mut files: Vec<MayBe>,
     combine: impl Fn(MayBe, MayBe) -> MayBe,
 ) -> Vec<MayBe> {
     for predicate in predicates {
-        let results = predicate.on_all(bounds, files.len());
+        let results = predicate.on_all(bounds, extent, files.len());
         for (file, result) in files.iter_mut().zip(results) {
             *file = combine(*file, result);
         }

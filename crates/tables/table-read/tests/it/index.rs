@@ -190,6 +190,45 @@ async fn hints_skip_the_same_files_as_without_the_index() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_bounds_of_a_whole_chunk_skip_no_other_files() {
+    let lake = Lake::new();
+    let mut actions = vec![protocol(), metadata()];
+    actions.extend((0..4_000).map(|n| add(&n.to_string(), "a", 10 * n, 10 * n + 9)));
+    // Three of the four chunks get a file without a minimum, without a maximum, or with only nulls.
+    for (at, stats) in [
+        (1_500, json!({"numRecords": 10, "maxValues": {"n": 15_000}})),
+        (2_500, json!({"numRecords": 10, "minValues": {"n": 25_000}})),
+        (3_500, json!({"numRecords": 10, "nullCount": {"n": 10}})),
+    ] {
+        actions[at]["add"]["stats"] = json!(stats.to_string());
+    }
+    lake.commit(0, &actions);
+    listing(&lake).await;
+    let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+    let kept = async |pruning: &Pruning, uses_bounds: bool| {
+        let mut files = lake.reader.files(&snapshot).await.unwrap();
+        if uses_bounds {
+            files.skip_unmatched(pruning);
+        }
+        let mut paths = Vec::new();
+        let mut n_files = 0;
+        while let Some(batch) = files.next().await {
+            let batch = batch.unwrap();
+            n_files += batch.len() as u64;
+            paths.extend(batch.rows().filter(|row| pruning.keeps(row)).map(|row| describe(&row)));
+        }
+        assert_eq!(n_files + files.take_skipped(), 4_000);
+        paths
+    };
+    for hint in ["n = 5", "n = 5", "n < 0", "n > 50000", "n IS NULL", "NOT (n < 39990)"] {
+        let pruning = Pruning::new(&snapshot.schema, &[hint.to_owned()], None);
+        let expected = kept(&pruning, false).await;
+        assert!((1..10).contains(&expected.len()), "{hint}");
+        assert_eq!(kept(&pruning, true).await, expected, "{hint}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_commit_invalidates_the_snapshot_the_index_and_the_listings() {
     for (is_deleted_first, is_continued) in
         [(false, false), (false, true), (true, false), (true, true)]
