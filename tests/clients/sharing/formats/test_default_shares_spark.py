@@ -1,7 +1,8 @@
 """Without options, Spark gets a table's present rows at both endpoints. `make spark-defaults` runs it."""
 
+import pyarrow as pa
 import pytest
-from harness.featured_tables import DELETED, PRESENT, WRITERS, WRITTEN
+from harness.featured_tables import DELETED, PRESENT, WRITERS, WRITTEN, delete_positions
 from maintenance.test_delta_features_spark import upload
 
 from sharing.formats import test_default_shares
@@ -19,17 +20,21 @@ def in_microseconds(rows):
     return rows.set_column(rows.column_names.index("at"), "at", rows["at"].cast("int64")).to_pylist()
 
 
+def iceberg_name(spark, reader):
+    catalog = reader.share.replace("-", "_")
+    add_catalog(spark, catalog, uri=f"{reader.endpoint}/_iceberg-sharing", warehouse=reader.share, token=reader.token,
+                **{"s3.endpoint": reader.endpoint})
+    return f"{catalog}.s.t"
+
+
 def check_spark(spark, reader):
     # Spark 4's default. Spark 3 refuses times before 1900 in every file that Spark did not write, shared or not.
     for kind in "datetime", "int96":
         spark.conf.set(f"spark.sql.parquet.{kind}RebaseModeInRead", "CORRECTED")
-    catalog = reader.share.replace("-", "_")
-    add_catalog(spark, catalog, uri=f"{reader.endpoint}/_iceberg-sharing", warehouse=reader.share, token=reader.token,
-                **{"s3.endpoint": reader.endpoint})
     frames = {str(options): spark.read.format("deltaSharing").options(**options).load(reader.url("t"))
               for options in ({}, {"responseFormat": "parquet"}, {"responseFormat": "delta"})}
     expected = in_microseconds(PRESENT)
-    for route, frame in (frames | {"Iceberg": spark.table(f"{catalog}.s.t")}).items():
+    for route, frame in (frames | {"Iceberg": spark.table(iceberg_name(spark, reader))}).items():
         assert frame.schema.simpleString() == "struct<id:bigint,name:string,at:timestamp,part:string>", route
         rows = frame.selectExpr("id", "name", "unix_micros(at) AS at", "part")
         assert [row.asDict() for row in sorted(rows.collect())] == expected, route
@@ -81,3 +86,47 @@ def test_an_iceberg_table_that_spark_wrote(spark, lake, version, delete_format):
     assert {row.file_format for row in spark.table(f"own.n.{name}.delete_files").collect()} == {delete_format}
     check_spark(spark, reader := lake.share(name))
     check_python_clients(reader, PRESENT)
+
+
+def two_rows(n):
+    return pa.table({"id": [n, -n], "note": [f"note {n}", f"note {-n}"]})
+
+
+@pytest.mark.parametrize("kind", ["delta", "iceberg"])
+def test_iceberg_java_reads_manifests_that_versions_share(spark, lake, tmp_path, kind):
+    """Their entries inherit the snapshot id, and a stream reads only the entries that have its snapshot's."""
+    name, present = f"{kind}_growing", {1, -1}
+    table = lake.delta(name, two_rows(1), mapping="none") if kind == "delta" else lake.iceberg(name, two_rows(1))
+    first_file = next(iter(table.files.values())) if kind == "delta" else None
+    reader = lake.share(name)
+    shared = iceberg_name(spark, reader)
+
+    def append(n):
+        table.append(two_rows(n))
+        present.update((n, -n))
+
+    def check(step):
+        expected, streamed = [(n, f"note {n}") for n in sorted(present)], []
+        assert sorted(map(tuple, spark.table(shared).collect())) == expected, step
+        assert spark.table(shared).count() == len(expected), step
+        writer = spark.readStream.format("iceberg").load(shared).writeStream.option("checkpointLocation", str(tmp_path / step))
+        writer.foreachBatch(lambda batch, _: streamed.extend(map(tuple, batch.collect()))).trigger(once=True).start().awaitTermination()
+        assert sorted(streamed) == expected, step
+
+    check("first")
+    for n in range(2, 19):
+        append(n)
+        loaded = reader.iceberg("t")
+        if n in (2, 3):
+            check(f"appended-{n}")
+    assert 1 < len(loaded.current_snapshot().manifests(loaded.io)) < 16
+    check("merged")
+    table.commit({"remove": first_file | {"deletionTimestamp": 1}}) if kind == "delta" else table.delete("id IN (1, -1)")
+    present -= {1, -1}
+    check("file-removed")
+    table.delete({5, 18}) if kind == "delta" else delete_positions(table, {5, 18})
+    present -= {5, 18}
+    check("rows-deleted")
+    table.refresh()
+    append(19)
+    check("appended-after-deletes")
