@@ -1,7 +1,7 @@
 """Runs at the partner: `reader.py CLIENT PROFILE`. For each input line `SHARE.SCHEMA.TABLE KEY TEXT` it reads those two columns.
 
-It prints `result` and the JSON of [rows, sum of the keys, distinct texts, greatest text], or of the error's text. The client
-`spark_stream` takes `SHARE.SCHEMA.TABLE CHECKPOINT BATCHES` instead, and prints the `id` of each row that it has committed.
+It prints `result` and the JSON of [rows, sum of the keys, distinct texts, greatest text, checksum of the rows], or of the error's text.
+The client `spark_stream` takes `SHARE.SCHEMA.TABLE CHECKPOINT BATCHES` instead, and prints the `id` of each row that it has committed.
 """
 
 import json
@@ -24,7 +24,9 @@ DELTA = {"spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
 
 
 def digest(key: str, text: str) -> list[str]:
-    return ["count(*)", f"sum({key})", f"count(distinct {text})", f"max({text})"]
+    """The expressions mean the same in Spark and DuckDB. Only the checksum notices a text in the wrong row."""
+    checksum = f"sum({key} * ascii(md5(concat(cast({key} AS string), {text}))))"
+    return ["count(*)", f"sum({key})", f"count(distinct {text})", f"max({text})", checksum]
 
 
 def summarise(rows: Any, key: str, text: str) -> Any:
