@@ -1,6 +1,7 @@
 //! Reads the rows of Parquet files that need converting.
 
 use super::Progress;
+use super::ahead::ahead;
 use super::batch::{Batch, Sink};
 use super::footer::ParquetFile;
 use super::forms;
@@ -17,7 +18,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData};
 use std::sync::Arc;
 
-/// Passes on the rows of a Parquet file, or only the first `limit`.
+/// Passes on the rows of a Parquet file, or only the first `limit`. Another thread decodes the next batches meanwhile.
 pub(super) fn read(
     input: &Input,
     described: &ParquetFile,
@@ -29,25 +30,35 @@ pub(super) fn read(
     let file = input.file.clone();
     let all_rows = described.footer.n_rows;
     let mut row_numbers = 0..all_rows;
+    let index = described.index.as_ref();
     let stored = read_footer(&file).map_err(|error| damaged(&error))?;
     let calendar = Calendar::of(&stored);
     let inexact = |why: String| Problem::new(why, "import the rewritten file").in_file(&input.name);
-    for rows in open(file, &stored, limit).map_err(|error| damaged(&error))? {
+    let mut batches = open(file, &stored, limit).map_err(|error| damaged(&error))?;
+    let decode = move || {
+        let Some(rows) = batches.next() else { return Ok(None) };
         let rows = rows.map_err(|error| damaged(&error))?;
         let rows = calendar.rebase(rows, &ProjectionMask::all()).map_err(inexact)?;
         let n_rows = rows.num_rows();
         let names = rows.schema_ref().fields().iter().map(|field| field.name().clone());
         let mut columns: Vec<(String, ArrayRef)> = names.zip(rows.columns().to_vec()).collect();
-        if let Some(index) = &described.index {
+        if let Some(index) = index {
             let values =
                 row_numbers.by_ref().take(n_rows).map(|row| index.start + row * index.step);
             columns
                 .push((index.column.name.clone(), Arc::new(Int64Array::from_iter_values(values))));
         }
-        sink(Batch { n_rows, columns })?;
-        progress.add(input.size.saturating_mul(n_rows as u64) / all_rows.unsigned_abs().max(1));
-    }
-    Ok(())
+        Ok::<_, ImportError>(Some(Batch { n_rows, columns }))
+    };
+    ahead(decode, |batches| {
+        for batch in batches {
+            let batch = batch?;
+            let n_rows = batch.n_rows as u64;
+            sink(batch)?;
+            progress.add(input.size.saturating_mul(n_rows) / all_rows.unsigned_abs().max(1));
+        }
+        Ok(())
+    })
 }
 
 fn open(

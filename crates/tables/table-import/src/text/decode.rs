@@ -192,6 +192,7 @@ impl<'a> Decoded<'a> {
         })
     }
 
+    #[inline(never)]
     fn decode_more(&mut self) -> io::Result<()> {
         let bytes = self.input.fill_buf()?;
         let is_last = bytes.is_empty();
@@ -209,6 +210,7 @@ impl<'a> Decoded<'a> {
 }
 
 impl Text for Decoded<'_> {
+    #[inline]
     fn peek(&mut self) -> io::Result<&str> {
         while self.start == self.end && self.state == State::Open {
             self.decode_more()?;

@@ -4,6 +4,7 @@ mod arrays;
 mod blocks;
 mod lexer;
 mod records;
+mod template;
 
 use super::decode::{Decoded, encoding_of};
 use super::names::Names;
@@ -113,6 +114,18 @@ impl<'a> Node<'a> {
     }
 }
 
+/// Returns the cell of a number, a boolean or a string without escapes. No string has any unless `may_escape`.
+#[inline(always)]
+fn plain_cell(value: &str, may_escape: bool) -> Option<Cell<'_>> {
+    match value.as_bytes() {
+        [b'"', inner @ .., _] if !may_escape || memchr::memchr(b'\\', inner).is_none() => {
+            Some(Cell { text: &value[1..value.len() - 1], origin: Origin::String })
+        }
+        [b'n' | b'"' | b'[' | b'{', ..] => None,
+        _ => Some(Cell { text: value, origin: Origin::Literal }),
+    }
+}
+
 /// Whether an object may be a whole table: it has only objects and arrays, as pandas writes by default, or an array of them.
 fn holds_rows(record: &str) -> bool {
     let is_nested = |value: &RawValue| value.get().starts_with(['{', '[']);
@@ -137,6 +150,8 @@ fn duplicate_key(key: &str) -> Problem {
 struct Observer<'a> {
     position: Position<'a>,
     options: &'a TextOptions,
+    /// Whether the current block has a backslash.
+    may_escape: bool,
 }
 
 impl Observer<'_> {
@@ -156,12 +171,13 @@ impl Observer<'_> {
         shape: &mut Shape,
         entries: &[Entry],
         block: &Block,
-    ) -> Option<(usize, Problem)> {
+    ) -> Option<(u32, Problem)> {
+        self.may_escape = block.has_escapes;
         for entry in entries {
-            let line = block.lines[entry.row];
+            let (line, value) = block.value(*entry);
             self.position.line = line;
-            if let Err(problem) = self.value(shape, &block.text[entry.value.clone()]) {
-                return Some((entry.value.start, problem.at(format_args!("line {line}"))));
+            if let Err(problem) = self.value(shape, value) {
+                return Some((entry.start, problem.at(format_args!("line {line}"))));
             }
         }
         None
@@ -187,7 +203,20 @@ impl Observer<'_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn value(&self, shape: &mut Shape, value: &str) -> Result<(), Problem> {
+        if let Shape::Scalar(profile) = shape
+            && let Some(cell) = plain_cell(value, self.may_escape)
+        {
+            profile.add(cell, self.position, self.options);
+            return Ok(());
+        }
+        self.node(shape, value)
+    }
+
+    /// Adds a value of any kind.
+    #[inline(never)]
+    fn node(&self, shape: &mut Shape, value: &str) -> Result<(), Problem> {
         let node = Node::of(value)?;
         let Position { file, line, .. } = self.position;
         let irregular = |why: &str| Shape::Irregular(format!("{why} ({file}, line {line})"));
@@ -243,7 +272,7 @@ impl JsonFile {
         let text = Decoded::open(&input.file, encoding, Some(progress))?;
         let mut reader = Blocks::new(text, Names::default());
         let position = Position { file: &input.name, line: 0, delimiter: None };
-        let observer = Observer { position, options };
+        let observer = Observer { position, options, may_escape: true };
         let mut names = Vec::new();
         let split = || reader.read(|block| block.n_bytes() >= BLOCK_BYTES);
         ahead(split, |blocks| -> Result<(), Problem> {
@@ -328,8 +357,8 @@ fn convert(block: &Block, columns: &[Column<'_>], options: &TextOptions) -> Resu
     }
     let mut pairs = Vec::from_iter(columns.iter().zip(&block.columns));
     let arrays = in_parallel(&mut pairs, threads_for(block), |(column, entries)| {
-        let converter = Converter { options, path: column.name };
-        let array = converter.array(&block.items(entries), column.data_type, column.readings);
+        let converter = Converter { options, path: column.name, may_escape: block.has_escapes };
+        let array = converter.column(block.items(entries), column.data_type, column.readings);
         array.map(|array| (column.name.to_owned(), array))
     });
     Ok(Batch { n_rows: block.lines.len(), columns: arrays.into_iter().collect::<Result<_, _>>()? })

@@ -18,6 +18,7 @@ pub(crate) mod json;
 mod layout;
 mod names;
 mod number;
+mod patterns;
 pub(crate) mod profile;
 mod reading;
 mod record;
@@ -39,6 +40,7 @@ pub use xlsx::Hidden;
 use super::ahead::Weighed;
 use super::problem::Problem;
 use encoding_rs::Encoding;
+use search::n_digits;
 use std::io;
 
 /// Largest CSV or JSON record. An unclosed quote would otherwise load the rest of the file into memory.
@@ -119,8 +121,13 @@ impl TextOptions {
         cell.is_empty_or_mark() || self.declares_null(cell)
     }
 
+    #[inline(always)]
     fn declares_null(&self, cell: Cell<'_>) -> bool {
-        self.nulls.iter().any(|null| null == trim(cell.text))
+        !self.nulls.is_empty() && self.lists_null(cell.text)
+    }
+
+    fn lists_null(&self, text: &str) -> bool {
+        self.nulls.iter().any(|null| null == trim(text))
     }
 }
 
@@ -135,6 +142,7 @@ impl Cell<'_> {
 }
 
 /// Whether a value is a common spelling of null. These count only in columns that are not text: "NA" is also Namibia.
+#[inline]
 fn is_null_marker(text: &str) -> bool {
     const MARKERS: [&str; 9] =
         ["NA", "N/A", "#N/A", "<NA>", "NULL", "(null)", "None", "NaT", r"\N"];
@@ -146,17 +154,13 @@ fn is_nan(text: &str) -> bool {
     text.eq_ignore_ascii_case("nan")
 }
 
+#[inline(always)]
 fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
-}
-
-/// Counts the leading digits.
-fn n_digits(bytes: &[u8]) -> usize {
-    bytes.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(bytes.len())
+    !text.is_empty() && n_digits(text.as_bytes()) == text.len()
 }
 
 /// Splits off the leading digits.
-#[inline]
+#[inline(always)]
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(n_digits(text.as_bytes()))
 }

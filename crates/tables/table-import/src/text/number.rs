@@ -1,5 +1,6 @@
 //! Numbers as people write them: with a decimal point or comma, thousands separators, and the signs of accounting.
 
+use super::search::value_of;
 use super::{is_digits, split_digits};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -7,9 +8,11 @@ use std::ops::Neg;
 use std::str::FromStr;
 
 /// A float tells all numbers apart that are written with so many digits and no exponent.
-const FLOAT_DIGITS: usize = 7;
+pub(super) const FLOAT_DIGITS: usize = 7;
 /// A `u64` holds every number of so many digits.
 const U64_DIGITS: usize = 19;
+/// Longest text of a plain number. An `i128` holds its digits.
+const PLAIN_BYTES_MAX: usize = 38;
 const CURRENCIES: [char; 5] = ['$', '€', '£', '¥', '₹'];
 /// Thousands separators beside either decimal mark: spaces, no-break spaces and Swiss apostrophes.
 const GROUPING: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
@@ -102,6 +105,31 @@ impl<'a> Number<'a> {
         Some(Self { is_negative, unsigned: text, whole, fraction, exponent, separator, oddity })
     }
 
+    /// Reads only numbers as programs write them, such as `-12.50`: no leading zero, separator, exponent or symbol. The result
+    /// is that of [`Self::parse`] with a decimal point.
+    #[inline(always)]
+    pub(super) fn parse_plain(text: &'a str) -> Option<Self> {
+        if text.len() > PLAIN_BYTES_MAX {
+            return None;
+        }
+        let unsigned = if let [b'-', ..] = text.as_bytes() { &text[1..] } else { text };
+        let (whole, rest) = split_digits(unsigned);
+        let fraction = match rest.as_bytes() {
+            [] => "",
+            [b'.', ..] if is_digits(&rest[1..]) => &rest[1..],
+            _ => return None,
+        };
+        matches!(whole.as_bytes(), [b'0'] | [b'1'..=b'9', ..]).then_some(Self {
+            is_negative: unsigned.len() < text.len(),
+            unsigned,
+            whole,
+            fraction,
+            exponent: "",
+            separator: None,
+            oddity: None,
+        })
+    }
+
     fn whole_digits(&self) -> impl DoubleEndedIterator<Item = u8> {
         self.whole.bytes().filter(u8::is_ascii_digit)
     }
@@ -112,11 +140,13 @@ impl<'a> Number<'a> {
     }
 
     /// Counts the digits before the decimal mark, with leading zeros.
+    #[inline]
     pub(super) fn whole_len(&self) -> usize {
         if self.separator.is_some() { self.whole_digits().count() } else { self.whole.len() }
     }
 
     /// Counts the digits before the decimal mark, without leading zeros.
+    #[inline]
     pub(super) fn n_whole_digits(&self) -> usize {
         self.whole_len() - self.whole.bytes().take_while(|digit| *digit == b'0').count()
     }
@@ -194,10 +224,12 @@ impl<'a> Number<'a> {
     }
 
     /// Whether a double keeps every digit of a number without an exponent.
+    #[inline]
     pub(super) fn fits_double(&self) -> bool {
-        if self.whole.len() + self.fraction.len() <= f64::DIGITS as usize {
-            return true;
-        }
+        self.whole.len() + self.fraction.len() <= f64::DIGITS as usize || self.survives_double()
+    }
+
+    fn survives_double(&self) -> bool {
         let fraction = self.fraction.trim_end_matches('0');
         let n_digits = self.whole.len() + fraction.len();
         let has_leading_zero = self.oddity == Some(Oddity::LeadingZero);
@@ -216,11 +248,13 @@ impl<'a> Number<'a> {
     }
 
     /// Whether a float keeps every digit.
+    #[inline]
     pub(super) fn fits_float(&self) -> bool {
         let n_digits = self.whole.len() + self.fraction.len();
-        if n_digits <= FLOAT_DIGITS && self.exponent.is_empty() {
-            return true;
-        }
+        (n_digits <= FLOAT_DIGITS && self.exponent.is_empty()) || self.survives_float()
+    }
+
+    fn survives_float(&self) -> bool {
         let (Some(float), Some(double)) = (self.nearest::<f32>(), self.to_double()) else {
             return false;
         };
@@ -236,6 +270,7 @@ impl<'a> Number<'a> {
 }
 
 /// Whether a value is written as spreadsheets shorten integers of 12 digits or more, such as `4.00638E+12`.
+#[inline]
 pub(super) fn is_shortened(text: &str) -> bool {
     matches!(
         text.as_bytes(),
@@ -244,6 +279,15 @@ pub(super) fn is_shortened(text: &str) -> bool {
         let power = number.exponent.get(2..).and_then(|power| power.parse::<usize>().ok());
         number.whole.len() == 1 && power.is_some_and(|power| power > number.fraction.len().max(10))
     })
+}
+
+/// The fast path for short integers as programs write them.
+#[inline(always)]
+pub(super) fn plain_integer(text: &str) -> Option<i64> {
+    match text.as_bytes() {
+        [b'-', digits @ ..] => Some(-value_of(digits)?.cast_signed()),
+        digits => Some(value_of(digits)?.cast_signed()),
+    }
 }
 
 /// Infinity as programs write it.

@@ -2,7 +2,8 @@
 //!
 //! Numbers are tallied under both decimal marks and dates under both orders of day and month. [`super::verdict`] decides.
 
-use super::number::{DecimalMark, Number, Oddity, has_unit, infinity, is_shortened};
+use super::number::{DecimalMark, FLOAT_DIGITS, Number, Oddity, has_unit, infinity, is_shortened};
+use super::patterns::{Pattern, Patterns};
 use super::spellings::{Nulls, Style, Styles};
 use super::temporal::{self, DateOrder};
 use super::xlsx::Shown;
@@ -125,6 +126,8 @@ pub(crate) struct Profile {
     pub(super) first: Option<Example>,
     /// The delimiters of the files that have the column; `None` for JSON and workbooks.
     pub(super) delimiters: Vec<Option<u8>>,
+    /// The patterns that have passed all checks, since dates are no longer tried.
+    patterns: Patterns,
 }
 
 impl fmt::Display for Example {
@@ -186,6 +189,7 @@ impl Seen<'_> {
 }
 
 impl Tally {
+    #[inline]
     fn add(&mut self, is_hit: bool, seen: Seen<'_>) {
         self.n_hits += u64::from(is_hit);
         self.n_misses += u64::from(!is_hit);
@@ -218,47 +222,82 @@ impl Numbers {
     }
 
     fn add(&mut self, number: Option<(&Number<'_>, Style)>, origin: Origin, seen: Seen<'_>) {
-        self.tally.add(number.is_some(), seen);
-        let Some((number, style)) = number else { return };
+        let Some((number, style)) = number else {
+            return self.tally.add(false, seen);
+        };
+        self.add_pattern(number, style, origin, seen);
+        self.add_digits(number, seen);
+    }
+
+    /// Runs the checks that find nothing new in a plain number whose [`Pattern`] they have seen.
+    fn add_pattern(&mut self, number: &Number<'_>, style: Style, origin: Origin, seen: Seen<'_>) {
         self.styles.add(number, style, seen);
         if let Some(oddity) = seen.oddity(number, origin)
             && self.odd.iter().all(|(known, _)| *known != oddity)
         {
             self.odd.push((oddity, seen.example()));
         }
-        let n_whole = number.n_whole_digits();
         let n_fraction = number.fraction.len();
-        let n_separators = number.separator.map_or(0, |c| number.whole.matches(c).count());
-        self.n_grouped += u64::from(n_separators > 0);
-        self.n_long_grouped += u64::from(n_separators > 1 && number.separator != Some(','));
-        seen.note_if(n_separators + n_fraction > 0, &mut self.punctuated);
-        let is_serial = |days: u32| SERIAL_DATES.contains(&days) && !number.is_negative;
-        self.n_serial_dates += u64::from(n_whole == 5 && number.whole.parse().is_ok_and(is_serial));
-        self.n_point_zero += u64::from(number.fraction == "0");
-        self.n_one_decimal += u64::from(n_fraction == 1);
+        seen.note_if(number.separator.is_some() || n_fraction > 0, &mut self.punctuated);
         seen.note_if(matches!(number.fraction.as_bytes(), [b'1'..=b'9', b'0']), &mut self.tenth);
         self.has_uneven_cents |= !matches!(n_fraction, 0 | 2);
         self.has_fractions = self.has_fractions
             || ((n_fraction > 0 || !number.exponent.is_empty())
                 && !is_shortened(seen.text)
                 && number.scaled(0).is_none());
-        self.whole = self.whole.max(n_whole);
+        self.whole = self.whole.max(number.n_whole_digits());
         self.fraction = self.fraction.max(n_fraction);
-        let slot = usize::from(n_fraction > 0 || !number.exponent.is_empty());
-        let beyond_float = &mut self.beyond_float[slot];
-        seen.note_if(beyond_float.is_none() && !number.fits_float(), beyond_float);
-        if !number.exponent.is_empty() {
+        if number.exponent.is_empty() {
+            self.needs_double |= n_fraction == 0 && number.is_negative && number.is_zero();
+        } else {
             seen.note_if(!number.is_code(), &mut self.exponent);
             self.needs_double |= !number.is_code();
             seen.note_if(number.is_code(), &mut self.code);
             seen.note_if(number.to_double().is_none(), &mut self.out_of_range);
-            return;
         }
-        let is_long = || number.scaled(0).is_some_and(|n| i64::try_from(n).is_ok());
-        self.needs_double |= n_fraction == 0 && number.is_negative && number.is_zero();
-        self.exceeds_long |= n_fraction == 0 && n_whole > 18 && !is_long();
-        let beyond_double = &mut self.beyond_double[slot];
-        seen.note_if(beyond_double.is_none() && !number.fits_double(), beyond_double);
+    }
+
+    /// Counts a number, and checks the values of its digits if they can show anything new.
+    #[inline(always)]
+    fn add_digits(&mut self, number: &Number<'_>, seen: Seen<'_>) {
+        let n_fraction = number.fraction.len();
+        self.tally.n_hits += 1;
+        self.n_point_zero += u64::from(number.fraction == "0");
+        self.n_one_decimal += u64::from(n_fraction == 1);
+        let n_written = number.whole.len() + n_fraction;
+        let knows_float = self.beyond_float[usize::from(n_fraction > 0)].is_some();
+        let is_short = n_written <= if knows_float { f64::DIGITS as usize } else { FLOAT_DIGITS };
+        let is_plain =
+            number.separator.is_none() && number.oddity.is_none() && number.exponent.is_empty();
+        let may_be_serial = matches!(number.whole.as_bytes(), [b'3'..=b'5', _, _, _, _]);
+        if !is_short || !is_plain || may_be_serial || self.styles.is_comparing() {
+            self.check_digits(*number, seen);
+        }
+    }
+
+    #[inline(never)]
+    fn check_digits(&mut self, number: Number<'_>, seen: Seen<'_>) {
+        self.styles.compare(&number, seen);
+        if let Some(separator) = number.separator {
+            self.n_grouped += 1;
+            let is_long = separator != ',' && number.whole.matches(separator).count() > 1;
+            self.n_long_grouped += u64::from(is_long);
+        }
+        let n_fraction = number.fraction.len();
+        let n_whole = number.n_whole_digits();
+        let may_be_serial = !number.is_negative && n_whole == 5;
+        let is_serial = |days: u32| SERIAL_DATES.contains(&days);
+        self.n_serial_dates +=
+            u64::from(may_be_serial && number.whole.parse().is_ok_and(is_serial));
+        let slot = usize::from(n_fraction > 0 || !number.exponent.is_empty());
+        let beyond_float = &mut self.beyond_float[slot];
+        seen.note_if(beyond_float.is_none() && !number.fits_float(), beyond_float);
+        if number.exponent.is_empty() {
+            let is_long = || number.scaled(0).is_some_and(|n| i64::try_from(n).is_ok());
+            self.exceeds_long |= n_fraction == 0 && n_whole > 18 && !is_long();
+            let beyond_double = &mut self.beyond_double[slot];
+            seen.note_if(beyond_double.is_none() && !number.fits_double(), beyond_double);
+        }
     }
 }
 
@@ -280,7 +319,58 @@ impl Profile {
         point.tally.n_hits != comma.tally.n_hits
     }
 
+    #[inline(always)]
     pub(super) fn add(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
+        if !self.tries_dates()
+            && let Some(number) = Number::parse_plain(cell.text)
+            && !options.declares_null(cell)
+        {
+            let pattern = Pattern::of(&number, cell.origin, position.delimiter);
+            if self.patterns.contains(pattern) {
+                return self.add_alike(&number, cell.origin, Seen { text: cell.text, position });
+            }
+            self.patterns.insert(pattern);
+        }
+        self.add_any(cell, position, options);
+    }
+
+    /// Whether the next value is tried as a date. Once it is not, no later one is.
+    #[inline(always)]
+    fn tries_dates(&self) -> bool {
+        !self.dates[0].is_hopeless() || !self.dates[1].is_hopeless()
+    }
+
+    /// The same for numbers.
+    #[inline(always)]
+    fn tries_numbers(&self) -> bool {
+        !self.point.tally.is_hopeless() || !self.numbers()[1].tally.is_hopeless()
+    }
+
+    /// Has the effect of [`Self::add_any`] for a plain number whose pattern that has seen.
+    #[inline(always)]
+    fn add_alike(&mut self, number: &Number<'_>, origin: Origin, seen: Seen<'_>) {
+        self.n_values += 1;
+        self.booleans.n_misses += 1;
+        if !self.tries_numbers() {
+            return;
+        }
+        self.units.n_misses += 1;
+        self.point.add_digits(number, seen);
+        let Some(comma) = &mut self.comma else { return };
+        if origin == Origin::Literal || number.fraction.is_empty() {
+            comma.add_digits(number, seen);
+        } else if number.fraction.len() == 3
+            && let Some(grouped) = Number::parse(seen.text, DecimalMark::Comma)
+        {
+            comma.add_digits(&grouped, seen);
+        } else {
+            comma.tally.n_misses += 1;
+        }
+    }
+
+    /// Runs every check on a value.
+    #[inline(never)]
+    fn add_any(&mut self, cell: Cell<'_>, position: Position<'_>, options: &TextOptions) {
         let text = trim(cell.text);
         let seen = Seen { text, position };
         if options.declares_null(cell) {
@@ -313,10 +403,10 @@ impl Profile {
         if is_boolean {
             self.add_word(usize::from(text.starts_with(['f', 'F'])), seen);
         }
-        if !self.numbers().iter().all(|n| n.tally.is_hopeless()) {
+        if self.tries_numbers() {
             self.add_number(seen, cell.origin);
         }
-        if !self.dates.iter().all(Tally::is_hopeless) {
+        if self.tries_dates() {
             self.add_date(seen, options);
         }
         let time = temporal::time_of_day(text);
@@ -334,6 +424,7 @@ impl Profile {
         seen.note_if(first.as_str() != seen.text, &mut self.respelled);
     }
 
+    #[inline(never)]
     fn add_number(&mut self, seen: Seen<'_>, origin: Origin) {
         if let Some(value) = infinity(seen.text) {
             self.add_word(2 + usize::from(value < 0.0), seen);
@@ -397,10 +488,10 @@ impl Profile {
             seen.note_if(!moment.has_zone, &mut self.local);
             self.has_time |= moment.has_time;
             seen.note_if(moment.is_truncated, &mut self.truncated);
-            let time = seen.text.bytes().skip_while(|byte| *byte != b':');
-            let mut offset = time.skip_while(|byte| !matches!(byte, b'+' | b'-'));
-            let has_offset = self.offset.is_none() && offset.any(|b| matches!(b, b'1'..=b'9'));
-            seen.note_if(has_offset, &mut self.offset);
+            seen.note_if(moment.has_offset, &mut self.offset);
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

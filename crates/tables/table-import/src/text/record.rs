@@ -31,7 +31,9 @@ pub(super) struct Field {
 pub(super) struct Row<'a> {
     pub(super) line: u64,
     is_sheet: bool,
+    /// The text of its block, and where it starts in that.
     text: &'a str,
+    text_start: usize,
     fields: &'a [Field],
 }
 
@@ -58,13 +60,13 @@ impl<'a> Row<'a> {
     }
 
     /// Returns how a workbook shows a field, and the field, which is empty past the end of the row.
-    #[inline]
+    #[inline(always)]
     pub(super) fn shown_cell(self, at: usize) -> (Shown, Cell<'a>) {
         let Some(field) = self.fields.get(at) else {
             return (Shown::Plain, Cell { text: "", origin: Origin::Bare });
         };
         let start = at.checked_sub(1).map_or(0, |before| self.fields[before].end as usize + 1);
-        let text = &self.text[start..field.end as usize];
+        let text = &self.text[self.text_start + start..self.text_start + field.end as usize];
         if self.is_sheet && !field.is_quoted && !matches!(text, "" | r"\N") {
             let (shown, text) = Shown::split(text);
             return (shown, Cell { text, origin: Origin::Literal });
@@ -88,7 +90,16 @@ impl Record {
     #[inline]
     pub(super) fn cell(&self, at: usize) -> Cell<'_> {
         let Self { line, is_sheet, .. } = *self;
-        Row { line, is_sheet, text: &self.text, fields: &self.fields }.shown_cell(at).1
+        Row { line, is_sheet, text: &self.text, text_start: 0, fields: &self.fields }
+            .shown_cell(at)
+            .1
+    }
+
+    /// Returns the first byte of the first field, if that is visible ASCII. The row is then not blank.
+    #[inline]
+    pub(super) fn initial(&self) -> Option<u8> {
+        let is_filled = self.fields.first()?.end > 0 && !self.is_sheet;
+        self.text.bytes().next().filter(|byte| is_filled && byte.is_ascii_graphic())
     }
 
     /// The fields without surrounding white space.
@@ -132,6 +143,7 @@ impl Record {
 
 impl Block {
     /// Appends a row of a table with so many columns.
+    #[inline(always)]
     pub(super) fn push(&mut self, record: &Record, n_columns: usize) {
         let first = self.fields.len();
         let fields = first..first + record.len();
@@ -168,7 +180,8 @@ impl Block {
         self.rows.iter().map(|place| Row {
             line: place.line,
             is_sheet: self.is_sheet,
-            text: &self.text[place.text_start..],
+            text: &self.text,
+            text_start: place.text_start,
             fields: &self.fields[place.fields.clone()],
         })
     }

@@ -123,10 +123,22 @@ impl Style {
 }
 
 impl Styles {
-    pub(super) fn add(&mut self, number: &Number<'_>, style: Style, seen: Seen<'_>) {
+    #[inline]
+    pub(super) fn is_comparing(&self) -> bool {
+        self.comparison.is_some()
+    }
+
+    /// Compares a number with the earlier ones, if a comparison has started.
+    #[inline]
+    pub(super) fn compare(&self, number: &Number<'_>, seen: Seen<'_>) {
         if let Some(comparison) = &self.comparison {
             comparison.lock().add(number, seen);
-        } else if self.mixed.is_none() {
+        }
+    }
+
+    /// Records how a number is written, until a comparison starts.
+    pub(super) fn add(&mut self, number: &Number<'_>, style: Style, seen: Seen<'_>) {
+        if !self.is_comparing() && self.mixed.is_none() {
             let key = style.class.key();
             match self.patterns.binary_search_by_key(&key, |(key, _)| *key) {
                 Ok(at) => seen.note_if(self.patterns[at].1 != style.pattern, &mut self.mixed),
@@ -143,7 +155,7 @@ impl Styles {
         self.mixed.is_some() || self.has_surplus_digits || rounds
     }
 
-    /// From now on, added numbers are compared.
+    /// From now on, [`Self::compare`] keeps the numbers.
     pub(super) fn start_comparison(&mut self, limit: usize, is_by_double: bool) {
         let comparison = Comparison { limit, is_by_double, ..Comparison::default() };
         self.comparison = Some(Arc::new(Mutex::new(comparison)));
@@ -250,6 +262,7 @@ mod tests {
             let number = Number::parse(text, DecimalMark::Point).unwrap();
             let seen = Seen { text, position: Position { file: &file, line, delimiter: None } };
             styles.add(&number, Style::of(&number, text), seen);
+            styles.compare(&number, seen);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{n_digits, split_digits};
 use chrono::format::{Item, Parsed, StrftimeItems, parse_and_remainder};
-use chrono::{Datelike, NaiveDate, NaiveTime, Timelike};
+use chrono::{Datelike, NaiveDate, Timelike};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -37,6 +37,8 @@ pub(crate) struct Moment {
     pub(crate) micros: i64,
     pub(crate) has_time: bool,
     pub(crate) has_zone: bool,
+    /// Whether its zone is not UTC.
+    pub(crate) has_offset: bool,
     /// Whether it had digits below microseconds, which tables do not store.
     pub(crate) is_truncated: bool,
 }
@@ -47,12 +49,54 @@ impl DateOrder {
 
 /// Parses a date with an optional time. `formats` are the user's; with any of them, and without an `order`, forms that depend on
 /// the order of day and month are not recognised by themselves.
+#[inline(always)]
 pub(crate) fn parse(text: &str, order: Option<DateOrder>, formats: &[String]) -> Option<Moment> {
-    let given = formats.iter().find_map(|format| with_format(text, format));
-    given.or_else(|| {
-        let (date, rest) = date(text, order.filter(|_| formats.is_empty()))?;
-        with_time(date, rest)
+    if let Some(given) = formats.iter().find_map(|format| with_format(text, format)) {
+        let time = text.bytes().skip_while(|byte| *byte != b':');
+        let mut offset = time.skip_while(|byte| !matches!(byte, b'+' | b'-'));
+        return Some(Moment { has_offset: offset.any(|b| matches!(b, b'1'..=b'9')), ..given });
+    }
+    parse_iso(text).or_else(|| parse_any(text, order.filter(|_| formats.is_empty())))
+}
+
+#[inline(never)]
+fn parse_any(text: &str, order: Option<DateOrder>) -> Option<Moment> {
+    let (date, rest) = date(text, order)?;
+    with_time(date, rest)
+}
+
+/// The fast path of [`parse_any`] for `2024-03-05` and `2024-03-05T10:00:00`, whose digits have fixed positions.
+pub(super) fn parse_iso(text: &str) -> Option<Moment> {
+    let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1, ref time @ ..] = *text.as_bytes() else {
+        return None;
+    };
+    let year = pair(y0, y1)? * 100 + pair(y2, y3)?;
+    let date = NaiveDate::from_ymd_opt(year.cast_signed(), pair(m0, m1)?, pair(d0, d1)?)?;
+    let [b'T' | b' ', h0, h1, b':', m0, m1, b':', s0, s1, ..] = *time else {
+        return time.is_empty().then(|| midnight(date));
+    };
+    let seconds = seconds_of_day(pair(h0, h1)?, pair(m0, m1)?, pair(s0, s1)?)?;
+    let (micros, is_truncated, rest) = fraction(&text["2024-03-05T10:00:00".len()..])?;
+    let (offset, has_zone) = match rest {
+        "" => (0, false),
+        "Z" | "+00" | "+00:00" => (0, true),
+        _ => (zone(rest)?, !rest.trim().is_empty()),
+    };
+    Some(Moment {
+        micros: midnight(date).micros + (seconds - offset) * 1_000_000 + micros,
+        has_time: true,
+        has_zone,
+        has_offset: offset != 0,
+        is_truncated,
     })
+}
+
+/// Returns the number that two digits spell.
+#[inline]
+fn pair(tens: u8, ones: u8) -> Option<u32> {
+    let tens = u32::from(tens.wrapping_sub(b'0'));
+    let ones = u32::from(ones.wrapping_sub(b'0'));
+    (tens < 10 && ones < 10).then_some(tens * 10 + ones)
 }
 
 /// Checks a pattern of `--date-format`.
@@ -67,6 +111,7 @@ pub fn parse_format(format: &str) -> Result<String, String> {
     }
 }
 
+#[inline(never)]
 fn with_format(text: &str, format: &str) -> Option<Moment> {
     // As in Python, `.%f` is a fraction. chrono would read `.5` as five nanoseconds.
     let format: Cow<'_, str> =
@@ -87,6 +132,7 @@ fn with_format(text: &str, format: &str) -> Option<Moment> {
         micros: local.and_utc().timestamp_micros() - offset * 1_000_000,
         has_time: true,
         has_zone: parsed.offset().is_some() || format.ends_with('Z') || !rest.trim().is_empty(),
+        has_offset: offset != 0,
         is_truncated: !local.nanosecond().is_multiple_of(1_000),
     })
 }
@@ -181,19 +227,26 @@ fn date(text: &str, order: Option<DateOrder>) -> Option<(NaiveDate, &str)> {
     Some((NaiveDate::from_ymd_opt(year, month, day)?, rest))
 }
 
+#[inline(always)]
+fn midnight(date: NaiveDate) -> Moment {
+    Moment {
+        micros: i64::from(date.to_epoch_days()) * DAY_MICROS,
+        has_time: false,
+        has_zone: false,
+        has_offset: false,
+        is_truncated: false,
+    }
+}
+
 /// A date, and what follows it in the value.
 fn with_time(date: NaiveDate, rest: &str) -> Option<Moment> {
-    let midnight = date.and_time(NaiveTime::MIN).and_utc().timestamp_micros();
-    let mut moment = Moment {
-        micros: midnight,
-        has_time: !rest.is_empty(),
-        has_zone: false,
-        is_truncated: false,
-    };
+    let mut moment = Moment { has_time: !rest.is_empty(), ..midnight(date) };
     if moment.has_time {
         let rest = rest.strip_prefix(['T', ' ', ','])?.trim_start();
         let (micros, is_truncated, rest) = clock(rest)?;
-        moment.micros += micros - zone(rest)? * 1_000_000;
+        let offset = zone(rest)?;
+        moment.micros += micros - offset * 1_000_000;
+        moment.has_offset = offset != 0;
         moment.has_zone = !rest.trim().is_empty();
         moment.is_truncated = is_truncated;
     }
@@ -201,7 +254,11 @@ fn with_time(date: NaiveDate, rest: &str) -> Option<Moment> {
 }
 
 /// A time of day in microseconds, and whether digits below them were dropped.
+#[inline]
 pub(super) fn time_of_day(text: &str) -> Option<(i64, bool)> {
+    if !matches!(text.as_bytes(), [_, b':', ..] | [_, _, b':', ..]) {
+        return None;
+    }
     let (micros, is_truncated, rest) = clock(text)?;
     (rest.is_empty() && micros < DAY_MICROS).then_some((micros, is_truncated))
 }
@@ -211,12 +268,11 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
     let (mut hour, rest) = small(text)?;
     let (minute, mut rest) = two_digits(rest.strip_prefix(':')?)?;
     let mut second = 0;
-    let mut fraction = "";
+    let mut micros = 0;
+    let mut is_truncated = false;
     if let Some(more) = rest.strip_prefix(':') {
         (second, rest) = two_digits(more)?;
-        if let Some(more) = rest.strip_prefix(['.', ',']) {
-            (fraction, rest) = Some(split_digits(more)).filter(|(digits, _)| !digits.is_empty())?;
-        }
+        (micros, is_truncated, rest) = fraction(rest)?;
     }
     if let Some((half, more)) = rest.trim_start().split_at_checked(2)
         && (half.eq_ignore_ascii_case("am") || half.eq_ignore_ascii_case("pm"))
@@ -226,14 +282,27 @@ fn clock(text: &str) -> Option<(i64, bool, &str)> {
             Some(hour).filter(|hour| (1..=12).contains(hour))? % 12 + 12 * u32::from(is_afternoon);
         rest = more;
     }
-    let (kept, dropped) = fraction.split_at(fraction.len().min(6));
-    let units = kept.bytes().zip([100_000_i64, 10_000, 1_000, 100, 10, 1]);
-    let micros: i64 = units.map(|(digit, unit)| i64::from(digit - b'0') * unit).sum();
-    let seconds = i64::from(hour * 3_600 + minute * 60 + second);
-    let is_truncated = dropped.bytes().any(|digit| digit != b'0');
-    // A leap second becomes the first second of the next minute.
+    Some((seconds_of_day(hour, minute, second)? * 1_000_000 + micros, is_truncated, rest))
+}
+
+/// A leap second becomes the first second of the next minute.
+#[inline(always)]
+fn seconds_of_day(hour: u32, minute: u32, second: u32) -> Option<i64> {
     let is_valid = hour < 24 && minute < 60 && second <= 60;
-    is_valid.then_some((seconds * 1_000_000 + micros, is_truncated, rest))
+    is_valid.then_some(i64::from(hour * 3_600 + minute * 60 + second))
+}
+
+/// Splits off the fraction of a second, if there is one: its microseconds, and whether digits below them were dropped.
+#[inline(always)]
+fn fraction(text: &str) -> Option<(i64, bool, &str)> {
+    let [b'.' | b',', ..] = text.as_bytes() else {
+        return Some((0, false, text));
+    };
+    let (digits, rest) = split_digits(&text[1..]);
+    let (kept, dropped) = digits.split_at(digits.len().min(6));
+    let units = kept.bytes().zip([100_000_i64, 10_000, 1_000, 100, 10, 1]);
+    let micros = units.map(|(digit, unit)| i64::from(digit - b'0') * unit).sum();
+    (!digits.is_empty()).then_some((micros, dropped.bytes().any(|digit| digit != b'0'), rest))
 }
 
 /// The offset from UTC in seconds of `Z`, `UTC`, `+01`, `+0100` or `+01:00`. It is 0 without a zone.
@@ -313,6 +382,28 @@ mod tests {
         ] {
             let found = parse(text, Some(DateOrder::MonthFirst), &[]);
             assert_eq!(rendered(found), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_fast_path_agrees_on_every_edit_of_one_character() {
+        let characters = "0269-+:., TZPä".chars().map(String::from);
+        for new in characters.chain([String::new()]) {
+            for valid in [
+                "2024-02-29",
+                "0001-01-01 00:00:00",
+                "2024-03-05T23:59:60Z",
+                "2024-03-05 10:00:00+00:00",
+                "1969-12-31 01:02:03.1234567 -0130",
+            ] {
+                assert!(parse_iso(valid).is_some(), "{valid}");
+                for at in 0..=valid.len() {
+                    for rest in [&valid[at..], valid.get(at + 1..).unwrap_or_default()] {
+                        let text = [&valid[..at], new.as_str(), rest].concat();
+                        assert_eq!(parse(&text, None, &[]), parse_any(&text, None), "{text}");
+                    }
+                }
+            }
         }
     }
 

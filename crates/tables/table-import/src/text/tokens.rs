@@ -138,12 +138,17 @@ impl<R: Text> Tokenizer<R> {
 
     fn read_any(&mut self, record: &mut Record) -> Result<bool, Fault> {
         let machine = &mut self.machine;
-        machine.text = std::mem::take(&mut record.text);
-        machine.fields = std::mem::take(&mut record.fields);
-        machine.text.clear();
-        machine.fields.clear();
+        record.text.clear();
+        record.fields.clear();
         record.line = machine.line;
         record.is_sheet = machine.dialect.is_sheet;
+        let chunk = self.input.peek().map_err(|error| Fault::reading(&error, machine.line))?;
+        if let Some(n_used) = machine.plain_line(chunk, record) {
+            self.input.consume(n_used);
+            return Ok(true);
+        }
+        machine.text = std::mem::take(&mut record.text);
+        machine.fields = std::mem::take(&mut record.fields);
         loop {
             let chunk = self.input.peek();
             let chunk = chunk.map_err(|error| Fault::reading(&error, machine.line))?;
@@ -170,6 +175,29 @@ impl<R: Text> Tokenizer<R> {
 }
 
 impl Machine {
+    /// Reads a whole record at once if it is a short line without quotes or padding. Returns the number of bytes used.
+    #[inline(always)]
+    fn plain_line(&mut self, chunk: &str, record: &mut Record) -> Option<usize> {
+        let Dialect { delimiter, quote, trims, .. } = self.dialect;
+        let start = usize::from(self.follows_cr && chunk.starts_with('\n'));
+        let bytes = &chunk.as_bytes()[start..];
+        let len = memchr3(quote.unwrap_or(b'\n'), b'\r', b'\n', bytes)?;
+        if trims || len >= COLUMNS_MAX || !matches!(bytes[len], b'\r' | b'\n') {
+            return None;
+        }
+        record.text.push_str(&chunk[start..=start + len]);
+        let mut add_field = |end: usize| {
+            let end = u32::try_from(end).unwrap_or(u32::MAX);
+            record.fields.push(Field { end, ..Field::default() });
+        };
+        each_position(&bytes[..len], delimiter, &mut add_field);
+        add_field(len);
+        record.last_line = self.line;
+        self.line += 1;
+        self.follows_cr = bytes[len] == b'\r';
+        Some(start + len + 1)
+    }
+
     /// Returns the number of bytes used, and whether they completed the record.
     fn feed(&mut self, chunk: &str) -> Result<(usize, bool), Fault> {
         let mut rest = chunk;

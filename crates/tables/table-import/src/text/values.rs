@@ -1,6 +1,7 @@
 //! Converts text to the values of one column. A value that the type cannot hold is an error, never a null or a rounded integer.
 
-use super::number::{DecimalMark, Number, infinity};
+use super::number::{DecimalMark, Number, infinity, plain_integer};
+use super::search::value_of;
 use super::temporal::{self, DAY_MICROS};
 use super::verdict::Reading;
 use super::{Cell, Origin, TextOptions, is_digits, is_nan, is_null_marker, trim};
@@ -74,7 +75,38 @@ impl<'a> Values<'a> {
     }
 
     /// Fails if the value does not fit the type.
+    #[inline(always)]
     pub(crate) fn push(&mut self, cell: Cell<'_>) -> Result<(), Problem> {
+        if !self.options.declares_null(cell) && self.push_plain(cell).is_some() {
+            return Ok(());
+        }
+        self.push_any(cell)
+    }
+
+    /// The fast path of [`Self::push_any`] for the usual types, and values as programs write them.
+    #[inline(always)]
+    fn push_plain(&mut self, cell: Cell<'_>) -> Option<()> {
+        let text = cell.text;
+        match (&mut self.builder, self.data_type) {
+            (Builder::Integer(builder, 0), _) => builder.append_value(plain_integer(text)?),
+            (Builder::Real(builder), DataType::Float64)
+                if self.reading.mark == DecimalMark::Point =>
+            {
+                builder.append_value(plain_double(text)?);
+            }
+            (Builder::Temporal(builder), DataType::Timestamp(..))
+                if self.options.date_formats.is_empty() =>
+            {
+                builder.append_value(temporal::parse_iso(text)?.micros);
+            }
+            (Builder::Text(builder), _) if !cell.is_empty_or_mark() => builder.append_value(text),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    #[inline(never)]
+    fn push_any(&mut self, cell: Cell<'_>) -> Result<(), Problem> {
         let text = trim(cell.text);
         let is_missing = match self.builder {
             Builder::Text(_) => false,
@@ -131,9 +163,7 @@ impl<'a> Values<'a> {
                 builder.append_value(fits.then_some(value)?);
             }
             Builder::Real(builder) => {
-                let is_plain = mark == DecimalMark::Point && matches!(data_type, DataType::Float64);
-                let plain = if is_plain { plain_double(text) } else { None };
-                let special = plain.or_else(|| is_nan(text).then_some(f64::NAN).or(infinity(text)));
+                let special = is_nan(text).then_some(f64::NAN).or(infinity(text));
                 builder.append_value(special.or_else(|| real(number()?, data_type))?);
             }
             Builder::Decimal(builder, precision, scale) => {
@@ -174,11 +204,20 @@ fn boolean(text: &str) -> Option<bool> {
     is_among(["false", "f", "no", "n", "off", "0"]).then_some(false)
 }
 
-/// The fast path for digits with a decimal point. Too few to be out of range, they mean what Rust reads.
+/// Reads a plain number. Its digits are too few to be out of range.
 fn plain_double(text: &str) -> Option<f64> {
-    let is_plain =
-        text.len() <= 40 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
-    if is_plain { text.parse().ok() } else { None }
+    const POWERS: [u32; 9] =
+        [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
+    let Number { is_negative, whole, fraction, .. } = Number::parse_plain(text)?;
+    let is_short = whole.len() + fraction.len() <= f64::DIGITS as usize;
+    let Some(&power) = POWERS.get(fraction.len()).filter(|_| is_short) else {
+        return text.parse().ok();
+    };
+    let digits =
+        value_of(whole.as_bytes())? * u64::from(power) + value_of(fraction.as_bytes()).unwrap_or(0);
+    // Both operands are exact, so the quotient is the nearest double.
+    let value = digits.cast_signed() as f64 / f64::from(power);
+    Some(if is_negative { -value } else { value })
 }
 
 fn real(number: Number<'_>, data_type: &DataType) -> Option<f64> {
@@ -220,6 +259,31 @@ mod tests {
     use super::*;
     use crate::types::parse_kind;
     use arrow::util::display::array_value_to_string;
+
+    #[test]
+    fn the_fast_path_changes_no_value() {
+        let odd =
+            r"|-|-0|-0.0|007|+7|1.|.5|1.2.3|1e3| 1|1 |NA|\N|2024-03-05|2024-03-05 10:00:00.5+01 ";
+        let mut texts = Vec::from_iter(odd.split('|').map(str::to_owned));
+        for seed in 1..60_u64 {
+            let digits = (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | (1 << 63)).to_string();
+            for len in 1..=19 {
+                texts.push(digits[..len].to_owned());
+                texts.extend((1..len).map(|at| format!("-{}.{}", &digits[..at], &digits[at..len])));
+            }
+        }
+        let options = TextOptions::default();
+        for type_name in ["long", "double", "timestamptz", "string"] {
+            let data_type = parse_kind(type_name).unwrap().data_type();
+            let mut fast = Values::new(&data_type, Reading::default(), &options);
+            let mut full = Values::new(&data_type, Reading::default(), &options);
+            for text in &texts {
+                let cell = Cell { text, origin: Origin::Bare };
+                assert_eq!(fast.push(cell).is_ok(), full.push_any(cell).is_ok(), "{text}");
+            }
+            assert!(fast.finish().unwrap() == full.finish().unwrap(), "{type_name}");
+        }
+    }
 
     #[test]
     fn values_convert_exactly_or_not_at_all() {

@@ -19,6 +19,8 @@ pub(super) struct Rows<'a> {
     /// The names that replace the header's.
     columns: Vec<String>,
     header: Option<Record>,
+    /// The first byte of its first name. Most rows differ from it there.
+    header_initial: Option<u8>,
     /// The first row of a file without a header, until it is taken.
     pending: Option<Record>,
     /// The number of fields in the first row, and how many of them every row must have.
@@ -56,6 +58,7 @@ impl<'a> Rows<'a> {
             is_fenced: layout.is_fenced,
             columns: layout.columns.clone(),
             header: None,
+            header_initial: None,
             pending: None,
             width: 0,
             least_width: 0,
@@ -68,6 +71,7 @@ impl<'a> Rows<'a> {
             (rows.width, rows.least_width) = (first.len(), first.len());
             if layout.has_header {
                 rows.least_width = first.filled_len().max(layout.columns.len());
+                rows.header_initial = first.trimmed().next().and_then(|name| name.bytes().next());
                 rows.header = Some(first);
             } else {
                 rows.pending = Some(first);
@@ -137,6 +141,9 @@ impl<'a> Rows<'a> {
         let keeps_all = self.pass.options.keeps_all_rows;
         while self.tokenizer.read(record)? {
             let is_single = record.len() == 1;
+            if !is_single && record.initial().is_some_and(|b| Some(b) != self.header_initial) {
+                return Ok(true);
+            }
             if record.is_empty_line()
                 || (self.is_fenced && is_single && record.cell(0).text == "```")
             {

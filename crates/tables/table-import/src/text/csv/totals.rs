@@ -1,9 +1,9 @@
 //! Recognises the total row and the notes that spreadsheets and reports put below a table.
 
-use super::super::Fault;
 use super::super::layout::is_typed;
 use super::super::number::{DecimalMark, Number};
 use super::super::record::Record;
+use super::super::{Fault, is_digits};
 use super::rows::Rows;
 use super::{Pass, Scan};
 use crate::problem::{Answer, Problem, printable};
@@ -69,6 +69,11 @@ struct OddRow {
 
 impl OddRows {
     pub(super) fn add(&mut self, row: &Record, index: u64) {
+        // A row that starts with an integer has no label and is no note.
+        if index > 0 && is_digits(row.cell(0).text) {
+            self.has_inner_notes |= self.note.is_some();
+            return;
+        }
         let mut filled = row.trimmed().enumerate().filter(|(_, text)| !text.is_empty());
         let Some((at, label)) = filled.next() else { return };
         let odd = || OddRow { index, line: row.line, label: printable(label) };

@@ -4,7 +4,7 @@ use super::super::names::Names;
 use super::super::shape::Readings;
 use super::super::values::Values;
 use super::super::{Cell, Origin, TextOptions};
-use super::{Key, Node};
+use super::{Key, Node, plain_cell};
 use crate::problem::{Problem, printable};
 use arrow::array::{ArrayRef, ListArray, MapArray, StructArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
@@ -26,11 +26,25 @@ pub(super) struct Converter<'a> {
     pub(super) options: &'a TextOptions,
     /// The column, for messages.
     pub(super) path: &'a str,
+    /// Whether the block has a backslash.
+    pub(super) may_escape: bool,
 }
 
 impl<'a> Item<'a> {
     fn node(self) -> Result<Node<'a>, Problem> {
         self.value.map_or(Ok(Node::Null), Node::of)
+    }
+
+    /// Appends a value of any kind. Objects and arrays, and all values if `is_verbatim`, stay JSON text.
+    #[inline(never)]
+    fn push_into(self, values: &mut Values<'_>, is_verbatim: bool) -> Result<(), Problem> {
+        let node = self.node()?;
+        let Some(raw) = self.value.filter(|_| !matches!(node, Node::Null)) else {
+            values.push_null();
+            return Ok(());
+        };
+        let verbatim = Cell { text: raw, origin: Origin::Literal };
+        values.push(node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim))
     }
 
     fn with(self, value: Option<&'a RawValue>) -> Self {
@@ -39,7 +53,20 @@ impl<'a> Item<'a> {
 }
 
 impl Converter<'_> {
-    pub(super) fn array(
+    /// Converts the values of a top-level key.
+    pub(super) fn column<'v>(
+        self,
+        items: impl Iterator<Item = Item<'v>>,
+        to: &DataType,
+        readings: &Readings,
+    ) -> Result<ArrayRef, Problem> {
+        if to.is_nested() {
+            return self.array(&Vec::from_iter(items), to, readings);
+        }
+        self.scalars(items, to, readings)
+    }
+
+    fn array(
         self,
         items: &[Item<'_>],
         to: &DataType,
@@ -49,27 +76,27 @@ impl Converter<'_> {
             DataType::Struct(fields) => self.structs(items, fields, readings),
             DataType::List(element) => self.lists(items, element, readings),
             DataType::Map(entries, _) => self.maps(items, entries, readings),
-            _ => self.scalars(items, to, readings),
+            _ => self.scalars(items.iter().copied(), to, readings),
         }
     }
 
-    fn scalars(
+    fn scalars<'v>(
         self,
-        items: &[Item<'_>],
+        items: impl Iterator<Item = Item<'v>>,
         to: &DataType,
         readings: &Readings,
     ) -> Result<ArrayRef, Problem> {
         let mut values = Values::new(to, readings.scalar(), self.options);
         let is_verbatim = matches!(readings, Readings::Verbatim);
         for item in items {
-            let node = item.node().map_err(|problem| self.at(*item, problem))?;
-            let Some(raw) = item.value.filter(|_| !matches!(node, Node::Null)) else {
-                values.push_null();
-                continue;
+            let plain = item.value.and_then(|value| plain_cell(value, self.may_escape));
+            let pushed = match plain {
+                Some(cell) if !is_verbatim => values.push(cell),
+                _ => item.push_into(&mut values, is_verbatim),
             };
-            let verbatim = Cell { text: raw, origin: Origin::Literal };
-            let cell = node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim);
-            values.push(cell).map_err(|problem| self.at(*item, problem))?;
+            if let Err(problem) = pushed {
+                return Err(self.at(item, problem));
+            }
         }
         values.finish()
     }
@@ -126,7 +153,7 @@ impl Converter<'_> {
         let mut arrays = Vec::with_capacity(fields.len());
         for (at, (field, items)) in fields.iter().zip(members).enumerate() {
             let path = &format!("{}.{}", self.path, field.name());
-            let inner = Converter { options: self.options, path };
+            let inner = Converter { path, ..self };
             arrays.push(inner.array(&items, field.data_type(), readings.nested(at))?);
         }
         let array = StructArray::try_new(fields.clone(), arrays, Some(nulls));

@@ -4,6 +4,7 @@
 
 use super::super::n_digits;
 use super::super::search::first_special;
+use super::template::Template;
 use std::ops::Range;
 
 /// Deepest nesting of a record.
@@ -13,12 +14,11 @@ pub(super) const DEPTH_MAX: usize = 32;
 const PYTHON_WORDS: [(&str, &str); 3] =
     [("NaN", "null"), ("-Infinity", "\"-Infinity\""), ("Infinity", "\"Infinity\"")];
 
-/// A member of the outermost object, as positions in its text.
-pub(super) struct Member {
-    /// The key with its quotes.
-    pub(super) key: Range<usize>,
-    pub(super) key_has_escapes: bool,
-    pub(super) value: Range<usize>,
+/// A key of the outermost object.
+pub(super) struct KeyText {
+    /// Its position in the object's text, with its quotes.
+    pub(super) place: Range<usize>,
+    pub(super) has_escapes: bool,
 }
 
 /// Why the lexer stopped.
@@ -49,8 +49,11 @@ pub(super) struct Lexer {
     pub(super) len: usize,
     pub(super) line: u64,
     pub(super) is_valid: bool,
-    /// The members are complete only if the object is valid.
-    pub(super) members: Vec<Member>,
+    /// The members of the outermost object, which are complete only if it is valid.
+    pub(super) keys: Vec<KeyText>,
+    pub(super) values: Vec<Range<usize>>,
+    /// Whether it has the keys of the previous valid object. `keys` is then empty.
+    pub(super) repeats_keys: bool,
     pub(super) has_null: bool,
     pub(super) nan_line: Option<u64>,
     /// The object with Python's words replaced. It is empty if there are none.
@@ -72,30 +75,74 @@ impl Expected {
 }
 
 impl Lexer {
-    /// Reads the object whose opening brace starts `text`, on `line`.
-    pub(super) fn run(&mut self, text: &str, line: u64) -> End {
-        self.line = line;
-        self.is_valid = true;
-        self.members.clear();
-        self.has_null = false;
-        self.nan_line = None;
-        self.edited.clear();
-        self.n_edited = 0;
-        let (end, len) = self.object(text);
+    /// Reads the object whose opening brace starts `text`, on `line`. `previous` follows the valid objects.
+    #[inline]
+    pub(super) fn run(&mut self, text: &str, line: u64, previous: &mut Template) -> End {
+        self.reset(line);
+        if let Some(len) = self.repetition(text, previous) {
+            self.len = len;
+            self.line += previous.n_lines;
+            self.repeats_keys = true;
+            return End::Closed;
+        }
+        self.reset(line);
+        let (end, len) = self.nested(text, 0, 0);
         self.len = len;
         if end == End::Closed && self.n_edited > 0 {
             self.edited.push_str(&text[self.n_edited..len]);
+        } else if end == End::Closed && self.is_valid {
+            previous.learn(&text.as_bytes()[..len], &self.values);
         }
         end
     }
 
-    fn object(&mut self, text: &str) -> (End, usize) {
+    #[inline]
+    fn reset(&mut self, line: u64) {
+        self.line = line;
+        self.is_valid = true;
+        self.keys.clear();
+        self.values.clear();
+        self.repeats_keys = false;
+        self.has_null = false;
+        self.nan_line = None;
+        self.edited.clear();
+        self.n_edited = 0;
+    }
+
+    /// Returns the length of the object if it is valid and differs from the previous one only in its values.
+    #[inline]
+    fn repetition(&mut self, text: &str, previous: &Template) -> Option<usize> {
         let bytes = text.as_bytes();
-        let mut at = 1;
-        let mut depth = 1;
+        let (last, gaps) = previous.gaps()?;
+        let mut at = 0;
+        for gap in gaps {
+            let start = previous.skip(gap, bytes, at)?;
+            at = match bytes.get(start)? {
+                b'"' => {
+                    let mut end = start + 1;
+                    self.string(bytes, &mut end).ok()?;
+                    end
+                }
+                b'{' | b'[' => {
+                    let (end, len) = self.nested(text, start, 1);
+                    (end == End::Closed).then_some(len)?
+                }
+                _ => start + self.literal(text, start),
+            };
+            self.values.push(start..at);
+        }
+        previous.skip(last, bytes, at).filter(|_| self.is_valid && self.n_edited == 0)
+    }
+
+    /// Reads the object or array at `opening`, which is inside so many others. Returns the position that it reached.
+    #[inline(never)]
+    fn nested(&mut self, text: &str, opening: usize, n_outer: usize) -> (End, usize) {
+        let bytes = text.as_bytes();
+        let mut at = opening;
+        let mut depth = n_outer;
         // Each open level has a bit, which is set for an object. The lowest is the innermost.
-        let mut objects = 1_u64;
-        let mut expected = Expected::KeyOrEnd;
+        let mut objects = 0_u64;
+        let mut expected = Expected::Value;
         let mut key = 0..0;
         let mut key_has_escapes = false;
         let mut value_start = 0;
@@ -137,7 +184,7 @@ impl Lexer {
                     self.is_valid &= expected.allows_end() && is_in_object == (byte == b'}');
                     objects >>= 1;
                     depth -= 1;
-                    if depth == 0 {
+                    if depth == n_outer {
                         return (End::Closed, at);
                     }
                 }
@@ -156,15 +203,14 @@ impl Lexer {
                     self.is_valid &= expected.allows_value();
                 }
                 _ => {
-                    let len = number_len(&bytes[start..]);
-                    at = start + len.unwrap_or_else(|| self.word(text, start));
+                    at = start + self.literal(text, start);
                     self.is_valid &= expected.allows_value();
                 }
             }
             expected = Expected::CommaOrEnd;
             if depth == 1 && self.is_valid {
-                let value = value_start..at;
-                self.members.push(Member { key: key.clone(), key_has_escapes, value });
+                self.keys.push(KeyText { place: key.clone(), has_escapes: key_has_escapes });
+                self.values.push(value_start..at);
             }
         }
         (End::Open, at)
@@ -176,7 +222,7 @@ impl Lexer {
     }
 
     /// Moves `at` from behind the opening quote of a string to behind its closing one.
-    #[inline]
+    #[inline(always)]
     fn string(&mut self, bytes: &[u8], at: &mut usize) -> Result<(), End> {
         self.has_escapes = false;
         while let Some(len) = first_special(&bytes[*at..]) {
@@ -207,6 +253,12 @@ impl Lexer {
         Err(End::Open)
     }
 
+    /// Returns the length of the number or word at `start`.
+    #[inline(always)]
+    fn literal(&mut self, text: &str, start: usize) -> usize {
+        number_len(&text.as_bytes()[start..]).unwrap_or_else(|| self.word(text, start))
+    }
+
     /// Returns the length of the word at `start`. Anything else is invalid, and counts as one byte.
     fn word(&mut self, text: &str, start: usize) -> usize {
         let rest = &text.as_bytes()[start..];
@@ -231,13 +283,18 @@ impl Lexer {
 }
 
 /// Returns the length of the longest JSON number with which `bytes` start.
+#[inline(always)]
 fn number_len(bytes: &[u8]) -> Option<usize> {
-    let mut len = usize::from(bytes.first() == Some(&b'-'));
-    len += match bytes.get(len)? {
-        b'0' => 1,
-        b'1'..=b'9' => n_digits(&bytes[len..]),
+    let mut len = match bytes {
+        [b'1'..=b'9', ..] => n_digits(bytes),
+        [b'0', ..] => 1,
+        [b'-', b'0', ..] => 2,
+        [b'-', b'1'..=b'9', ..] => 1 + n_digits(&bytes[1..]),
         _ => return None,
     };
+    if let Some(b',' | b'}') = bytes.get(len) {
+        return Some(len);
+    }
     if let [b'.', b'0'..=b'9', ..] = bytes[len..] {
         len += 1 + n_digits(&bytes[len + 1..]);
     }
@@ -259,9 +316,9 @@ mod tests {
     #[test]
     fn members_are_found() {
         let mut lexer = Lexer::default();
-        assert_eq!(lexer.run(OBJECT, 1), End::Closed);
-        let found = lexer.members.iter().map(|member| {
-            (&OBJECT[member.key.clone()], member.key_has_escapes, &OBJECT[member.value.clone()])
+        assert_eq!(lexer.run(OBJECT, 1, &mut Template::default()), End::Closed);
+        let found = lexer.keys.iter().zip(&lexer.values).map(|(key, value)| {
+            (&OBJECT[key.place.clone()], key.has_escapes, &OBJECT[value.clone()])
         });
         let expected = [
             (r#""a""#, false, "-1.5e+3"),
@@ -273,6 +330,42 @@ mod tests {
     }
 
     #[test]
+    fn a_template_changes_no_result() {
+        let spread =
+            "{\r\n \"a key of more than 16 bytes\": [1,\n2],\r \"b\": \"x\", \"c\": null\n}";
+        let found = |lexer: &Lexer| {
+            let words = (lexer.has_null, lexer.nan_line, lexer.edited.clone());
+            (lexer.len, lexer.line, lexer.is_valid, lexer.values.clone(), words)
+        };
+        let deep = "[".repeat(DEPTH_MAX - 1);
+        let characters = "{}[]:,\"\\ \r\n01.e-xä".chars().map(String::from);
+        let mut n_repetitions = 0;
+        for new in characters.chain([String::new(), "NaN".to_owned(), deep]) {
+            for object in [OBJECT, spread] {
+                for at in 1..object.len() {
+                    for rest in [&object[at..], &object[at + 1..], ""] {
+                        let text = [&object[..at], new.as_str(), rest].concat();
+                        let mut full = Lexer::default();
+                        let end = full.run(&text, 1, &mut Template::default());
+                        let mut lexer = Lexer::default();
+                        let mut previous = Template::default();
+                        lexer.run(object, 1, &mut previous);
+                        let keys = std::mem::take(&mut lexer.keys);
+                        assert_eq!(lexer.run(&text, 1, &mut previous), end, "{text}");
+                        assert_eq!(found(&lexer), found(&full), "{text}");
+                        if lexer.repeats_keys {
+                            n_repetitions += 1;
+                            let own = full.keys.iter().map(|key| &text[key.place.clone()]);
+                            assert!(own.eq(keys.iter().map(|key| &object[key.place.clone()])));
+                        }
+                    }
+                }
+            }
+        }
+        assert!(n_repetitions > 100, "{n_repetitions}");
+    }
+
+    #[test]
     fn serde_agrees_on_every_edit_of_one_character() {
         let characters = "{}[]:,\"\\ \t\r01.eE+-ux/ä\u{1}".chars().map(String::from);
         let mut lexer = Lexer::default();
@@ -280,7 +373,7 @@ mod tests {
             for at in 1..OBJECT.len() {
                 for rest in [&OBJECT[at..], &OBJECT[at + 1..]] {
                     let text = [&OBJECT[..at], new.as_str(), rest].concat();
-                    let is_closed = lexer.run(&text, 1) == End::Closed;
+                    let is_closed = lexer.run(&text, 1, &mut Template::default()) == End::Closed;
                     let read = if is_closed { &text[..lexer.len] } else { text.as_str() };
                     let is_valid = serde_json::from_str::<&RawValue>(read).is_ok();
                     assert_eq!(is_closed && lexer.is_valid, is_valid, "{text}");

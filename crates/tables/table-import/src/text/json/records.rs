@@ -4,17 +4,22 @@
 
 use super::super::decode::Text;
 use super::super::{BLOCK_BYTES, Fault, RECORD_BYTES_MAX};
-use super::lexer::{DEPTH_MAX, End, Lexer, Member};
+use super::lexer::{DEPTH_MAX, End, KeyText, Lexer};
+use super::template::Template;
 use crate::problem::{Problem, printable};
 use serde_json::value::RawValue;
 use std::io;
+use std::ops::Range;
 
 /// A valid object.
 pub(super) struct Record<'a> {
     pub(super) line: u64,
     pub(super) is_in_array: bool,
     pub(super) text: &'a str,
-    pub(super) members: &'a [Member],
+    /// `None` if they are those of the previous record.
+    pub(super) keys: Option<&'a [KeyText]>,
+    /// The position of each key's value in `text`.
+    pub(super) values: &'a [Range<usize>],
 }
 
 pub(super) struct Records<R> {
@@ -25,6 +30,7 @@ pub(super) struct Records<R> {
     /// The read error that follows the buffer.
     error: Option<io::Error>,
     lexer: Lexer,
+    previous: Template,
     /// The last object that had Python's words, without them.
     edited: String,
     line: u64,
@@ -43,6 +49,7 @@ impl<R: Text> Records<R> {
             start: 0,
             error: None,
             lexer: Lexer::default(),
+            previous: Template::default(),
             edited: String::new(),
             line: 1,
             follows_cr: false,
@@ -54,6 +61,7 @@ impl<R: Text> Records<R> {
 
     /// Doubles the unused text, so that a long object is started again only a few times. Returns `false` at the end of the
     /// file. `line` is the one on which the buffer ends.
+    #[inline(never)]
     fn read_more(&mut self, line: u64) -> Result<bool, Fault> {
         self.buffer.drain(..self.start);
         self.start = 0;
@@ -78,6 +86,7 @@ impl<R: Text> Records<R> {
         }
     }
 
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<Record<'_>>, Fault> {
         while self.start < self.buffer.len() || self.read_more(self.line)? {
             let byte = self.buffer.as_bytes()[self.start];
@@ -106,10 +115,11 @@ impl<R: Text> Records<R> {
     }
 
     /// Reads the object whose opening brace is next.
+    #[inline(always)]
     fn object(&mut self) -> Result<Record<'_>, Fault> {
         let line = self.line;
         loop {
-            let end = self.lexer.run(&self.buffer[self.start..], line);
+            let end = self.lexer.run(&self.buffer[self.start..], line, &mut self.previous);
             let n_bytes = self.lexer.len.max(self.lexer.edited.len());
             if end == End::TooDeep || n_bytes > RECORD_BYTES_MAX {
                 let what = format!(
@@ -135,12 +145,13 @@ impl<R: Text> Records<R> {
         if !self.lexer.edited.is_empty() {
             std::mem::swap(&mut self.edited, &mut self.lexer.edited);
             text = &self.edited;
-            self.lexer.run(text, line);
+            self.lexer.run(text, line, &mut self.previous);
         }
         if !self.lexer.is_valid {
             return Err(syntax_error(text, line));
         }
-        Ok(Record { line, is_in_array: self.is_in_array, text, members: &self.lexer.members })
+        let keys = (!self.lexer.repeats_keys).then_some(&self.lexer.keys[..]);
+        Ok(Record { line, is_in_array: self.is_in_array, text, keys, values: &self.lexer.values })
     }
 }
 
