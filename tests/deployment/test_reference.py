@@ -103,7 +103,7 @@ EOF""", inside).splitlines()[-1]
     assert set(statuses(site.ops, "https://node1.lake.example.net:9000", json.loads(held)[0], inside).values()) == {200}
     for one in json.loads(held):
         found = statuses(site.partner, "https://share.example.com", one, {})
-        assert found == {name: 404 if "metrics" in name else 403 for name in found}
+        assert found == dict.fromkeys(found, 403)
 
 
 def test_a_client_cannot_claim_an_allowed_address(site):
