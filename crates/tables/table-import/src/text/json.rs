@@ -3,12 +3,14 @@
 mod arrays;
 mod blocks;
 mod lexer;
+mod parts;
 mod records;
 mod template;
 
 use super::decode::{Decoded, encoding_of};
 use super::names::Names;
 use super::profile::Position;
+use super::search::first_special;
 use super::shape::{Fields, Readings, Shape};
 use super::{BATCH_BYTES, BLOCK_BYTES, Cell, Origin, TextOptions, threads_for};
 use crate::ImportError;
@@ -23,11 +25,10 @@ use arrow::datatypes::DataType;
 use blocks::{Block, Blocks, Entry};
 use encoding_rs::Encoding;
 use lakeport_table_read::low_level::in_parallel;
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
+use parts::Parts;
+use serde::de::IgnoredAny;
 use std::borrow::Cow;
-use std::fmt;
+use std::collections::BTreeMap;
 
 /// Most distinct keys of a nested object. Objects with more use their keys as data.
 const NESTED_KEYS_MAX: usize = 500;
@@ -44,59 +45,22 @@ enum Node<'a> {
     Null,
     Literal(&'a str),
     String(Cow<'a, str>),
-    Array(Vec<&'a RawValue>),
-    Object(Vec<(Key<'a>, &'a RawValue)>),
+    Array(Vec<&'a str>),
+    Object(Vec<Member<'a>>),
 }
 
-/// A key, which is copied only if it has escapes.
-#[derive(Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// The members of an object in the file's order, duplicates included.
-struct Members<'a>(Vec<(Key<'a>, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Members<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Members(Vec::new()))
-    }
-}
-
-impl<'de> Visitor<'de> for Members<'de> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(member) = map.next_entry()? {
-            self.0.push(member);
-        }
-        Ok(self)
-    }
-}
+/// A key, which is copied only if it has escapes, and the text of its value.
+type Member<'a> = (Cow<'a, str>, &'a str);
 
 impl<'a> Node<'a> {
-    /// Takes apart the text of a valid value.
-    #[inline]
+    /// Takes apart the text of a value whose syntax is valid.
     fn of(text: &'a str) -> Result<Self, Problem> {
-        match text.as_bytes() {
+        let node = match text.as_bytes() {
             [b'n', ..] => Ok(Self::Null),
-            [b'"', inner @ .., _] if memchr::memchr(b'\\', inner).is_none() => {
-                Ok(Self::String(Cow::Borrowed(&text[1..text.len() - 1])))
-            }
-            [b'"' | b'[' | b'{', ..] => Self::decode(text),
+            [b'"', ..] => unquoted(text).map(Self::String),
+            [b'[', ..] => Ok(Self::Array(Parts::of(text).collect())),
+            [b'{', ..] => members(text).map(Self::Object),
             _ => Ok(Self::Literal(text)),
-        }
-    }
-
-    fn decode(text: &'a str) -> Result<Self, Problem> {
-        let node = match text.as_bytes().first() {
-            Some(b'"') => {
-                serde_json::from_str::<String>(text).map(|text| Self::String(text.into()))
-            }
-            Some(b'[') => serde_json::from_str(text).map(Self::Array),
-            _ => serde_json::from_str(text).map(|Members(all)| Self::Object(all)),
         };
         node.map_err(|error| {
             let message = format!("invalid JSON value {}: {error}", printable(text));
@@ -114,6 +78,29 @@ impl<'a> Node<'a> {
     }
 }
 
+/// Decodes a string. It may still hold half of a surrogate pair.
+#[inline]
+fn unquoted(text: &str) -> serde_json::Result<Cow<'_, str>> {
+    let inner = &text[1..text.len() - 1];
+    if first_special(inner.as_bytes()).is_none() {
+        return Ok(Cow::Borrowed(inner));
+    }
+    serde_json::from_str::<String>(text).map(Cow::Owned)
+}
+
+/// Returns the members of an object in the file's order, duplicates included.
+fn members(object: &str) -> serde_json::Result<Vec<Member<'_>>> {
+    // The error of the whole object has the key's position in it.
+    let in_object =
+        |error| serde_json::from_str::<BTreeMap<String, IgnoredAny>>(object).err().unwrap_or(error);
+    let mut parts = Parts::of(object);
+    let mut all = Vec::new();
+    while let (Some(key), Some(value)) = (parts.next(), parts.next()) {
+        all.push((unquoted(key).map_err(in_object)?, value));
+    }
+    Ok(all)
+}
+
 /// Returns the cell of a number, a boolean or a string without escapes. No string has any unless `may_escape`.
 #[inline(always)]
 fn plain_cell(value: &str, may_escape: bool) -> Option<Cell<'_>> {
@@ -128,12 +115,12 @@ fn plain_cell(value: &str, may_escape: bool) -> Option<Cell<'_>> {
 
 /// Whether an object may be a whole table: it has only objects and arrays, as pandas writes by default, or an array of them.
 fn holds_rows(record: &str) -> bool {
-    let is_nested = |value: &RawValue| value.get().starts_with(['{', '[']);
+    let is_nested = |value: &str| value.starts_with(['{', '[']);
     let Ok(Node::Object(members)) = Node::of(record) else {
         return false;
     };
-    let has_rows = |value: &RawValue| {
-        let items = value.get().strip_prefix('[');
+    let has_rows = |value: &str| {
+        let items = value.strip_prefix('[');
         items.is_some_and(|items| items.trim_start().starts_with(['{', '[']))
     };
     members.iter().all(|(_, value)| is_nested(value))
@@ -183,22 +170,18 @@ impl Observer<'_> {
         None
     }
 
-    fn members(
-        &self,
-        fields: &mut Fields,
-        members: &[(Key<'_>, &RawValue)],
-    ) -> Result<(), Problem> {
+    fn members(&self, fields: &mut Fields, members: &[Member<'_>]) -> Result<(), Problem> {
         let mut seen = Vec::with_capacity(members.len());
         // No key so far has this index or a greater one.
         let mut unseen = 0;
-        for (Key(key), value) in members {
+        for (key, value) in members {
             let index = fields.index_of(key, unseen);
             if index < unseen && seen.contains(&index) {
                 return Err(duplicate_key(key));
             }
             seen.push(index);
             unseen = unseen.max(index + 1);
-            self.value(fields.at(index), value.get())?;
+            self.value(fields.at(index), value)?;
         }
         Ok(())
     }
@@ -238,11 +221,11 @@ impl Observer<'_> {
             }
             (Node::Array(items), _, Shape::List(element)) => {
                 for item in items {
-                    self.value(element, item.get())?;
+                    self.value(element, item)?;
                 }
             }
             (Node::Object(members), _, Shape::Struct(fields)) => {
-                let has_names = members.iter().all(|(key, _)| !key.0.is_empty());
+                let has_names = members.iter().all(|(key, _)| !key.is_empty());
                 if !has_names || self.members(fields, members).is_err() {
                     *shape =
                         irregular("an object has an empty or duplicate key, or an invalid value");

@@ -4,13 +4,12 @@ use super::super::names::Names;
 use super::super::shape::Readings;
 use super::super::values::Values;
 use super::super::{Cell, Origin, TextOptions};
-use super::{Key, Node, plain_cell};
+use super::{Member, Node, plain_cell};
 use crate::problem::{Problem, printable};
 use arrow::array::{ArrayRef, ListArray, MapArray, StructArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, FieldRef, Fields};
 use arrow::error::ArrowError;
-use serde_json::value::RawValue;
 use std::sync::Arc;
 
 /// A value of one row; `None` where its key is missing.
@@ -47,8 +46,8 @@ impl<'a> Item<'a> {
         values.push(node.cell().filter(|_| !is_verbatim).unwrap_or(verbatim))
     }
 
-    fn with(self, value: Option<&'a RawValue>) -> Self {
-        Self { value: value.map(RawValue::get), ..self }
+    fn with(self, value: Option<&'a str>) -> Self {
+        Self { value, ..self }
     }
 }
 
@@ -115,11 +114,11 @@ impl Converter<'_> {
             let members = self.object(*item)?;
             valid.push(members.is_some());
             let mut likely = 0;
-            for (Key(key), value) in members.unwrap_or_default() {
+            for (key, value) in members.unwrap_or_default() {
                 let index = names.find(&key, likely);
                 likely = index.map_or(0, |at| at + 1);
                 let slot = index.map(|at| &mut columns[at][row].value);
-                if slot.is_none_or(|slot| slot.replace(value.get()).is_some()) {
+                if slot.is_none_or(|slot| slot.replace(value).is_some()) {
                     let message = format!(
                         "key '{}' is repeated or is not a field of the table",
                         printable(&key)
@@ -135,7 +134,7 @@ impl Converter<'_> {
         Ok((columns, valid.into()))
     }
 
-    fn object<'v>(self, item: Item<'v>) -> Result<Option<Vec<(Key<'v>, &'v RawValue)>>, Problem> {
+    fn object<'v>(self, item: Item<'v>) -> Result<Option<Vec<Member<'v>>>, Problem> {
         match item.node()? {
             Node::Null => Ok(None),
             Node::Object(members) => Ok(Some(members)),
@@ -199,7 +198,7 @@ impl Converter<'_> {
         for item in items {
             let members = self.object(*item)?;
             lengths.push(members.as_ref().map(Vec::len));
-            for (Key(key), value) in members.unwrap_or_default() {
+            for (key, value) in members.unwrap_or_default() {
                 let key = Cell { text: &key, origin: Origin::String };
                 keys.push(key).map_err(|problem| self.at(*item, problem))?;
                 values.push(item.with(Some(value)));
