@@ -52,12 +52,21 @@ impl FileNames {
     /// The name of a file, by its key. `None` if it does not lie in the folder of the table, or the name would be too long
     /// for a key.
     pub fn name_of(&self, bucket: &str, table: &str, key: &str) -> Option<String> {
+        self.namer(bucket, table)(key)
+    }
+
+    /// Returns [`Self::name_of`] for the files of one table. It derives the key only once.
+    pub fn namer(&self, bucket: &str, table: &str) -> impl Fn(&str) -> Option<String> + use<> {
+        let secret = self.secret();
+        let bucket = bucket.to_owned();
         let folder = folder(table);
-        let path = key.strip_prefix(&folder)?;
-        let bytes = [&self.check(bucket, &folder, path)[..], path.as_bytes()].concat();
-        let last = URL_SAFE_NO_PAD.encode(bytes);
-        let name = format!("{folder}{CONVERTED_FOLDER}/{FILES}/{last}{ENDING}");
-        (name.len() <= MAX_KEY_BYTES).then_some(name)
+        move |key: &str| {
+            let path = key.strip_prefix(&folder)?;
+            let bytes = [&check_of(&secret, &bucket, &folder, path)[..], path.as_bytes()].concat();
+            let last = URL_SAFE_NO_PAD.encode(bytes);
+            let name = format!("{folder}{CONVERTED_FOLDER}/{FILES}/{last}{ENDING}");
+            (name.len() <= MAX_KEY_BYTES).then_some(name)
+        }
     }
 
     /// The key of the file that has a name, whatever table it belongs to. `None` if this store has not made the name.
@@ -71,18 +80,20 @@ impl FileNames {
         let bytes = URL_SAFE_NO_PAD.decode(last.strip_suffix(ENDING)?).ok()?;
         let (check, path) = bytes.split_at_checked(CHECK_LEN)?;
         let path = std::str::from_utf8(path).ok()?;
-        verify_slices_are_equal(check, &self.check(bucket, folder, path)).ok()?;
+        verify_slices_are_equal(check, &check_of(&self.secret(), bucket, folder, path)).ok()?;
         Some(format!("{folder}{path}"))
     }
 
-    fn check(&self, bucket: &str, folder: &str, path: &str) -> [u8; CHECK_LEN] {
-        let text = [bucket, folder, path].join("\0");
-        let key = Key::new(HMAC_SHA256, self.0.derive(PURPOSE).expose());
-        let tag = sign(&key, text.as_bytes());
-        let mut check = [0; CHECK_LEN];
-        check.copy_from_slice(&tag.as_ref()[..CHECK_LEN]);
-        check
+    fn secret(&self) -> Key {
+        Key::new(HMAC_SHA256, self.0.derive(PURPOSE).expose())
     }
+}
+
+fn check_of(secret: &Key, bucket: &str, folder: &str, path: &str) -> [u8; CHECK_LEN] {
+    let tag = sign(secret, [bucket, folder, path].join("\0").as_bytes());
+    let mut check = [0; CHECK_LEN];
+    check.copy_from_slice(&tag.as_ref()[..CHECK_LEN]);
+    check
 }
 
 /// Returns the name under which a later snapshot lists a stored manifest. No object has that name.

@@ -85,8 +85,8 @@ impl Gateway {
         key: &'a str,
         user_agent: &'a str,
     ) -> BoxFuture<'a, Result<GeneratedFile, ErrorClass>> {
-        Box::pin(async move {
-            let view = self.metadata.control(Freshness::Linearizable).await;
+        let generate = move |freshness| async move {
+            let view = self.metadata.control(freshness).await;
             let view = view.map_err(|error| error.class())?;
             let table = table_of(&view, grant).map_err(|error| error.class())?;
             let files = self.current_files.read().as_ref().and_then(Weak::upgrade);
@@ -97,6 +97,16 @@ impl Gateway {
                 self.check_location(grant, bucket, key).await.map_err(|error| error.class())?;
             }
             Ok(file)
+        };
+        Box::pin(async move {
+            // The name of a data file fixes its bytes. Metadata depends on what a load at another node has just recorded.
+            if key.ends_with(".parquet") {
+                match generate(Freshness::Confirmed).await {
+                    Err(ErrorClass::NotFound | ErrorClass::Forbidden) => {}
+                    found => return found,
+                }
+            }
+            generate(Freshness::Linearizable).await
         })
     }
 
