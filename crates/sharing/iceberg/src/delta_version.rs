@@ -1,18 +1,19 @@
 //! Finds the served version of a shared Delta table, and loads or creates its conversion.
 
 use crate::converted::{
-    ConversionOptions, ConvertedTable, Earlier, Manifest, NameOfFile, write_iceberg_metadata,
+    Contents, ConversionOptions, ConvertedTable, Earlier, FileNames, NameOfFile, list_files,
+    publisher_of, write_iceberg_metadata,
 };
 use crate::delta::{
-    Conversion, DeltaTable, InMemory, NOT_NOW, Record, StoredFolder, odd_folder, refused,
-    unreadable,
+    Conversion, DeltaTable, InMemory, NOT_NOW, Record, StoredConversion, StoredFolder, odd_folder,
+    refused, unreadable,
 };
 use crate::endpoint::Endpoint;
 use crate::forms::{FileForms, SourceVersion};
 use crate::opened::OpenedFiles;
 use crate::replacements::Replacements;
 use lakeport_catalog::extension::{Error, Kind, Location};
-use lakeport_catalog::protocol::if_readable;
+use lakeport_catalog::protocol::{if_readable, name_of};
 use lakeport_fair_queue::Party;
 use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, ListObjects, ReadView};
@@ -30,7 +31,8 @@ use uuid::Uuid;
 /// conversion continues in the background, and the client retries.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// The feature level from which versions share manifests. Earlier releases delete a version's manifests with it.
+/// The feature level from which versions share manifests. Earlier releases delete a version's manifests with it, and don't know
+/// the stored conversions of shares that hold commits back.
 const SHARED_MANIFESTS_LEVEL: u32 = 21;
 
 /// How long before its record was written a conversion may have read a footer: its time limit, plus a
@@ -52,13 +54,19 @@ pub(crate) struct DeltaVersion {
     snapshot: Arc<TableSnapshot>,
     replacements: Arc<Replacements>,
     converted: ConvertedTable,
+    /// As `converted`, under the name with which it is stored.
+    stored: ConvertedTable,
     location: Location,
-    /// The location of this version's record, as long as it is the latest.
+    /// The location of this version's record. Unless its share holds commits back, that holds only while it is the latest.
     file: Location,
     is_latest: bool,
-    /// Whether its share holds commits back. It is then converted in memory, because stored
-    /// manifests are deleted after a later version is converted.
     is_held_back: bool,
+}
+
+impl OpenedFiles for Contents {
+    fn has_file(&self, key: &str) -> bool {
+        self.has(name_of(key))
+    }
 }
 
 async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
@@ -137,12 +145,18 @@ impl<'a> DeltaSource<'a> {
         let replacements = self.forms.replacements(&SourceVersion::of_delta(&snapshot)).await;
         let replacements = replacements.map_err(|error| unreadable(&error))?;
         let converted = converted.with_replacements(&replacements);
-        let file = location.join(&format!("{}.json", converted.name()));
+        let is_held_back = self.forms.table.is_held_back();
+        let mut stored = converted.clone();
+        if is_held_back {
+            stored = stored.published_by(&publisher_of(&self.forms.table));
+        }
+        let file = location.join(&format!("{}.json", stored.name()));
         Ok(DeltaVersion {
             table: self.table.clone(),
             file: file.map_err(|_| odd_folder())?,
             is_latest: version == self.latest.version,
-            is_held_back: self.forms.table.is_held_back(),
+            is_held_back,
+            stored,
             snapshot,
             replacements,
             converted,
@@ -162,10 +176,6 @@ impl<'a> DeltaSource<'a> {
             let Some(version) = if_readable(self.version(api, *number).await)? else {
                 continue;
             };
-            let cached = api.generated.conversions.get(&version.cache_key());
-            if let Some(cached) = cached.filter(|one| !one.has_expired() && one.has_file(key)) {
-                return Ok(Some(cached));
-            }
             let bucket = self.table.handle(&api.catalog).await?;
             let record = version.stored_record(api, &bucket).await.ok().flatten();
             let Some(list) = record.as_ref().and_then(Record::manifest_list) else {
@@ -182,9 +192,9 @@ impl<'a> DeltaSource<'a> {
         }
         // Any node may have converted these versions in memory, without storing anything.
         for version in unwritten {
-            let conversion = if_readable(Box::pin(version.conversion(api)).await)?;
-            if let Some(conversion) = conversion.filter(|conversion| conversion.has_file(key)) {
-                return Ok(Some(conversion));
+            let files = if_readable(Box::pin(version.files(api)).await)?;
+            if let Some(files) = files.filter(|files| files.has_file(key)) {
+                return Ok(Some(files));
             }
         }
         Ok(None)
@@ -211,13 +221,22 @@ impl DeltaVersion {
         format!("{}/{}", self.location.url(), self.converted.clone().reproducible().name())
     }
 
+    /// Returns the data files that a conversion of this version lists.
+    async fn files(&self, api: &Endpoint) -> Result<Arc<Contents>, Error> {
+        let location = &self.location.url();
+        let names =
+            FileNames { name_of: &self.name_of(api), replacements: &self.replacements, location };
+        let list = list_files(&api.reader, &self.snapshot, &self.converted, names);
+        api.converted.files(&self.cache_key(), list).await.map_err(|error| unreadable(&error))
+    }
+
     /// Returns the stored record, if a client has loaded this version.
     pub(crate) async fn stored_record(
         &self,
         api: &Endpoint,
         bucket: &BucketHandle,
     ) -> Result<Option<Record>, Error> {
-        if self.is_latest {
+        if self.is_latest || self.is_held_back {
             return Record::read(&api.catalog, bucket, &self.file).await;
         }
         let folder = format!("{}/", self.location.key());
@@ -252,9 +271,7 @@ impl DeltaVersion {
     /// else converted in memory.
     pub(crate) async fn record(self, api: &Arc<Endpoint>) -> Result<Record, Error> {
         let bucket = self.table.handle(&api.catalog).await?;
-        if !self.is_held_back
-            && let Ok(Some(record)) = Record::read(&api.catalog, &bucket, &self.file).await
-        {
+        if let Ok(Some(record)) = Record::read(&api.catalog, &bucket, &self.file).await {
             return Ok(record);
         }
         // The task outlives the request, so that a retry finds the conversion finished.
@@ -280,7 +297,7 @@ impl DeltaVersion {
         bucket: BucketHandle,
     ) -> Result<Record, Error> {
         let mut failure = None;
-        if !self.is_held_back && !api.generated.is_paused(&self.location) {
+        if !api.generated.is_paused(&self.location) && self.can_be_stored(api).await? {
             match Box::pin(self.write(api, bucket)).await {
                 Ok(record) => return Ok(record),
                 Err(error) => failure = Some(error),
@@ -292,6 +309,19 @@ impl DeltaVersion {
             api.generated.pause(&self.location, failure);
         }
         Ok(conversion.record.clone())
+    }
+
+    /// A published version outlives its table, whose folder must then stay empty.
+    async fn can_be_stored(&self, api: &Endpoint) -> Result<bool, Error> {
+        if !self.is_held_back {
+            return Ok(true);
+        }
+        if !shares_manifests(api).await? {
+            return Ok(false);
+        }
+        let live = self.snapshot.table.with_views(ReadView::Live, ReadView::Live);
+        let latest = api.reader.open(&live, At::Latest).await;
+        Ok(latest.is_ok_and(|latest| latest.metadata.id == self.snapshot.metadata.id))
     }
 
     /// Converts this version in memory.
@@ -312,17 +342,11 @@ impl DeltaVersion {
         let convert = async {
             let _permit = api.conversions.acquire(&Party::current(), 1).await;
             let table = self.converted.clone().reproducible();
-            let base = Conversion::earlier(conversions, &self.location, &table);
-            let earlier = match &base {
-                // A held-back share reads retained objects, so an overwrite of any age matters.
-                Some(base) => self.earlier(api, &base.record, &base.manifests, 0).await?,
-                None => Earlier::default(),
-            };
             let written = Arc::new(InMemory::default());
             let options = ConversionOptions {
                 location: self.location.url(),
                 id: Uuid::nil(),
-                earlier,
+                earlier: Earlier::default(),
                 shares_manifests: false,
                 name_of: self.name_of(api),
                 replacements: Arc::clone(&self.replacements),
@@ -330,10 +354,7 @@ impl DeltaVersion {
             };
             let conversion =
                 match write_iceberg_metadata(&api.reader, &self.snapshot, table, options).await {
-                    Ok(files) => {
-                        Conversion::of(files, &written, &self.location, version, base.as_deref())
-                            .await?
-                    }
+                    Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
                     Err(error) => return Err(unreadable(&error)),
                 };
@@ -348,12 +369,9 @@ impl DeltaVersion {
     }
 
     fn name_of(&self, api: &Endpoint) -> NameOfFile {
-        let names = Arc::clone(api.gateway.file_names());
-        let table = self.table.clone();
-        Arc::new(move |key: &str| {
-            let name = names.name_of(&table.bucket, &table.location, key)?;
-            Some(format!("s3://{}/{name}", table.bucket))
-        })
+        let bucket = self.table.bucket.clone();
+        let name_of = api.gateway.file_names().namer(&bucket, &self.table.location);
+        Arc::new(move |key: &str| Some(format!("s3://{bucket}/{}", name_of(key)?)))
     }
 
     async fn write(&self, api: &Endpoint, bucket: BucketHandle) -> Result<Record, Error> {
@@ -365,23 +383,20 @@ impl DeltaVersion {
         let began = Instant::now();
         let store = EngineTableStore::new(api.engine.clone()).in_bucket(bucket.clone());
         let store = FileIo::new(Arc::new(store));
-        let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-        let shares_manifests = view.has_level(SHARED_MANIFESTS_LEVEL)?;
-        drop(view);
-        let base = Box::pin(self.folder(api, &bucket).earlier(&self.converted)).await?;
+        let shares_manifests = shares_manifests(api).await?;
+        let base = Box::pin(self.folder(api, &bucket).earlier(&self.stored)).await?;
         let earlier = match &base {
-            Some(base) => {
-                let read_ms = base.written_ms.saturating_sub(FOOTER_AGE_MAX_MS);
-                self.earlier(api, &base.record, &base.manifests, read_ms).await?
-            }
+            Some(base) => self.earlier(api, base).await?,
             None => Earlier::default(),
         };
         // The manifests inherit the encryption of their sources: the log and the earlier manifests.
         let commit = self.commit_key(self.version());
+        let log = api.reader.table_store().with_view(self.snapshot.table.log_view);
+        let of_log = log.encryption_of(&self.table.bucket, std::slice::from_ref(&commit)).await;
+        store.add_source(of_log.map_err(|error| unreadable(&error.into()))?);
         let commit = format!("s3://{}/{commit}", self.table.bucket);
         let earlier_list = base.as_ref().and_then(|base| base.record.manifest_list());
-        let sources = [commit.as_str(), earlier_list.unwrap_or(&commit)];
-        let inherited = store.inherit(&sources).await;
+        let inherited = store.inherit(earlier_list.as_slice()).await;
         inherited.map_err(|error| unreadable(&error.into()))?;
         let options = ConversionOptions {
             location: self.location.url(),
@@ -393,10 +408,11 @@ impl DeltaVersion {
             store: Arc::new(store),
         };
         let converted =
-            write_iceberg_metadata(&api.reader, &self.snapshot, self.converted.clone(), options);
+            write_iceberg_metadata(&api.reader, &self.snapshot, self.stored.clone(), options);
         let record = match converted.await {
             Ok(converted) => {
                 api.converted.insert(&converted.manifests);
+                api.converted.batches.insert(self.batches_key(), Arc::clone(&converted.batches));
                 Record::from(converted)
             }
             Err(TableError::Unsupported { what }) => Record::refused(what),
@@ -424,16 +440,29 @@ impl DeltaVersion {
         record.keep(&api.catalog, &bucket, &self.file, &commit).await
     }
 
-    /// Returns what this version takes over from a conversion whose entries were valid at `read_ms`.
-    async fn earlier(
-        &self,
-        api: &Endpoint,
-        record: &Record,
-        manifests: &[Manifest],
-        read_ms: u64,
-    ) -> Result<Earlier, Error> {
-        let overwritten = self.table.overwritten_since(&api.catalog, read_ms).await?;
-        let name_mapping = record.name_mapping().map(str::to_owned);
-        Ok(Earlier { manifests: manifests.to_vec(), name_mapping, overwritten })
+    fn batches_key(&self) -> String {
+        format!("{} {}", self.location.url(), self.stored.naming())
     }
+
+    /// Returns what this version takes over from an earlier conversion.
+    async fn earlier(&self, api: &Endpoint, base: &StoredConversion) -> Result<Earlier, Error> {
+        // A share that holds commits back reads retained objects, so an overwrite of any age matters.
+        let read_ms =
+            if self.is_held_back { 0 } else { base.written_ms.saturating_sub(FOOTER_AGE_MAX_MS) };
+        Ok(Earlier {
+            overwritten: self.table.overwritten_since(&api.catalog, read_ms).await?,
+            manifests: base.manifests.clone(),
+            name_mapping: base
+                .record
+                .full_mapping()
+                .filter(|_| !self.is_held_back)
+                .map(str::to_owned),
+            batches: api.converted.batches.get(&self.batches_key()).unwrap_or_default(),
+        })
+    }
+}
+
+async fn shares_manifests(api: &Endpoint) -> Result<bool, Error> {
+    let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
+    Ok(view.has_level(SHARED_MANIFESTS_LEVEL)?)
 }

@@ -57,7 +57,7 @@ impl Endpoint {
             served: new_cache(),
             manifests: new_manifest_cache(catalog.reader().cache_bytes()),
             copy_lists: new_copy_list_cache(catalog.reader().cache_bytes()),
-            converted: ConvertedCache::new(),
+            converted: ConvertedCache::new(catalog.reader().cache_bytes()),
             recently_opened: RecentlyOpened::new(),
             histories: new_history_cache(),
             generated: Generated::new(),

@@ -163,6 +163,6 @@ impl FileForms {
                 collector.add(&view, &batch).await?;
             }
         }
-        collector.finish(table.rules.needs)
+        collector.finish(table.rules.needs, table.rules.withholds_deleted)
     }
 }

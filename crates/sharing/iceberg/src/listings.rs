@@ -1,5 +1,6 @@
 //! The cache of generated manifests, and the limits on generating them.
 
+use crate::converted::{CopiedFile, Runs};
 use crate::opened::OpenedFiles;
 use crate::replacements::Replacements;
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use lakeport_fair_queue::{FairQueue, Party, Permit};
 use lakeport_iceberg_format::ListedManifest;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_sharing_policy::internal;
-use lakeport_table_read::{Error, FileRow, IcebergFiles, ListingId};
+use lakeport_table_read::{BatchId, Error, FileRow, IcebergFiles, ListingId};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::collections::{HashMap, HashSet};
@@ -57,6 +58,10 @@ pub(crate) struct Listing {
     pub(crate) replacements: Arc<Replacements>,
     /// Whether the rewrite cache lacks the entry of a copy that was prepared.
     pub(crate) lacks_entries: bool,
+    /// The batches of the source whose copies were prepared, with the size of their names and metrics.
+    pub(crate) prepared: HashMap<BatchId, usize>,
+    /// The manifests of copies that later versions may list too.
+    pub(crate) runs: Runs,
     pub(crate) made: Instant,
 }
 
@@ -72,21 +77,23 @@ impl Listing {
             reachable: IcebergFiles::default(),
             replacements: Arc::default(),
             lacks_entries: false,
+            prepared: HashMap::new(),
+            runs: Runs::default(),
             made: Instant::now(),
         }
     }
 
-    /// Returns the copy's URI, size and metrics.
     pub(crate) fn add_copy(
         &mut self,
         row: &FileRow<'_>,
         uri_of: impl Fn(&str) -> String,
-    ) -> Result<(String, u64, String), Error> {
+    ) -> Result<CopiedFile, Error> {
         let path = row.rewritten_path().ok_or_else(|| internal("a file was not copied"))?;
         let name = path.split('/').next().unwrap_or(path);
         self.path_bytes += path.len();
         self.copies.insert(name.to_owned(), path.to_owned());
-        Ok((uri_of(name), row.size(), row.stats().unwrap_or_default().to_owned()))
+        let metrics = row.stats().unwrap_or_default().to_owned();
+        Ok(CopiedFile { uri: uri_of(name), size: row.size(), metrics })
     }
 }
 
@@ -111,7 +118,8 @@ impl Weighter<ListingId, Arc<Listing>> for ByBytes {
     fn weight(&self, _: &ListingId, listing: &Arc<Listing>) -> u64 {
         let names = listing.path_bytes + 200 * listing.copies.len() + 64 * listing.own_files.len();
         let names = names + 16 * listing.reachable.n_files() + listing.replacements.n_bytes();
-        (1_024 + names + listing.generated.values().map(Bytes::len).sum::<usize>()) as u64
+        let carried = 64 * listing.prepared.len() + listing.runs.n_bytes();
+        (1_024 + names + carried + listing.generated.values().map(Bytes::len).sum::<usize>()) as u64
     }
 }
 
@@ -153,6 +161,15 @@ impl Listings {
     /// Whether this node is making a listing of copies.
     pub(crate) fn is_copying(&self) -> bool {
         self.copying.in_use() > 0
+    }
+
+    /// Returns what an earlier version has left for the next one under this id.
+    pub(crate) fn carried_over(&self, id: &ListingId) -> Option<Arc<Listing>> {
+        self.cache.get(id).filter(|known| known.made.elapsed() < KEPT)
+    }
+
+    pub(crate) fn carry_over(&self, id: ListingId, listing: Listing) {
+        self.cache.insert(id, Arc::new(listing));
     }
 
     /// Returns a listing that is younger than `age_max`, or else makes it with `list`.

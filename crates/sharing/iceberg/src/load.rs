@@ -179,7 +179,7 @@ async fn delta_form(
     let url = opened.url();
     let record = opened.record(&req.api).await?;
     let identity = record.identity();
-    match record.metadata_for(req.client_has(Quirk::MisreadsDeltaFiles)) {
+    match record.metadata_for(&forms.table, req.client_has(Quirk::MisreadsDeltaFiles)) {
         Ok(metadata) => Ok(DeltaForm::Converted(Converted { version, url, identity, metadata })),
         Err(why) => copies(why),
     }
@@ -209,7 +209,8 @@ async fn load_delta(
     let mut start = chain_start(req, view, found)?;
     let tag = |start| {
         let suffix = etag_suffix(req, found, start);
-        tag(&url, "all", &format!("{id} {generation} {is_duckdb} {suffix}"))
+        // A version that is converted again has another manifest list.
+        tag(&url, "all", &format!("{id} {generation} {identity} {is_duckdb} {suffix}"))
     };
     if let Some(answer) = unchanged(req, &tag(start)) {
         return Ok(answer);
@@ -304,6 +305,7 @@ async fn open_copies(
         table.await.map_err(explain)?,
         recipient.recipient_id,
         At::Latest,
+        None,
     );
     copies.await.map_err(explain)
 }

@@ -93,7 +93,10 @@ impl MetadataFile<'_> {
             None => version.conversion(api).await?.record.clone(),
         };
         if is_named(&record) {
-            Ok(record.metadata_for(false).map_err(|_| no_such_file())?.to_string())
+            Ok(record
+                .metadata_for(&self.forms.table, false)
+                .map_err(|_| no_such_file())?
+                .to_string())
         } else {
             Err(no_such_file())
         }
@@ -158,8 +161,10 @@ pub(crate) async fn for_recipients(
         return Err(Error::invalid("the table is encrypted, and can't be shared"));
     }
     let has_history = serves_own_manifests(view, &forms.table);
+    // The chain adds the snapshots that a share which holds commits back has shown.
+    let has_all_versions = forms.table.has_all_versions();
     let render = move |whole: &TableMetadata| {
-        let filtered = whole.for_readers(has_history);
+        let filtered = whole.for_readers(has_all_versions);
         if only_refs { filtered.with_referenced_snapshots().to_json() } else { filtered.to_json() }
     };
     let json = api.catalog.process_metadata(loaded, render).await?;

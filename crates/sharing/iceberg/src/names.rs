@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use lakeport_gateway::{CONVERTED_FOLDER, GENERATED_FOLDER, Sealer, split_generated};
 use lakeport_metadata::control::{Properties, SharedTable};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// The bits of a pin that hold its version. A time in milliseconds fits.
@@ -19,19 +20,22 @@ pub(crate) struct Load {
     /// The value of `current_date`, if a filter uses it.
     pub(crate) day: Option<i32>,
     pub(crate) claims: Properties,
+    /// Whether its manifests are shared with other versions. The keys of its copies then have the first shared version
+    /// instead of its own.
+    pub(crate) appends: bool,
 }
 
 impl Load {
-    /// Encodes the load as a JSON array, whose last element is always `true`.
+    /// Encodes the load as a JSON array, whose last element is `true`, or 2 if it appends.
     pub(crate) fn encode(&self) -> String {
-        URL_SAFE_NO_PAD
-            .encode(serde_json::json!([self.version, self.day, self.claims, true]).to_string())
+        let form = if self.appends { json!(2) } else { json!(true) };
+        URL_SAFE_NO_PAD.encode(json!([self.version, self.day, self.claims, form]).to_string())
     }
 
     fn decode(text: &str) -> Option<Self> {
         let json = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (version, day, claims, _): (_, _, _, bool) = serde_json::from_slice(&json).ok()?;
-        Some(Self { version, day, claims })
+        let (version, day, claims, form): (_, _, _, Value) = serde_json::from_slice(&json).ok()?;
+        Some(Self { version, day, claims, appends: form == 2 })
     }
 }
 
@@ -59,8 +63,19 @@ impl Names {
     }
 
     pub(crate) fn uri(&self, load: &Load, name: &str) -> String {
+        self.uris(load)(name)
+    }
+
+    /// Returns [`Self::uri`] for the files of one load.
+    pub(crate) fn uris<'a>(&'a self, load: &Load) -> impl Fn(&str) -> String + use<'a> {
         let load = load.encode();
-        format!("{}/{GENERATED_FOLDER}/{load}/{}/{name}", self.location, self.check(&load, name))
+        move |name: &str| {
+            format!(
+                "{}/{GENERATED_FOLDER}/{load}/{}/{name}",
+                self.location,
+                self.check(&load, name)
+            )
+        }
     }
 
     /// Verifies a key that [`Self::uri`] has made, and returns its load and name.
@@ -75,7 +90,7 @@ impl Names {
     /// Returns the pin that credentials record for a load: its version, and enough of its claims to tell a recipient's users apart.
     pub(crate) fn pin(&self, load: &Load) -> u64 {
         let Load { version, claims, .. } = load;
-        let hash = self.check("", &serde_json::json!(claims).to_string());
+        let hash = self.check("", &json!(claims).to_string());
         let claims = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
         (claims << VERSION_BITS) ^ version
     }
@@ -98,6 +113,7 @@ mod tests {
             version,
             day: Some(9),
             claims: [("tenant".into(), vec![tenant.into()])].into(),
+            appends: version == 5,
         };
         let own = names(b"a");
         let uri = names(b"a").uri(&load(3, "x"), "1.parquet");

@@ -90,6 +90,8 @@ pub struct Replacements {
     n_bytes: usize,
     /// The needs that they were listed for.
     pub(crate) needs: Needs,
+    /// Whether the share withholds dropped columns.
+    withholds_dropped: bool,
 }
 
 impl Replacements {
@@ -115,6 +117,13 @@ impl Replacements {
             Ok(at) => self.files[at].replacement.as_ref().map_or(Form::Omitted, Form::Replaced),
             Err(_) => Form::Stored,
         }
+    }
+
+    /// Whether the source file with this key is known to be served without its dropped columns. A copy may have been made
+    /// without a look for them.
+    pub(crate) fn trims(&self, key: &str) -> bool {
+        self.withholds_dropped
+            && matches!(self.form_of(key), Form::Replaced(one) if is_splice(&one.path))
     }
 
     /// Returns the path that downloads the replacement with this name.
@@ -231,7 +240,11 @@ impl Collector {
     }
 
     /// Fails if a file was committed twice, and its entries need different forms.
-    pub(crate) fn finish(self, needs: Needs) -> Result<Replacements, Error> {
+    pub(crate) fn finish(
+        self,
+        needs: Needs,
+        withholds_dropped: bool,
+    ) -> Result<Replacements, Error> {
         let Self { mut files, stored, n_bytes } = self;
         files.sort_unstable_by_key(|file| file.source);
         files.dedup_by(|a, b| a.source == b.source && a.name() == b.name());
@@ -251,7 +264,7 @@ impl Collector {
         let digest = hasher.finalize().to_hex()[..digits].to_owned();
         let mut by_name = Vec::from_iter(0..files.len());
         by_name.sort_unstable_by_key(|at| files[*at].name());
-        Ok(Replacements { files, by_name, digest, n_bytes, needs })
+        Ok(Replacements { files, by_name, digest, n_bytes, needs, withholds_dropped })
     }
 }
 
@@ -267,7 +280,7 @@ mod tests {
                 path.map(|path| Replacement { path: path.into(), size: 1, stats: None });
             collector.push(name_of(key), replacement)?;
         }
-        collector.finish(Needs::default())
+        collector.finish(Needs::default(), false)
     }
 
     #[test]

@@ -3,15 +3,19 @@
 //!
 //! Its manifests are never stored. A node generates them from the cache's entries, and keeps them in memory.
 //! A load copies nothing. The manifest list waits for all copies, because it states their exact totals.
+//!
+//! Where history is shared, the keys of copies name no version, so a version encodes only the manifests that differ from the last one's.
+//! Without history it is the version in a key that authorises its download, which saves each request the lookup of a listing.
 
 use crate::chain::{Head, PREFIX, SnapshotChain, Source};
-use crate::converted::CopiedTable;
+use crate::converted::{CopiedFile, CopiedTable, Runs};
 use crate::endpoint::Endpoint;
 use crate::errors::is_transient;
 use crate::listings::{KEPT, Listing, Listings, SMALL_BYTES_MAX, check_size};
 use crate::names::{Load, Names};
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
+use lakeport_fair_queue::Permit;
 use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable};
@@ -21,10 +25,11 @@ use lakeport_sharing_pipeline::{
     Granted, ListedFiles, Pipeline, SourceFiles, SourceItem, SourceTable, TableView,
 };
 use lakeport_sharing_policy::{internal, today};
-use lakeport_table_read::{At, Error, ListingId, StoreError};
+use lakeport_table_read::{At, BatchId, Error, ListingId, StoreError};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 /// A source of this size is copied within a few seconds.
@@ -34,24 +39,41 @@ const QUICK_BYTES_MAX: u64 = 64 << 20;
 const TIMEOUT: Duration = Duration::from_secs(50);
 /// The part of a key's 1,024 bytes that a load may take.
 const LOAD_BYTES_MAX: usize = 720;
+/// The feature level from which all nodes serve a [`Load`] that appends.
+const APPENDS_LEVEL: u32 = 21;
+/// How many of a recipient's last versions are searched for a copy whose entry is lost.
+const SEARCHED_VERSIONS: usize = 4;
+
+/// The copies of a batch of the source, which has this id in the file index.
+type Copies = (Option<BatchId>, ListedFiles);
 
 /// Lists the copies of enough batches to keep all nodes busy, since a manifest may have only one file. `None` after the last.
+/// It passes over the batches for which `is_known` holds.
 async fn next_copies(
     view: &TableView,
     sources: &mut Option<SourceFiles>,
-) -> Result<Option<Vec<ListedFiles>>, Error> {
+    mut is_known: impl FnMut(BatchId) -> bool,
+) -> Result<Option<Vec<Copies>>, Error> {
+    let mut ids = Vec::new();
     let mut copies = Vec::new();
     let mut n_files = 0;
     while let Some(files) = sources.as_mut().filter(|_| n_files < view.files_at_once(None)) {
+        let id = files.next_id();
+        if id.is_some_and(&mut is_known) {
+            files.skip();
+            continue;
+        }
         let Some(SourceItem::Files(batch, _)) = files.next(view).await? else {
             *sources = None;
             break;
         };
         let all = Vec::from_iter(0..batch.n_files());
         n_files += all.len();
+        ids.push(id);
         copies.push(view.list(*batch, all));
     }
-    Ok(Some(try_join_all(copies).await?).filter(|copies| !copies.is_empty()))
+    let copies = Vec::from_iter(ids.into_iter().zip(try_join_all(copies).await?));
+    Ok(Some(copies).filter(|copies| !copies.is_empty()))
 }
 
 /// Names a metadata file in the form that engines parse.
@@ -75,12 +97,13 @@ pub(crate) struct IcebergCopies {
 }
 
 impl IcebergCopies {
-    /// Opens a version of a restricted table for Iceberg clients.
+    /// Opens a version of a restricted table for Iceberg clients. `appends` is that of the load whose file is requested, if any.
     pub(crate) fn open(
         api: &Endpoint,
         mut table: ResolvedTable,
         recipient: Uuid,
         at: At,
+        appends: Option<bool>,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             table.rules = table.rules.for_iceberg();
@@ -88,7 +111,11 @@ impl IcebergCopies {
             if source.version() < table.start_version {
                 return Err(Error::NotPublished { why: "it is shared from a later version" });
             }
+            let view = api.gateway.metadata().control(Freshness::Confirmed).await;
+            let view = view.map_err(unavailable)?;
+            let can_append = has_snapshot_chain(&view, &table) && view.has_level(APPENDS_LEVEL)?;
             let load = Load {
+                appends: appends.unwrap_or(can_append),
                 version: source.version(),
                 day: table.day(),
                 claims: table.rules.arguments.claims.clone(),
@@ -98,8 +125,6 @@ impl IcebergCopies {
                 return Err(Error::Parameter { name: "claims".to_owned(), problem });
             }
             let names = Names::new(api.gateway.sealer(), &table, recipient, table.epoch);
-            let view = api.gateway.metadata().control(Freshness::Confirmed).await;
-            let view = view.map_err(unavailable)?;
             let revision = view.entry_for_recipients(&table)?.map_or(0, |(_, row)| row.revision);
             // Neither commits alone nor the drops of other tables alone keep changing the lower of the two.
             let incarnation = revision.min(view.counters().last_drop_revision);
@@ -129,8 +154,8 @@ impl IcebergCopies {
         let snapshot =
             Box::pin(self.pipeline.history.versions.published_snapshot(&self.table, at)).await?;
         let head = Head::of(&snapshot);
-        let source =
-            Source::Copies { snapshot, names: self.names.clone(), load: self.load.clone() };
+        let load = Load { appends: false, ..self.load.clone() };
+        let source = Source::Copies { snapshot, names: self.names.clone(), load };
         let reader = Reader::find(view, share, self.recipient)?;
         SnapshotChain::new(&self.listings, view, reader, Arc::clone(&self.table), head, source)
     }
@@ -190,8 +215,8 @@ impl IcebergCopies {
         })
     }
 
-    /// Makes the missing copies, once for concurrent loads. The manifests are left to the first scan, because each version
-    /// has its own, and a stream never reads them.
+    /// Makes the missing copies, once for concurrent loads. The manifests are left to the first scan, because a stream
+    /// never reads them.
     async fn prepare(&self) -> Result<(), Error> {
         let id = self.source.listing_id(&format!("prepared {}", self.listing_name()));
         let make = || Box::pin(self.clone().make_copies()) as _;
@@ -207,19 +232,56 @@ impl IcebergCopies {
         let view = self.source.view(None).await?;
         let mut sources = Some(self.source.files(self.recipient, false).await?);
         let folder_bytes = self.names.uri(&self.load, "").len();
+        let id = self.id_across_versions("prepared", &view)?;
+        let earlier = self.listings.carried_over(&id);
+        let mut prepared = HashMap::new();
         let mut bytes = 0;
-        while let Some(copies) = next_copies(&view, &mut sources).await? {
-            for row in copies.iter().flat_map(|listed| listed.batch.rows()) {
-                let path = row.rewritten_path().unwrap_or_default();
-                if path.contains('/') {
-                    return Ok(Listing { lacks_entries: true, ..Listing::new() });
+        loop {
+            let is_known = |id| {
+                let known = earlier.as_ref().and_then(|earlier| earlier.prepared.get(&id));
+                bytes += known.copied().unwrap_or(0);
+                prepared.extend(known.map(|n_bytes| (id, *n_bytes)));
+                known.is_some()
+            };
+            let Some(copies) = next_copies(&view, &mut sources, is_known).await? else {
+                break;
+            };
+            for (id, listed) in copies {
+                let mut n_bytes = 0;
+                for row in listed.batch.rows() {
+                    let path = row.rewritten_path().unwrap_or_default();
+                    if path.contains('/') {
+                        return Ok(Listing { lacks_entries: true, ..Listing::new() });
+                    }
+                    // A listing has the name twice: in the copy's URI, and as its path.
+                    n_bytes += folder_bytes + 2 * path.len() + row.stats().map_or(0, str::len);
                 }
-                // A listing has the name twice: in the copy's URI, and as its path.
-                bytes += folder_bytes + 2 * path.len() + row.stats().map_or(0, str::len);
+                bytes += n_bytes;
+                prepared.extend(id.map(|id| (id, n_bytes)));
             }
             check_size(bytes)?;
         }
+        check_size(bytes)?;
+        // It expires with its oldest batch, so copies that were lost since are made again.
+        let made = earlier.map_or_else(Instant::now, |earlier| earlier.made);
+        self.listings.carry_over(id, Listing { prepared, made, ..Listing::new() });
         Ok(Listing::new())
+    }
+
+    /// Returns the load that the keys of its copies have.
+    fn load_of_copies(&self) -> Load {
+        let version = if self.load.appends { self.table.start_version } else { self.version() };
+        Load { version, ..self.load.clone() }
+    }
+
+    /// Returns the id of something that holds for all versions whose files have the same copies.
+    fn id_across_versions(&self, what: &str, view: &TableView) -> Result<ListingId, Error> {
+        let plan = Plan::of(view.source(), &self.table.rules)?.fingerprint_with_conditions();
+        let folder = self.names.uri(&Load { version: 0, ..self.load.clone() }, "");
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(format!("{what} {folder} {}", self.incarnation).as_bytes());
+        let hash = hasher.update(plan.as_bytes()).finalize();
+        Ok(std::array::from_fn(|at| hash.as_bytes()[at]))
     }
 
     /// Returns a keyed hash of all that determines the rows and the order of the copies.
@@ -281,34 +343,97 @@ impl IcebergCopies {
         }
     }
 
-    async fn list(self) -> Result<Listing, Error> {
-        let view = self.source.view(None).await?;
-        let mut sources = Some(self.source.files(self.recipient, false).await?);
+    /// Finds a version with this copy among the pinned one, which this is, and those that the recipient has loaded last.
+    async fn version_with(
+        self,
+        api: &Endpoint,
+        view: &ControlView,
+        share: Uuid,
+        name: &str,
+    ) -> Result<Option<u64>, Error> {
+        if self.path_of(None, name, KEPT).await?.is_some() {
+            return Ok(Some(self.version()));
+        }
+        let row = Reader::find(view, share, self.recipient)?.of_streams().row(view, &self.table)?;
+        for link in row.chain.unwrap_or_default().links.iter().rev().take(SEARCHED_VERSIONS) {
+            let table = ResolvedTable::clone(&self.table);
+            let at = At::Version(link.version);
+            let find = async {
+                let copies = Self::open(api, table, self.recipient, at, Some(true)).await?;
+                copies.path_of(None, name, KEPT).await
+            };
+            match Box::pin(find).await {
+                Ok(Some(_)) => return Ok(Some(link.version)),
+                Err(error) if is_transient(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the copies in the order of the manifests, and a listing with their paths.
+    async fn copies(
+        &self,
+        view: &TableView,
+        large: &mut Option<Permit>,
+    ) -> Result<(Vec<CopiedFile>, Listing), Error> {
+        // Only a Delta log dates its files. An Iceberg table lists them newest first, and alike on every node.
+        let is_dated = view.source().iceberg_facts()?.is_none();
+        let mut sources = Some(self.source.files(self.recipient, !is_dated).await?);
+        let uri_of = self.names.uris(&self.load_of_copies());
         let mut files = Vec::new();
         let mut listing = Listing::new();
         let mut bytes = 0;
-        let mut large = None;
-        while let Some(copies) = next_copies(&view, &mut sources).await? {
+        while let Some(copies) = next_copies(view, &mut sources, |_| false).await? {
             if bytes + listing.path_bytes > SMALL_BYTES_MAX {
-                self.listings.admit_large(&mut large).await;
+                self.listings.admit_large(large).await;
             }
-            for row in copies.iter().flat_map(|listed| listed.batch.rows()) {
-                let file = listing.add_copy(&row, |name| self.names.uri(&self.load, name))?;
-                bytes += file.0.len() + file.2.len();
-                files.push(file);
+            for row in copies.iter().flat_map(|(_, listed)| listed.batch.rows()) {
+                let file = listing.add_copy(&row, &uri_of)?;
+                bytes += file.n_text_bytes();
+                let time = if is_dated {
+                    row.modification_time()
+                } else {
+                    -(files.len() as u64).cast_signed()
+                };
+                files.push((if self.load.appends { time } else { 0 }, file));
             }
             check_size(bytes + listing.path_bytes)?;
         }
+        // A name begins with the copy's id, so the order does not depend on the bytes of copies.
+        files.sort_unstable_by(|(a_time, a), (b_time, b)| {
+            a_time.cmp(b_time).then_with(|| a.uri.rsplit('/').cmp(b.uri.rsplit('/')))
+        });
+        Ok((files.into_iter().map(|(_, file)| file).collect(), listing))
+    }
+
+    async fn list(self) -> Result<Listing, Error> {
+        let view = self.source.view(None).await?;
+        let mut large = None;
+        let (files, listing) = self.copies(&view, &mut large).await?;
         let names = self.names.clone();
         let load = self.load.clone();
         let id = self.snapshot_id(&view)?;
+        let runs_id = self.id_across_versions("runs", &view)?;
+        let earlier = self.listings.carried_over(&runs_id);
         let write = move |_: &_| {
-            CopiedTable::new(view.snapshot(), files, id, &names.location, |name| {
-                names.uri(&load, name)
-            })
+            let none = Runs::default();
+            let earlier = earlier.as_ref().map_or(&none, |earlier| &earlier.runs);
+            let earlier = load.appends.then_some(earlier);
+            CopiedTable::new(
+                view.snapshot(),
+                &files,
+                earlier,
+                id,
+                &names.location,
+                names.uris(&load),
+            )
         };
-        let CopiedTable { metadata, manifests: mut generated } =
+        let CopiedTable { metadata, manifests: mut generated, runs } =
             self.pipeline.reader.run_blocking(TIMEOUT, write).await?;
+        if self.load.appends {
+            self.listings.carry_over(runs_id, Listing { runs, ..Listing::new() });
+        }
         let metadata_name = metadata_name(&metadata)?;
         generated.insert(metadata_name.clone(), metadata.into());
         Ok(Listing { generated, metadata_name, ..listing })
@@ -334,7 +459,8 @@ pub(crate) fn file<'a>(
             .filter(|(load, _)| load.day.is_none_or(|day| day.abs_diff(today(&api.gateway)) <= 1));
         let pinned =
             parsed.as_ref().and_then(|(load, _)| names.pinned_version(grant.commit_order, load));
-        let Some(((Load { version, day, claims }, name), pinned)) = parsed.zip(pinned) else {
+        let Some(((Load { version, day, claims, appends }, name), pinned)) = parsed.zip(pinned)
+        else {
             return Ok(None);
         };
         let claims = claims.into_iter().map(|(name, values)| (name, values.into())).collect();
@@ -346,7 +472,7 @@ pub(crate) fn file<'a>(
                 .resolve(view, grant.share_id, table.clone(), attributes)
                 .await?;
             let table = table.on_day(day).ok_or_else(|| gone(key))?;
-            IcebergCopies::open(api, table, id, At::Version(version)).await
+            IcebergCopies::open(api, table, id, At::Version(version), Some(appends)).await
         };
         // Without history, credentials open an earlier version's files only as far as their own has them too.
         let is_shared = version >= pinned
@@ -391,6 +517,12 @@ pub(crate) fn file<'a>(
             chain_of: Some(Reader::find(view, grant.share_id, id)?.of_streams()),
         };
         let mut file = api.pipeline.downloads.download(granted.clone(), name).await;
+        let mut version = version;
+        if appends && matches!(file, Err(Error::Store(StoreError::NotFound { .. }))) {
+            let found =
+                Box::pin(open(pinned).await?.version_with(api, view, grant.share_id, name)).await?;
+            version = found.ok_or_else(|| gone(key))?;
+        }
         // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.
         for age_max in [KEPT, Duration::ZERO] {
             if let Err(Error::Store(StoreError::NotFound { .. })) = file {

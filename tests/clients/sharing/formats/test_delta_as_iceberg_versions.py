@@ -1,11 +1,14 @@
 """The Iceberg metadata of a Delta table grows by appending: a version lists the manifests of the one before it."""
 
+import io
 import random
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
+import requests
 from compat import release
 from deltalake import DeltaTable, write_deltalake
 from harness.cluster import Cluster
@@ -48,6 +51,7 @@ class Table:
         self.writer = DeltaWriter(self.s3, self.name, "t", rows(0).schema, mapping="none", has_vectors=has_vectors)
 
     def share(self, *options):
+        self.is_manual = "manual" in options
         self.store.cli("share", "create", f"it/{self.name}", "s", f"t:delta:{self.name}:t", *options)
         self.token = self.store.cli_json("share", "token", "create", f"it/{self.name}")[0]["profile"]["bearerToken"]
         return self
@@ -58,9 +62,25 @@ class Table:
     def load(self, node=None):
         return self.reader(node).iceberg("t")
 
+    def load_latest(self):
+        """Loads the table once its share has published the last commit."""
+        if self.is_manual:
+            self.store.cli("share", "publish", f"it/{self.name}")
+        latest, reader = str(self.delta().version()), self.reader()
+        wait_for(lambda: reader.ask("t", "version").headers.get("delta-table-version") == latest, "the last commit is published")
+        return self.load()
+
+    def encode(self, file):
+        """Unlike the writer, it keeps the columns that the table lacks."""
+        add, body = self.writer.encode(file)
+        if file.schema != rows(0).schema:
+            pq.write_table(file, sink := io.BytesIO())
+            body = sink.getvalue()
+        return add | {"size": len(body)}, body
+
     def add(self, *files):
         """Commits some files, and returns their paths."""
-        encoded = [self.writer.encode(file) for file in files]
+        encoded = [self.encode(file) for file in files]
         for add, body in encoded:
             self.s3.put_object(Bucket=self.name, Key=f"t/{add['path']}", Body=body)
         self.writer.commit(*({"add": add} for add, _ in encoded))
@@ -203,18 +223,114 @@ def test_an_erasure_reaches_shared_manifests(store):
     assert ids(table.load().scan(row_filter="id > 0")) == [1, 3]
 
 
-def test_a_published_version_reuses_entries_and_has_the_same_bytes(own_store):
+@pytest.mark.parametrize("publish", ["manual", "delay:1s"])
+def test_a_published_version_appends_to_the_one_before_it(own_store, publish):
     table, choices = Table(own_store()), random.Random(1)
     table.add(*(rows(*(choices.getrandbits(62) for _ in range(3_000))) for _ in range(20)))
-    table.share("--history", "off", "--publish", "manual")
-    first = table.bytes_read(table.load)
+    table.share("--history", "off", "--publish", publish)
+    first_cost = table.bytes_read(table.load_latest)
+    first = table.load()
     table.add(rows(1))
-    table.store.cli("share", "publish", f"it/{table.name}")
-    assert table.bytes_read(table.load) < first / 10
-    loaded = table.load()
     table.store.restart()
-    assert loaded.scan().count() == 60_001
-    assert table.load().current_snapshot().manifest_list == loaded.current_snapshot().manifest_list
+    assert table.bytes_read(table.load_latest) < first_cost / 10, "only the new footer is read"
+    second = table.load()
+    assert len(manifests(second)) == len(table.generated("manifests/")) == 2
+    assert (first.scan().count(), second.scan().count(), len(second.incremental_append_scan().to_arrow())) == (60_000, 60_001, 60_001)
+
+
+def test_a_pinned_share_opens_no_manifest_of_a_later_version(store):
+    table = Table(store)
+    table.add(rows(1))
+    pinned = table.share("--history", "on", "--publish", "manual").load()
+    table.add(rows(2))
+    for options in [], ["--publish", "manual"]:
+        name = f"s{uuid.uuid4().hex[:12]}"
+        store.cli("share", "create", f"it/{name}", "s", f"t:delta:{table.name}:t", *options)
+        token = store.cli_json("share", "token", "create", f"it/{name}")[0]["profile"]["bearerToken"]
+        later = Reader(store.endpoint, name, token, store.home).iceberg("t")
+        assert ids(later.scan()) == [1, 2]
+        assert [status_of(vended(pinned), uri) for uri in (later.current_snapshot().manifest_list, manifests(later)[-1])] == [403] * 2
+    assert ids(pinned.scan()) == ids(table.load().scan()) == [1]
+
+
+def test_a_pinned_share_writes_nothing_to_the_folder_of_a_deleted_table(store):
+    table = Table(store)
+    table.add(rows(1))
+    table.share("--history", "off", "--publish", "manual").load()
+    for item in table.s3.list_objects_v2(Bucket=table.name)["Contents"]:
+        table.s3.delete_object(Bucket=table.name, Key=item["Key"])
+    assert ids(table.load().scan()) == [1]
+    assert table.generated() == {}
+
+
+@pytest.mark.parametrize(("history", "publish"), [("off", "immediate"), ("off", "manual"), ("on", "manual"), ("on", "delay:1s")])
+def test_the_name_mapping_has_no_column_of_a_removed_file(store, history, publish):
+    table = Table(store)
+    # Without statistics for them, no column is known to be dropped, so the files are served as they are.
+    removed, _ = table.add(rows(1).append_column("secret", [["x"]]), rows(2).append_column("other", [["y"]]))
+    table.share("--history", history, "--publish", publish)
+    assert ids(table.load_latest().scan()) == [1, 2]
+    table.writer.commit(table.removal(removed))
+    loaded = table.load_latest()
+    assert ids(loaded.scan()) == [2]
+    assert not any("secret" in text for text in [loaded.metadata.model_dump_json(), *iceberg_texts(loaded)])
+
+
+def test_a_stream_reads_the_hidden_columns_of_a_compacted_file(store):
+    table = Table(store).share("--history", "on")
+    (path,) = table.add(rows(1).append_column("extra", [["x"]]))
+    assert ids(table.load().incremental_append_scan()) == [1]
+    add, body = table.encode(rows(1))
+    table.s3.put_object(Bucket=table.name, Key=f"t/{add['path']}", Body=body)
+    table.writer.commit({"remove": table.removal(path)["remove"] | {"dataChange": False}}, {"add": add | {"dataChange": False}})
+    loaded = table.load()
+    assert len(loaded.snapshots()) == 4 and ids(loaded.incremental_append_scan()) == [1]
+
+
+def test_the_name_mapping_has_no_column_that_a_splice_has_dropped(store):
+    table = Table(store)
+    table.writer.add_column("secret")
+    table.writer.append(rows(1).append_column("secret", [["x"]]))
+    table.writer.drop_column("secret")
+    loaded = table.share("--history", "off").load()
+    assert ids(loaded.scan()) == [1]
+    assert not any("secret" in text for text in [loaded.metadata.model_dump_json(), *iceberg_texts(loaded)])
+
+
+def test_a_version_that_is_converted_again_has_another_etag(store):
+    table = Table(store).share("--history", "off")
+    table.add(rows(1))
+    url = f"{store.endpoint}/_iceberg-sharing/v1/shares/{table.name}/namespaces/s/tables/t"
+    headers = {"authorization": f"Bearer {table.token}"}
+    headers["if-none-match"] = requests.get(url, headers=headers, timeout=60).headers["etag"]
+    assert requests.get(url, headers=headers, timeout=60).status_code == 304
+    for key in table.generated():
+        table.s3.delete_object(Bucket=table.name, Key=key)
+    assert requests.get(url, headers=headers, timeout=60).status_code == 200, "the client's manifest list is gone"
+
+
+def manifest_bytes(table):
+    return [table.io.new_input(path).open().read() for path in manifests(table)]
+
+
+def test_a_restricted_table_with_history_shares_manifests_between_versions(own_store):
+    table = Table(own_store())
+    paths = table.add(*map(rows, range(32)))
+    first = table.share("--history", "on", "--mask", "note=null").load()
+    before = manifest_bytes(first)
+    table.add(rows(32))
+    second = table.load()
+    *kept, _ = manifest_bytes(second)
+    assert kept == before and len(kept) == 2
+    assert not set(manifests(first)) & set(manifests(second)), "PyIceberg caches snapshot ids by path"
+    table.writer.commit(table.removal(paths[0]))
+    third = table.load()
+    made = manifest_bytes(third)
+    table.store.restart()
+    assert manifest_bytes(third) == made, "a node that has no earlier version makes the same bytes"
+    for loaded, expected in (first, range(32)), (second, range(33)), (third, range(1, 33)):
+        assert rows_of(loaded.scan().to_arrow()) == [{"id": n, "note": None} for n in expected]
+    assert [row["id"] for row in table.reader().duckdb("t")] == list(range(1, 33))
 
 
 def test_nodes_that_convert_at_once_serve_one_result(tmp_path):

@@ -39,11 +39,13 @@ pub(super) fn is_compaction(snapshot: &Snapshot) -> bool {
     snapshot.operation() == Some("replace")
 }
 
-/// Returns the ancestors of `head`, oldest first. `commits` ascend, up to `head`.
+/// Returns the ancestors of `head`, oldest first. `commits` ascend, up to `head`. With `wanted`, it goes back
+/// only until it has found those snapshots.
 pub(super) fn ancestors_of(
     table: &TableMetadata,
     commits: &[Commit],
     head: Commit,
+    mut wanted: Option<HashSet<i64>>,
 ) -> Vec<Ancestor> {
     let mut others: HashMap<_, _> = table.snapshots().iter().map(|one| (one.id, one)).collect();
     let first_commits: HashMap<_, _> = commits.iter().rev().map(|c| (c.snapshot_id, *c)).collect();
@@ -54,6 +56,10 @@ pub(super) fn ancestors_of(
         let own = first_commits.get(&snapshot.id).filter(|own| own.version <= commit.version);
         (commit, next) = (own.copied().unwrap_or(commit), snapshot.parent_id);
         line.push(Ancestor { snapshot: snapshot.clone(), commit, is_undone: false });
+        if let Some(wanted) = &mut wanted {
+            wanted.remove(&snapshot.id);
+            next = next.filter(|_| !wanted.is_empty());
+        }
     }
     // Each undone compaction, by the snapshot whose rows it has.
     let mut undone = HashMap::<_, Vec<_>>::new();

@@ -3,7 +3,7 @@
 
 use super::links::Append;
 use super::state::{PREFIX, SnapshotChain, Source, rows_in_scope};
-use crate::converted::{AddedManifests, FileNames, NameOfFile};
+use crate::converted::{AddedManifests, CopiedFile, FileNames, NameOfFile};
 use crate::errors::{is_transient, removes_rows};
 use crate::forms::{Evidence, FileForms, SourceVersion};
 use crate::listings::{KEPT, Listing, check_size};
@@ -221,7 +221,7 @@ impl SnapshotChain {
                 }
             }
         }
-        collector.finish(self.table.rules.needs).map(Arc::new)
+        collector.finish(self.table.rules.needs, self.table.rules.withholds_deleted).map(Arc::new)
     }
 
     async fn of_delta(&self, append: Append, listing: &mut Listing) -> Result<Manifests, Error> {
@@ -230,13 +230,12 @@ impl SnapshotChain {
         listing.replacements = Arc::clone(&replacements);
         let reader = &self.pipeline.reader;
         let files = reader.files_in(view.source().table.clone());
-        let names = Arc::clone(self.pipeline.gateway.file_names());
         let bucket = files.table.bucket.clone();
-        let folder = self.folder().unwrap_or_default().to_owned();
+        let namer =
+            self.pipeline.gateway.file_names().namer(&bucket, self.folder().unwrap_or_default());
         let location = format!("s3://{bucket}/{}", self.delta_key(CONVERTED_FOLDER));
-        let name_of: NameOfFile = Arc::new(move |key: &str| {
-            Some(format!("s3://{bucket}/{}", names.name_of(&bucket, &folder, key)?))
-        });
+        let name_of: NameOfFile =
+            Arc::new(move |key: &str| Some(format!("s3://{bucket}/{}", namer(key)?)));
         let write = move |cancel: &Cancel| {
             let mut added = AddedManifests::new(view.source(), append.id, append.sync())?;
             let names =
@@ -287,20 +286,23 @@ impl SnapshotChain {
                         empty.hash
                     );
                     listing.generated.insert(name.clone(), empty.bytes.clone());
-                    (self.uri(append, &name), empty.bytes.len() as u64, empty.metrics.clone())
+                    let size = empty.bytes.len() as u64;
+                    CopiedFile {
+                        uri: self.uri(append, &name),
+                        size,
+                        metrics: empty.metrics.clone(),
+                    }
                 }
                 (None, None) => continue,
             };
-            bytes += file.0.len() + file.2.len();
+            bytes += file.n_text_bytes();
             check_size(bytes + listing.path_bytes)?;
             files.push(file);
         }
         let snapshot = Arc::clone(view.snapshot());
         let write = move |_: &Cancel| {
             let mut added = AddedManifests::new(&snapshot, append.id, append.sync())?;
-            files
-                .into_iter()
-                .try_for_each(|(path, size, metrics)| added.add_copy(path, size, &metrics))?;
+            files.iter().try_for_each(|file| added.add_copy(file))?;
             Ok(added.finish())
         };
         self.pipeline.reader.run_blocking(SHOW_DEADLINE, write).await

@@ -63,8 +63,11 @@ impl Lineage {
             .filter_map(|(n, row)| commit(n, row.snapshot_id, row.timestamp_ms.cast_signed()))
             .collect();
         let head = commit(version, state.snapshot_id, state.timestamp);
+        // A share that holds commits back shows none from before its first link.
+        let linked = chain.links().iter().filter_map(|link| link.snapshot_id);
+        let wanted = (!table.has_all_versions()).then(|| linked.collect());
         let mut ancestors =
-            head.map_or_else(Vec::new, |head| ancestors_of(&metadata, &commits, head));
+            head.map_or_else(Vec::new, |head| ancestors_of(&metadata, &commits, head, wanted));
         // A stream would take the new rows of an append that deletes rows, and miss its deletes.
         let line = Vec::from_iter(ancestors.iter().map(|one| &one.snapshot));
         let false_appends = chain.pipeline.reader.false_appends(&state, &metadata, &line).await?;

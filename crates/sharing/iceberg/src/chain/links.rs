@@ -13,7 +13,7 @@ const LINKS_MAX: usize = 256;
 pub(crate) struct Append {
     pub(super) id: i64,
     pub(super) after: Option<u64>,
-    pub(super) version: u64,
+    pub(crate) version: u64,
     pub(super) has_files: bool,
     /// Whether some of these versions removed rows. They are left out.
     pub(super) skips_changes: bool,

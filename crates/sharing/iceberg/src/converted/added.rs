@@ -1,8 +1,8 @@
 //! Manifests in memory, in which one snapshot adds files in a given order. The same input gives the
 //! same bytes.
 
+use super::copies::CopiedFile;
 use super::footer::AT_ONCE;
-use super::hidden::HiddenColumns;
 use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
 use super::new_files::{FileNames, NewFile, describe};
 use super::table::ConvertedTable;
@@ -14,6 +14,7 @@ use lakeport_table_write::iceberg_schema::copy_entry;
 pub(crate) struct AddedManifests {
     table: ConvertedTable,
     sync: [u8; 16],
+    inherits_snapshot_id: bool,
     open: Option<ManifestWriter>,
     done: Vec<(Vec<u8>, ListedManifest)>,
 }
@@ -30,12 +31,16 @@ impl AddedManifests {
     }
 
     pub(super) fn of(table: ConvertedTable, sync: [u8; 16]) -> Self {
-        Self { table, sync, open: None, done: Vec::new() }
+        Self { table, sync, inherits_snapshot_id: false, open: None, done: Vec::new() }
     }
 
-    /// Adds a copy by its URI, its size and its [metrics](lakeport_table_write::CopyLayout::metrics).
-    pub(crate) fn add_copy(&mut self, path: String, size: u64, metrics: &str) -> Result<(), Error> {
-        self.add(&copy_entry(path, size, metrics)?, &[])
+    pub(crate) fn add_copy(&mut self, file: &CopiedFile) -> Result<(), Error> {
+        self.add(&copy_entry(file.uri.clone(), file.size, &file.metrics)?, &[])
+    }
+
+    /// Leaves the snapshot id of the entries to the manifest list.
+    pub(super) fn inheriting_snapshot_id(self) -> Self {
+        Self { inherits_snapshot_id: true, ..self }
     }
 
     /// Adds files of a Delta table. Blocks while their footers are read.
@@ -50,8 +55,7 @@ impl AddedManifests {
                 .iter()
                 .filter_map(|row| NewFile::of(files, &self.table, names, row).transpose());
             let new = new.collect::<Result<Vec<_>, _>>()?;
-            let mut hidden = HiddenColumns::default();
-            let described = describe(files, &self.table, &new, names.replacements, &mut hidden)?;
+            let described = describe(files, &self.table, &new, names.replacements)?;
             for (file, (facts, _)) in new.iter().zip(described) {
                 self.add(&facts, &file.partition)?;
             }
@@ -60,7 +64,11 @@ impl AddedManifests {
     }
 
     pub(super) fn add(&mut self, file: &NewDataFile, partition: &[u8]) -> Result<(), Error> {
-        let mut writer = self.open.take().map_or_else(|| self.table.manifest(self.sync), Ok)?;
+        let mut writer =
+            self.open.take().map_or_else(|| self.table.manifest(self.sync, &[]), Ok)?;
+        if self.inherits_snapshot_id {
+            writer.inherit_snapshot_id();
+        }
         writer.add(file, partition, None);
         if writer.len() >= MANIFEST_BYTES {
             self.done.push(writer.finish(String::new(), SEQUENCE_NUMBER))
@@ -72,7 +80,7 @@ impl AddedManifests {
 
     /// A manifest without files.
     pub(crate) fn empty(&self) -> Result<(Vec<u8>, ListedManifest), Error> {
-        Ok(self.table.manifest(self.sync)?.finish(String::new(), SEQUENCE_NUMBER))
+        Ok(self.table.manifest(self.sync, &[])?.finish(String::new(), SEQUENCE_NUMBER))
     }
 
     /// The size of the manifests that are complete.

@@ -1,18 +1,26 @@
 //! Generated manifests, and the files that each of them lists.
 
-use bytes::Bytes;
+use super::hidden::HiddenColumns;
 use lakeport_catalog::protocol::name_of;
 use lakeport_iceberg_format::{Entry, ListedManifest, ManifestReader};
-use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{Files, explain, split_uri};
+use lakeport_table_read::{BatchId, Error};
 use std::collections::HashMap;
-use std::io::{Cursor, Read};
 use std::sync::Arc;
 
 /// The folder of the manifests that several versions may list, in the location of a converted table.
 pub(crate) const SHARED_FOLDER: &str = "manifests";
 /// The suffix of manifests whose files have vague times. A conversion that reuses them needs to know that.
 pub(super) const VAGUE: &str = "-vague.avro";
+/// The key of the Avro header under which a stored manifest has the hidden columns of its files.
+pub(super) const HIDDEN_COLUMNS: &str = "lakeport.hidden-columns";
+
+/// What all files of a stored manifest have in common. So it still holds when the manifest loses some of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileKind {
+    pub(super) is_vague: bool,
+    pub(super) hidden: Arc<HiddenColumns>,
+}
 
 /// Identifies the manifest entry of a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -41,38 +49,47 @@ impl FileId {
 
 /// A multiset of files, since a log can add one file under two spellings of its path.
 #[derive(Default)]
-pub(super) struct FileSet(HashMap<FileId, Occurrences>);
-
-struct Occurrences {
-    count: u32,
-    is_vague: bool,
-}
+pub(super) struct FileSet(HashMap<FileId, u32>);
 
 impl FileSet {
     pub(super) fn of(manifests: &[Manifest]) -> Self {
         let n_files = manifests.iter().map(|manifest| manifest.contents.files.len()).sum();
         let mut set = Self(HashMap::with_capacity(n_files));
         for manifest in manifests {
-            for id in &manifest.contents.files {
-                set.add(*id, manifest.is_vague);
-            }
+            manifest.contents.files.iter().for_each(|id| set.add(*id));
         }
         set
     }
 
-    pub(super) fn add(&mut self, id: FileId, is_vague: bool) {
-        self.0.entry(id).or_insert(Occurrences { count: 0, is_vague }).count += 1;
+    pub(super) fn add(&mut self, id: FileId) {
+        *self.0.entry(id).or_default() += 1;
     }
 
-    /// Removes one occurrence of a file, and returns whether the file has vague times.
-    pub(super) fn take(&mut self, id: FileId) -> Option<bool> {
-        let found = self.0.get_mut(&id)?;
-        let is_vague = found.is_vague;
-        found.count -= 1;
-        if found.count == 0 {
-            self.0.remove(&id);
+    /// Removes one occurrence of a file, and returns whether there was one.
+    pub(super) fn take(&mut self, id: FileId) -> bool {
+        match self.0.remove(&id) {
+            Some(count @ 2..) => self.0.insert(id, count - 1).is_none(),
+            count => count.is_some(),
         }
-        Some(is_vague)
+    }
+
+    /// Removes all these files, or else none, and returns which it did.
+    pub(super) fn take_all(&mut self, ids: &[FileId]) -> bool {
+        let n_taken = ids.iter().take_while(|id| self.take(**id)).count();
+        if n_taken < ids.len() {
+            ids[..n_taken].iter().for_each(|id| self.add(*id));
+        }
+        n_taken == ids.len()
+    }
+}
+
+/// The files in each batch of a version's file index. Later versions share most batches, and need not decode them.
+#[derive(Debug, Default)]
+pub struct KnownBatches(pub(super) HashMap<BatchId, Arc<[FileId]>>);
+
+impl KnownBatches {
+    pub(crate) fn memory(&self) -> usize {
+        self.0.values().map(|files| 128 + size_of_val(&files[..])).sum()
     }
 }
 
@@ -83,6 +100,8 @@ pub(crate) struct Contents {
     pub(super) files: Vec<FileId>,
     /// The total size of the files.
     pub(super) n_bytes: u64,
+    /// The hidden columns of each file. `None` if the manifest does not state them, and so can't be reused.
+    pub(super) hidden: Option<Arc<HiddenColumns>>,
 }
 
 impl Contents {
@@ -92,7 +111,8 @@ impl Contents {
         let broken = |error| explain(path, error);
         let mut reader =
             ManifestReader::open(files.open(path)?, &listed.manifest).map_err(broken)?;
-        let mut contents = Self::default();
+        let hidden = reader.metadata(HIDDEN_COLUMNS).and_then(HiddenColumns::from_json);
+        let mut contents = Self { hidden: hidden.map(Arc::new), ..Self::default() };
         while let Some(entry) = reader.next_entry().map_err(broken)? {
             contents.push(FileId::of(&entry), entry.file.size);
         }
@@ -111,7 +131,12 @@ impl Contents {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        size_of_val(&self.files[..])
+        size_of_val(&self.files[..]) + self.hidden.as_ref().map_or(0, |hidden| hidden.memory())
+    }
+
+    /// Whether it has the data file that clients request under a key with this fingerprint.
+    pub(crate) fn has(&self, name: u64) -> bool {
+        self.files.binary_search_by_key(&name, |id| id.name).is_ok()
     }
 }
 
@@ -121,15 +146,13 @@ pub struct Manifest {
     /// Its entry for a manifest list. The path is never an alias.
     pub(crate) listed: ListedManifest,
     pub(crate) contents: Arc<Contents>,
-    /// The manifest itself, if it is not stored.
-    pub(crate) bytes: Option<Bytes>,
     pub(super) is_vague: bool,
 }
 
 impl Manifest {
     pub(crate) fn new(listed: ListedManifest, contents: Arc<Contents>) -> Self {
         let is_vague = listed.manifest.path.ends_with(VAGUE);
-        Self { listed, contents, bytes: None, is_vague }
+        Self { listed, contents, is_vague }
     }
 
     pub(crate) fn uri(&self) -> &str {
@@ -144,51 +167,40 @@ impl Manifest {
     /// Whether one of these manifests lists the data file that clients request under this key.
     pub(crate) fn any_lists(manifests: &[Self], key: &str) -> bool {
         let name = name_of(key);
-        manifests.iter().any(|manifest| {
-            manifest.contents.files.binary_search_by_key(&name, |id| id.name).is_ok()
-        })
+        manifests.iter().any(|manifest| manifest.contents.has(name))
     }
 
-    fn open(&self, files: &Files) -> Result<Reader, Error> {
-        let input: Box<dyn Read> = match &self.bytes {
-            Some(bytes) => Box::new(Cursor::new(bytes.clone())),
-            None => Box::new(files.open(self.uri())?),
-        };
-        let opened = ManifestReader::open(input, &self.listed.manifest);
-        opened.map_err(|error| explain(self.uri(), error))
-    }
-}
-
-type Reader = ManifestReader<Box<dyn Read>>;
-
-/// Reads the entries of several manifests in order.
-pub(super) struct Entries<'a> {
-    left: std::vec::IntoIter<&'a Manifest>,
-    open: Option<(&'a str, Reader)>,
-}
-
-impl<'a> Entries<'a> {
-    pub(super) fn new(manifests: Vec<&'a Manifest>) -> Self {
-        Self { left: manifests.into_iter(), open: None }
+    pub(super) fn kind(&self) -> Option<FileKind> {
+        Some(FileKind { is_vague: self.is_vague, hidden: self.contents.hidden.clone()? })
     }
 
-    /// Passes the next entry to `see`, and returns its result, or `None` after the last entry.
-    pub(super) fn visit_next<T>(
-        &mut self,
+    /// Passes each entry to `see`. Blocks.
+    pub(super) fn for_each_entry(
+        &self,
         files: &Files,
-        see: impl FnOnce(&Entry<'_>) -> Result<T, Error>,
-    ) -> Result<Option<T>, Error> {
-        loop {
-            if let Some((uri, reader)) = &mut self.open {
-                let next = reader.next_entry().map_err(|error| explain(uri, error))?;
-                if let Some(entry) = next {
-                    return see(&entry).map(Some);
-                }
-            }
-            let Some(manifest) = self.left.next() else {
-                return Ok(None);
-            };
-            self.open = Some((manifest.uri(), manifest.open(files)?));
+        mut see: impl FnMut(&Entry<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let broken = |error| explain(self.uri(), error);
+        let input = files.open(self.uri())?;
+        let mut reader = ManifestReader::open(input, &self.listed.manifest).map_err(broken)?;
+        while let Some(entry) = reader.next_entry().map_err(broken)? {
+            see(&entry)?;
         }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_taken_whole_or_not_at_all() {
+        let [a, b] = ["a", "b"].map(|uri| FileId::new(uri, 1, &[]));
+        let mut set = FileSet::default();
+        [a, a, b].into_iter().for_each(|id| set.add(id));
+        assert!(!set.take_all(&[a, b, b]));
+        assert!(set.take_all(&[a, b]));
+        assert_eq!([set.take(b), set.take(a), set.take(a)], [false, true, false]);
     }
 }

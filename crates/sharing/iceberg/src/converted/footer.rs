@@ -6,7 +6,7 @@ use super::table::ConvertedTable;
 use lakeport_iceberg_format::{NewDataFile, SimpleType};
 use lakeport_table_read::low_level::{Files, any_id, decode_footer, explain_store};
 use lakeport_table_read::worker::{Host, Task};
-use lakeport_table_read::{ColumnMapping, Error, TableMetadata};
+use lakeport_table_read::{ColumnMapping, CurrentColumns, Error, TableMetadata};
 use lakeport_table_write::FileStats;
 use lakeport_table_write::iceberg_schema::{columns_of, stored_entry};
 use parquet::file::metadata::ParquetMetaData;
@@ -24,6 +24,8 @@ pub(super) struct DataFile {
     pub(super) size: u64,
     /// Whether clients get another file in its place.
     pub(super) is_replaced: bool,
+    /// Whether that file is known to lack the dropped columns.
+    pub(super) is_trimmed: bool,
 }
 
 /// A file that Iceberg readers read correctly. Its flags and columns are those of [`super::fit::Fit`].
@@ -34,16 +36,16 @@ pub(crate) struct Described {
     pub(super) has_ids: bool,
     pub(super) has_int96: bool,
     pub(super) has_vague_times: bool,
+    pub(super) hidden: HiddenColumns,
     /// Empty unless the file is replaced.
     pub(super) measured: Vec<(Vec<String>, (i32, SimpleType))>,
 }
 
-/// Describes some files, in the same order, and adds their hidden columns to `hidden`.
+/// Describes some files, in the same order.
 pub(super) fn read_footers(
     files: &Files,
     table: &ConvertedTable,
     wanted: Vec<DataFile>,
-    hidden: &mut HiddenColumns,
 ) -> Result<Vec<Described>, Error> {
     if wanted.is_empty() {
         return Ok(Vec::new());
@@ -51,10 +53,7 @@ pub(super) fn read_footers(
     let files =
         files.with_tails(wanted.iter().map(|file| (file.key.clone(), file.size)).collect())?;
     let metadata = Arc::clone(&table.metadata);
-    let (described, found) =
-        files.run(&DescribeFiles { metadata, mapping: table.mapping, files: wanted })?;
-    hidden.merge(found)?;
-    Ok(described)
+    files.run(&DescribeFiles { metadata, mapping: table.mapping, files: wanted })
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,22 +65,24 @@ pub(crate) struct DescribeFiles {
 
 impl Task for DescribeFiles {
     const NAME: &'static str = "iceberg-entries";
-    type Output = (Vec<Described>, HiddenColumns);
+    type Output = Vec<Described>;
 
     fn run(self, host: &Host) -> Result<Self::Output, Error> {
         let (columns, _) = columns_of(&self.metadata)?;
-        let mut hidden = HiddenColumns::default();
+        let has_trimmed = self.files.iter().any(|file| file.is_trimmed);
+        let current = has_trimmed.then(|| CurrentColumns::of_delta(&self.metadata)).transpose()?;
         let mut described = Vec::new();
         for file in &self.files {
             let footer = read_footer(host.files(), file)?;
             let schema = footer.file_metadata().schema_descr();
             let fit = check(&columns, self.mapping, schema.root_schema())?;
             check_note(footer.file_metadata())?;
-            hidden.add_file(&columns, schema)?;
+            let trimmed_to = current.as_ref().filter(|_| file.is_trimmed);
             let measured = fit.measured.iter().filter(|_| file.is_replaced);
             described.push(Described {
                 measured: measured.map(|(path, column)| (path.clone(), *column)).collect(),
                 has_ids: any_id(schema.root_schema()),
+                hidden: HiddenColumns::of_file(&columns, schema, trimmed_to)?,
                 has_int96: fit.has_int96,
                 has_vague_times: fit.has_vague_times,
                 entry: stored_entry(
@@ -92,7 +93,7 @@ impl Task for DescribeFiles {
                 ),
             });
         }
-        Ok((described, hidden))
+        Ok(described)
     }
 }
 

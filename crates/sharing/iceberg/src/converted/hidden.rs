@@ -6,10 +6,11 @@
 use arrow::datatypes::{DataType, FieldRef};
 use lakeport_table_read::delta_schema::{Field, Kind};
 use lakeport_table_read::matching::{children, elements, field_id};
-use lakeport_table_read::{Error, TableSnapshot};
+use lakeport_table_read::{CurrentColumns, Error, LeafUse, TableSnapshot};
 use lakeport_table_write::ROW_TRACKING_COLUMNS;
-use parquet::arrow::parquet_to_arrow_schema;
+use parquet::arrow::{ProjectionMask, parquet_to_arrow_schema_by_columns};
 use parquet::schema::types::SchemaDescriptor;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -19,7 +20,7 @@ const FIRST_ID: i64 = 2_000_000_000;
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 /// The paths of hidden columns and of all fields in them.
-#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct HiddenColumns {
     paths: BTreeSet<Vec<String>>,
     n_bytes: usize,
@@ -64,29 +65,56 @@ impl HiddenColumns {
         Ok(hidden)
     }
 
-    /// Adds those of an earlier conversion, whose files are not read again.
+    /// Adds those of a name mapping that [`Self::extend_mapping`] has made.
     pub(super) fn add_mapping(&mut self, mapping: &str) -> Result<(), Error> {
         let all = entries(&serde_json::from_str(mapping).unwrap_or_default(), &[]).into_iter();
         all.filter(|(_, id)| *id >= Some(FIRST_ID)).try_for_each(|(path, _)| self.insert(path))
     }
 
-    pub(super) fn merge(&mut self, other: Self) -> Result<(), Error> {
-        other.paths.into_iter().try_for_each(|path| self.insert(path))
+    pub(super) fn merge(&mut self, other: &Self) -> Result<(), Error> {
+        other.paths.iter().try_for_each(|path| self.insert(path.clone()))
     }
 
-    /// Adds those of a data file whose types fit the table's `columns`.
-    pub(super) fn add_file(
-        &mut self,
+    pub(super) fn memory(&self) -> usize {
+        self.n_bytes + 64 * self.paths.len()
+    }
+
+    /// Encodes the paths for the header of a manifest.
+    pub(super) fn to_json(&self) -> String {
+        json!(self.paths).to_string()
+    }
+
+    pub(super) fn from_json(json: &[u8]) -> Option<Self> {
+        let paths: Vec<Vec<String>> = serde_json::from_slice(json).ok()?;
+        let mut hidden = Self::default();
+        paths.into_iter().try_for_each(|path| hidden.insert(path)).ok()?;
+        Some(hidden)
+    }
+
+    /// Finds those of a data file whose types fit the table's `columns`. With `trimmed_to`, clients get a splice without the
+    /// dropped ones.
+    pub(super) fn of_file(
         columns: &[Field],
         file: &SchemaDescriptor,
-    ) -> Result<(), Error> {
-        let schema = parquet_to_arrow_schema(file, None).map_err(|error| {
-            unsupported(format!("the schema of some files can't be read: {error}"))
-        })?;
-        if all_have_ids(schema.fields()) {
-            return Ok(());
+        trimmed_to: Option<&CurrentColumns>,
+    ) -> Result<Self, Error> {
+        let schema_of = |leaves| {
+            parquet_to_arrow_schema_by_columns(file, leaves, None).map_err(|error| {
+                unsupported(format!("the schema of some files can't be read: {error}"))
+            })
+        };
+        let mut schema = schema_of(ProjectionMask::all())?;
+        if let Some(current) = trimmed_to {
+            let uses = current.leaves(schema.fields())?;
+            let is_kept = |leaf: &usize| uses.get(*leaf) != Some(&LeafUse::Dropped);
+            let kept = (0..file.num_columns()).filter(is_kept);
+            schema = schema_of(ProjectionMask::leaves(file, kept))?;
         }
-        self.add_children(columns, &DataType::Struct(schema.fields), &[])
+        let mut hidden = Self::default();
+        if !all_have_ids(schema.fields()) {
+            hidden.add_children(columns, &DataType::Struct(schema.fields), &[])?;
+        }
+        Ok(hidden)
     }
 
     fn add_children(
@@ -187,9 +215,10 @@ mod tests {
             Field { id: Some(1), kind: Kind::Struct(vec![inner]), ..Field::primitive("s", "") };
         let own = json!([mapping_json(&column)]).to_string();
         let file = parse_message_type(&format!("message m {{ {file} }}")).unwrap();
-        let mut hidden = HiddenColumns::default();
+        let hidden =
+            HiddenColumns::of_file(&[column], &SchemaDescriptor::new(Arc::new(file)), None)?;
+        assert_eq!(HiddenColumns::from_json(hidden.to_json().as_bytes()).as_ref(), Some(&hidden));
         let mut later = HiddenColumns::default();
-        hidden.add_file(&[column], &SchemaDescriptor::new(Arc::new(file)))?;
         let mapping = hidden.extend_mapping(&own)?;
         later.add_mapping(&mapping)?;
         assert_eq!(later.extend_mapping(&own)?, mapping);

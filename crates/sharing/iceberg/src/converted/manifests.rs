@@ -1,15 +1,18 @@
 //! Writes the manifests of a conversion, and their list.
 
-use super::contents::{Contents, FileId, Manifest, SHARED_FOLDER, VAGUE};
+use super::contents::{Contents, FileId, FileKind, HIDDEN_COLUMNS, Manifest, SHARED_FOLDER, VAGUE};
 use super::table::{ConversionOptions, ConvertedTable};
 use lakeport_gateway::manifest_alias;
 use lakeport_iceberg_format::{Entry, ManifestHead, ManifestList, ManifestWriter, NewDataFile};
 use lakeport_table_read::Error;
 use lakeport_table_read::low_level::{Files, explain, explain_store};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The target size of a manifest, as in other writers.
 pub(super) const MANIFEST_BYTES: usize = 8 * 1024 * 1024;
+/// The most kinds of files that one conversion writes at a time.
+const KINDS_MAX: usize = 256;
 /// The sequence number of the only snapshot, and of all its files.
 pub(super) const SEQUENCE_NUMBER: i64 = 1;
 /// The name suffix of a stored manifest list.
@@ -18,6 +21,7 @@ pub(crate) const LIST_ENDING: &str = "-list.avro";
 /// The parts of a conversion that don't change while it runs.
 #[derive(Clone, Copy)]
 pub(super) struct Job<'a> {
+    /// Reads earlier manifests.
     pub(super) files: &'a Files,
     pub(super) table: &'a ConvertedTable,
     pub(super) options: &'a ConversionOptions,
@@ -26,8 +30,7 @@ pub(super) struct Job<'a> {
 /// The new manifests of a conversion.
 #[derive(Default)]
 pub(super) struct Manifests {
-    /// The open manifests for files without and with vague times.
-    open: [Option<Open>; 2],
+    open: BTreeMap<FileKind, Open>,
     written: Vec<Manifest>,
 }
 
@@ -52,7 +55,11 @@ pub(super) struct Totals {
 }
 
 impl ConvertedTable {
-    pub(super) fn manifest(&self, sync: [u8; 16]) -> Result<ManifestWriter, Error> {
+    pub(super) fn manifest(
+        &self,
+        sync: [u8; 16],
+        metadata: &[(&str, &str)],
+    ) -> Result<ManifestWriter, Error> {
         let head = ManifestHead {
             format_version: 2,
             has_deletes: false,
@@ -63,7 +70,8 @@ impl ConvertedTable {
             partition_type: &self.partition_type,
             snapshot_id: self.snapshot_id,
         };
-        ManifestWriter::new(&head, sync).map_err(|error| explain("a new manifest", error))
+        ManifestWriter::with_metadata(&head, sync, metadata)
+            .map_err(|error| explain("a new manifest", error))
     }
 
     pub(super) fn manifest_list(&self) -> ManifestList {
@@ -122,10 +130,10 @@ impl Manifests {
         job: Job<'_>,
         file: &NewDataFile,
         partition: &[u8],
-        is_vague: bool,
+        kind: &FileKind,
     ) -> Result<(), Error> {
         let size = unsigned(file.size);
-        self.write_with(job, is_vague, |open| {
+        self.write_with(job, kind, |open| {
             open.contents.push(FileId::new(&file.path, size, partition), size);
             open.writer.add(file, partition, None);
         })
@@ -137,45 +145,60 @@ impl Manifests {
         job: Job<'_>,
         entry: &Entry<'_>,
         id: FileId,
-        is_vague: bool,
+        kind: &FileKind,
     ) -> Result<(), Error> {
-        self.write_with(job, is_vague, |open| {
+        self.write_with(job, kind, |open| {
             open.contents.push(id, entry.file.size);
             open.writer.add_as_new(entry);
         })
     }
 
-    pub(super) fn open_size(&self, is_vague: bool) -> Option<Size> {
-        let open = self.open[usize::from(is_vague)].as_ref()?;
+    pub(super) fn open_size(&self, kind: &FileKind) -> Option<Size> {
+        let open = self.open.get(kind)?;
         Some(Size { n_files: open.contents.files.len() as u64, n_bytes: open.writer.len() as u64 })
     }
 
     fn write_with(
         &mut self,
         job: Job<'_>,
-        is_vague: bool,
+        kind: &FileKind,
         write: impl FnOnce(&mut Open),
     ) -> Result<(), Error> {
-        let slot = usize::from(is_vague);
-        let mut open = match self.open[slot].take() {
-            Some(open) => open,
-            None => self.begin(job, is_vague)?,
+        let (kind, mut open) = match self.open.remove_entry(kind) {
+            Some(found) => found,
+            None => (kind.clone(), self.begin(job, kind)?),
         };
         write(&mut open);
-        if open.writer.len() >= MANIFEST_BYTES {
-            return self.end(job, open, is_vague);
+        let n_bytes = open.writer.len();
+        let n_other_bytes: usize = self.open.values().map(|other| other.writer.len()).sum();
+        // Open manifests are in memory, so each gets a smaller share when many are large.
+        let is_short_of_memory = n_bytes + n_other_bytes >= 2 * MANIFEST_BYTES
+            && n_bytes * self.open.len() >= n_other_bytes;
+        if n_bytes >= MANIFEST_BYTES || is_short_of_memory {
+            return self.end(job, open, kind.is_vague);
         }
-        self.open[slot] = Some(open);
+        self.open.insert(kind, open);
         Ok(())
     }
 
-    fn begin(&self, job: Job<'_>, is_vague: bool) -> Result<Open, Error> {
-        let number = 2 * self.written.len() + usize::from(is_vague);
-        let mut writer = job.table.manifest(job.options.random(number))?;
+    fn begin(&self, job: Job<'_>, kind: &FileKind) -> Result<Open, Error> {
+        if self.open.len() >= KINDS_MAX {
+            let what = "its files differ too much in the columns that are not in its schema";
+            return Err(Error::Unsupported { what: what.to_owned() });
+        }
+        let sync = job.options.random(2 * self.written.len() + usize::from(kind.is_vague));
+        if job.table.is_reproducible {
+            return Ok(Open {
+                writer: job.table.manifest(sync, &[])?,
+                contents: Contents::default(),
+            });
+        }
+        let mut writer = job.table.manifest(sync, &[(HIDDEN_COLUMNS, &kind.hidden.to_json())])?;
         if job.options.shares_manifests {
             writer.inherit_snapshot_id();
         }
-        Ok(Open { writer, contents: Contents::default() })
+        let hidden = Some(Arc::clone(&kind.hidden));
+        Ok(Open { writer, contents: Contents { hidden, ..Contents::default() } })
     }
 
     fn end(&mut self, job: Job<'_>, open: Open, is_vague: bool) -> Result<(), Error> {
@@ -196,10 +219,8 @@ impl Manifests {
         job: Job<'_>,
         mut reused: Vec<Manifest>,
     ) -> Result<(String, Vec<Manifest>), Error> {
-        for is_vague in [false, true] {
-            if let Some(open) = self.open[usize::from(is_vague)].take() {
-                self.end(job, open, is_vague)?;
-            }
+        for (kind, open) in std::mem::take(&mut self.open) {
+            self.end(job, open, kind.is_vague)?;
         }
         let mut all = Vec::new();
         for manifest in &reused {

@@ -6,8 +6,8 @@
 //! lists the manifests of an earlier one, adds one for its new files, and rewrites only those that
 //! lose a file or are merged.
 //!
-//! A conversion compares the table's file index with a 16-byte hash of each earlier file. It writes
-//! manifests on one thread of the table reader, and workers decode the footers.
+//! A conversion compares the table's file index with a 16-byte hash of each earlier file, and decodes only the
+//! batches that it has not seen. It writes manifests on one thread of the table reader, and workers decode the footers.
 
 mod added;
 mod contents;
@@ -24,11 +24,13 @@ mod table;
 mod write;
 
 pub(crate) use added::AddedManifests;
-pub use contents::Manifest;
 pub(crate) use contents::{Contents, SHARED_FOLDER};
-pub(crate) use copies::CopiedTable;
+pub use contents::{KnownBatches, Manifest};
+pub(crate) use copies::{CopiedFile, CopiedTable, Runs};
 pub(crate) use footer::DescribeFiles;
 pub(crate) use manifests::LIST_ENDING;
 pub(crate) use new_files::FileNames;
+pub(crate) use table::{ConversionName, publisher_of};
 pub use table::{ConversionOptions, ConvertedFiles, ConvertedTable, Earlier, NameOfFile};
+pub(crate) use write::list_files;
 pub use write::write_iceberg_metadata;

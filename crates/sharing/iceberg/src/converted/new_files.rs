@@ -1,14 +1,14 @@
 //! The data files of a Delta table as Iceberg clients get them, and their manifest entries.
 
-use super::contents::FileId;
+use super::contents::{FileId, FileKind};
 use super::footer::{DataFile, Described, read_footers};
-use super::hidden::HiddenColumns;
 use super::table::{ConvertedTable, NameOfFile};
 use crate::replacements::{Form, Replacements};
 use lakeport_iceberg_format::NewDataFile;
 use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{ColumnMapping, Error, FileRow};
 use lakeport_table_write::iceberg_schema::stored_entry;
+use std::sync::Arc;
 
 /// Finds the URI under which clients read each data file.
 #[derive(Clone, Copy)]
@@ -72,22 +72,21 @@ impl NewFile {
     }
 }
 
-/// Reads the footers of up to [`super::footer::AT_ONCE`] files. Returns the manifest entry of each, and whether it
-/// has vague times. Their hidden columns are added to `hidden`.
+/// Reads the footers of up to [`super::footer::AT_ONCE`] files. Returns the manifest entry and the kind of each.
 pub(super) fn describe(
     files: &Files,
     table: &ConvertedTable,
     new: &[NewFile],
     replacements: &Replacements,
-    hidden: &mut HiddenColumns,
-) -> Result<Vec<(NewDataFile, bool)>, Error> {
+) -> Result<Vec<(NewDataFile, FileKind)>, Error> {
     let wanted = new.iter().map(|file| DataFile {
         key: file.key.clone(),
         size: file.size,
         is_replaced: file.replacement_size.is_some(),
+        is_trimmed: replacements.trims(&file.key),
     });
-    let stored = read_footers(files, table, wanted.collect(), hidden)?;
-    let described = new.iter().zip(stored).map(|(file, stored)| {
+    let stored = read_footers(files, table, wanted.collect())?;
+    let described = new.iter().zip(stored).map(|(file, mut stored)| {
         let needs = file.replacement_size.map(|_| replacements.needs).unwrap_or_default();
         let gains_columns = needs.ignores_partition_values && !file.partition.is_empty();
         if gains_columns && table.mapping == ColumnMapping::None && stored.has_ids {
@@ -95,7 +94,8 @@ pub(super) fn describe(
             return Err(Error::Unsupported { what });
         }
         let is_vague = stored.has_vague_times || stored.has_int96 && !needs.misreads_int96_zone;
-        Ok((file.entry(replacements, stored)?, is_vague))
+        let hidden = Arc::new(std::mem::take(&mut stored.hidden));
+        Ok((file.entry(replacements, stored)?, FileKind { is_vague, hidden }))
     });
     described.collect()
 }

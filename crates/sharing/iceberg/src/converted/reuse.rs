@@ -1,11 +1,10 @@
 //! Takes over the manifests of an earlier conversion, or their entries.
 
-use super::contents::{Entries, FileId, FileSet, Manifest};
+use super::contents::{FileId, FileKind, FileSet, Manifest};
 use super::manifests::{Job, Manifests, Size};
 use crate::merging::{Mergeable, merged_runs};
-use lakeport_iceberg_format::Entry;
 use lakeport_table_read::Error;
-use std::iter::Peekable;
+use std::collections::BTreeMap;
 
 /// Returns the earlier manifests that the new version lists unchanged, and copies the remaining entries of
 /// the others to `new`. `removed` has the earlier files that the new version lacks.
@@ -14,29 +13,35 @@ pub(super) fn reuse_manifests(
     new: &mut Manifests,
     mut removed: FileSet,
 ) -> Result<Vec<Manifest>, Error> {
+    let mut by_kind = BTreeMap::<FileKind, Vec<&Manifest>>::new();
+    for manifest in &job.options.earlier.manifests {
+        if let Some(kind) = manifest.kind() {
+            by_kind.entry(kind).or_default().push(manifest);
+        }
+    }
     let mut reused = Vec::new();
-    for is_vague in [false, true] {
+    for (kind, manifests) in &by_kind {
         let mut unchanged = Vec::new();
-        for manifest in job.options.earlier.manifests.iter().filter(|m| m.is_vague == is_vague) {
+        for manifest in manifests.iter().copied() {
             let mut lost = FileSet::default();
             let mut n_lost = 0;
             for id in &manifest.contents.files {
-                if removed.take(*id).is_some() {
-                    lost.add(*id, is_vague);
+                if removed.take(*id) {
+                    lost.add(*id);
                     n_lost += 1;
                 }
             }
             if n_lost == 0 && job.options.shares_manifests && manifest.is_shared() {
                 unchanged.push(manifest);
             } else if n_lost < manifest.contents.files.len() {
-                copy_without(job, new, manifest, lost)?;
+                copy_without(job, new, manifest, kind, lost)?;
             }
         }
         let mut sizes: Vec<Size> = unchanged.iter().copied().map(Size::of).collect();
-        sizes.extend(new.open_size(is_vague));
+        sizes.extend(new.open_size(kind));
         for (manifest, is_merged) in unchanged.into_iter().zip(to_merge(&sizes)) {
             if is_merged {
-                copy_without(job, new, manifest, FileSet::default())?;
+                copy_without(job, new, manifest, kind, FileSet::default())?;
             } else {
                 reused.push(manifest.clone());
             }
@@ -67,67 +72,13 @@ fn copy_without(
     job: Job<'_>,
     new: &mut Manifests,
     manifest: &Manifest,
+    kind: &FileKind,
     mut lost: FileSet,
 ) -> Result<(), Error> {
-    let mut copy = |entry: &Entry<'_>| {
+    manifest.for_each_entry(job.files, |entry| {
         let id = FileId::of(entry);
-        match lost.take(id) {
-            Some(_) => Ok(()),
-            None => new.copy(job, entry, id, manifest.is_vague),
-        }
-    };
-    let mut entries = Entries::new(vec![manifest]);
-    while entries.visit_next(job.files, &mut copy)?.is_some() {}
-    Ok(())
-}
-
-/// A file of a reproducible conversion that the earlier conversion has described.
-pub(super) struct KeptFile {
-    pub(super) key: String,
-    pub(super) id: FileId,
-    pub(super) is_vague: bool,
-}
-
-/// Copies the entries of kept files in the order of their keys, which is also their order in the earlier manifests.
-pub(super) struct KeptEntries<'a> {
-    job: Job<'a>,
-    files: Peekable<std::vec::IntoIter<KeptFile>>,
-    /// The earlier entries without and with vague times.
-    entries: [Entries<'a>; 2],
-}
-
-impl<'a> KeptEntries<'a> {
-    pub(super) fn new(job: Job<'a>, mut files: Vec<KeptFile>) -> Self {
-        files.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        let earlier = &job.options.earlier.manifests;
-        let entries = [false, true].map(|is_vague| {
-            Entries::new(earlier.iter().filter(|manifest| manifest.is_vague == is_vague).collect())
-        });
-        Self { job, files: files.into_iter().peekable(), entries }
-    }
-
-    /// Copies the entries whose keys sort before `key`, or else all that are left.
-    pub(super) fn copy_before(
-        &mut self,
-        key: Option<&str>,
-        new: &mut Manifests,
-    ) -> Result<(), Error> {
-        let job = self.job;
-        let changed = || Error::invalid_metadata("earlier manifests have changed".to_owned());
-        let is_due = |file: &KeptFile| key.is_none_or(|key| file.key.as_str() < key);
-        while let Some(file) = self.files.next_if(is_due) {
-            let mut copy = |entry: &Entry<'_>| -> Result<bool, Error> {
-                let is_found = FileId::of(entry) == file.id;
-                if is_found {
-                    new.copy(job, entry, file.id, file.is_vague)?;
-                }
-                Ok(is_found)
-            };
-            let entries = &mut self.entries[usize::from(file.is_vague)];
-            while !entries.visit_next(job.files, &mut copy)?.ok_or_else(changed)? {}
-        }
-        Ok(())
-    }
+        if lost.take(id) { Ok(()) } else { new.copy(job, entry, id, kind) }
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The schema, partitioning and names of one converted version.
 
-use super::contents::Manifest;
+use super::contents::{KnownBatches, Manifest};
 use super::partitions::Partitions;
 use crate::replacements::Replacements;
+use lakeport_metadata::control::SharedTable;
 use lakeport_table_read::delta_schema::Field;
 use lakeport_table_read::{ColumnMapping, Error, TableMetadata, TableSnapshot};
 use lakeport_table_write::FileIo;
@@ -17,10 +18,16 @@ use uuid::Uuid;
 const RULES: &str = "1";
 /// The version of the rules that apply only to [`ConvertedTable::of`].
 const CONVERSION_RULES: &str = "2";
+/// Begins the name of a conversion for a share that holds commits back. It sorts after all other names.
+const PUBLISHED: &str = "p";
+/// The length of a [`digest`].
+const DIGEST_LEN: usize = 16;
 
 /// The Iceberg schema and partitioning of one version of a Delta table, without its files.
 #[derive(Clone, Debug)]
 pub struct ConvertedTable {
+    /// [`PUBLISHED`], or empty.
+    pub(super) prefix: &'static str,
     pub(super) layout: String,
     pub(super) head: String,
     /// The digest of its replacements, after a dash. It is empty if all files are served as stored.
@@ -47,13 +54,14 @@ pub struct ConvertedTable {
 /// Returns the URI under which clients read the data file with a key, or `None` if that is too long.
 pub type NameOfFile = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// What a conversion takes over from one with the same layout. The default has nothing.
+/// What a conversion takes over from one with the same layout. The default has nothing, which a reproducible conversion requires.
 #[derive(Clone, Debug, Default)]
 pub struct Earlier {
-    /// Its manifests. A reproducible conversion needs all those of another reproducible one.
     pub manifests: Vec<Manifest>,
-    /// Its name mapping, which has the hidden columns of its files.
+    /// Its name mapping with the hidden columns of removed files.
     pub name_mapping: Option<String>,
+    /// The batches of any conversion with the same [`ConvertedTable::naming`].
+    pub batches: Arc<KnownBatches>,
     /// The fingerprints of the keys that may have been overwritten since their footers were read.
     pub overwritten: HashSet<u64>,
 }
@@ -79,8 +87,11 @@ pub struct ConversionOptions {
 pub struct ConvertedFiles {
     /// The metadata of an Iceberg table.
     pub metadata: Value,
+    /// The name mapping with the hidden columns of files that earlier conversions listed, if that is another than the metadata has.
+    pub history_mapping: Option<String>,
     /// The manifests of its snapshot.
     pub manifests: Vec<Manifest>,
+    pub batches: Arc<KnownBatches>,
     /// Whether files have times that don't say whether they have a zone. `DuckDB` takes them for times of its own zone.
     pub has_vague_times: bool,
 }
@@ -111,6 +122,7 @@ impl ConvertedTable {
         let head = digest(&[id, &snapshot.version.to_string(), identity]);
         let uuid = Uuid::parse_str(id).unwrap_or_else(|_| Uuid::from_u64_pair(number(&layout), 0));
         Ok(Self {
+            prefix: "",
             version: snapshot.version,
             timestamp: snapshot.timestamp.unwrap_or_default().max(0),
             uuid,
@@ -175,8 +187,20 @@ impl ConvertedTable {
 
     /// Whether the conversion with this name is of a later version.
     pub(crate) fn precedes(&self, name: &str) -> bool {
-        let version = name.split('-').next().and_then(|version| version.parse::<u64>().ok());
-        version > Some(self.version)
+        ConversionName(name).version() > Some(self.version)
+    }
+
+    /// Returns a text that is equal for two conversions of a table only if they give each file the same entry.
+    pub(crate) fn naming(&self) -> String {
+        format!("{}{}", self.layout, self.variant)
+    }
+
+    /// Makes it the conversion of a shared table that holds commits back, whose [`publisher_of`] is given. That reads
+    /// retained files, so it shares manifests only with others of its kind. Its name stays when the log grows.
+    pub(crate) fn published_by(self, publisher: &str) -> Self {
+        let layout = digest(&[&self.layout, PUBLISHED]);
+        let own = digest(&[&layout, &format!("{} {}", self.version, self.timestamp)]);
+        Self { prefix: PUBLISHED, layout, head: format!("{publisher}{own}"), ..self }
     }
 
     /// Makes the snapshot id independent of whether this is still the latest version, so that the manifests
@@ -207,17 +231,42 @@ impl ConvertedTable {
 
     /// Returns the name of the conversion's record and folder. It is unique, equal on all nodes, and sorts by version.
     pub fn name(&self) -> String {
-        format!("{:020}-{}-{}{}", self.version, self.layout, self.head, self.variant)
+        let Self { prefix, version, layout, head, variant, .. } = self;
+        format!("{prefix}{version:020}-{layout}-{head}{variant}")
     }
 
     /// Returns the name prefix of the version that is `versions` before this one.
     pub fn names_from(&self, versions: u64) -> String {
-        format!("{:020}", self.version.saturating_sub(versions))
+        format!("{}{:020}", self.prefix, self.version.saturating_sub(versions))
     }
 
     /// Whether the manifest entries of the conversion with this name can be reused.
     pub fn follows(&self, name: &str) -> bool {
-        name.split('-').nth(1) == Some(self.layout.as_str())
+        ConversionName(name).layout() == Some(self.layout.as_str())
+    }
+}
+
+/// Identifies a shared table that holds commits back, under its present terms.
+pub(crate) fn publisher_of(table: &SharedTable) -> String {
+    digest(&[&table.id.to_string(), &table.generation.to_string()])
+}
+
+/// A [`ConvertedTable::name`].
+#[derive(Clone, Copy)]
+pub(crate) struct ConversionName<'a>(pub(crate) &'a str);
+
+impl<'a> ConversionName<'a> {
+    pub(crate) fn version(self) -> Option<u64> {
+        self.0.split('-').next()?.trim_start_matches(PUBLISHED).parse().ok()
+    }
+
+    pub(crate) fn layout(self) -> Option<&'a str> {
+        self.0.split('-').nth(1)
+    }
+
+    /// Returns the [`publisher_of`] its shared table, if that holds commits back.
+    pub(crate) fn publisher(self) -> Option<&'a str> {
+        self.0.strip_prefix(PUBLISHED)?.split('-').nth(2)?.get(..DIGEST_LEN)
     }
 }
 

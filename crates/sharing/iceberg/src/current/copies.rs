@@ -132,12 +132,7 @@ impl ManifestCopies<'_> {
         if let Some(bytes) = read_copy(self.site, &copy.location, copy.len).await {
             return Ok(bytes);
         }
-        let bytes = Box::pin(self.make_again(layout, number)).await?;
-        if bytes.len() != copy.len {
-            // A source in another location was overwritten, so the list has a wrong length.
-            self.api.copy_lists.remove(&self.cache_key(layout)?);
-        }
-        Ok(bytes)
+        Box::pin(self.make_again(layout, number)).await
     }
 
     /// Generates one copy, and stores it if it is a shared one.
@@ -240,7 +235,9 @@ impl ManifestCopies<'_> {
 
     /// Splits the snapshot's manifests into the runs that recipients get.
     async fn runs(&self, layout: Layout, table: &TableMetadata) -> Result<Vec<Run>, Error> {
-        let mut all = Box::pin(source_manifests(self.api, self.site, table, self.list)).await?;
+        let overwritten = &self.served.overwritten;
+        let all = source_manifests(self.api, self.site, table, self.list, overwritten);
+        let mut all = Box::pin(all).await?;
         if layout == Layout::Shared {
             all.retain(|one| !one.listed.manifest.has_deletes && !one.files.is_empty);
         } else if self.served.replaced.is_some() {

@@ -19,7 +19,7 @@ use lakeport_iceberg_format::{
     FileError, ListedManifest, ManifestFile, ManifestReader, Snapshot, TableMetadata,
     read_listed_manifests,
 };
-use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_object::{BucketHandle, ReadView};
 use std::sync::Arc;
 
@@ -77,9 +77,9 @@ pub(super) async fn source_manifests(
     site: Site<'_>,
     table: &TableMetadata,
     list: &str,
+    overwritten: &Overwritten,
 ) -> Result<Vec<SourceManifest>, Error> {
     let all = read_list(site, list).await?;
-    let overwritten = Overwritten::list(site).await?;
     let read = |at: usize| {
         let listed = &all[at];
         let key = key_in(site.location.bucket(), &listed.manifest.path);
@@ -161,13 +161,13 @@ async fn served(
     site: Site<'_>,
     table: &TableMetadata,
     list: &str,
+    overwritten: &Overwritten,
 ) -> Result<Arc<Served>, Error> {
-    let overwrites = Box::pin(Overwritten::list(site)).await?.digest();
-    let sources = format!("{list}{overwrites}");
+    let sources = format!("{list}{}", overwritten.digest());
     let key = format!("{:?} {} {sources}", table.uuid(), site.location.url());
     let read = async move {
         let _permit = api.conversions.acquire(&Party::current(), 1).await;
-        let all = Box::pin(source_manifests(api, site, table, list)).await?;
+        let all = Box::pin(source_manifests(api, site, table, list, overwritten)).await?;
         let mut served = Served { sources, n_manifests: all.len(), ..Served::default() };
         for SourceManifest { listed, files } in &all {
             let manifest = &listed.manifest;
@@ -198,6 +198,7 @@ async fn served(
 /// A snapshot of an Iceberg table as recipients get it without its history.
 pub(crate) struct ServedSnapshot {
     pub(super) served: Arc<Served>,
+    pub(super) overwritten: Overwritten,
     /// The folder in which its manifests are served.
     pub(super) folder: Location,
     /// `None` if the copies list the stored data and delete files.
@@ -225,7 +226,10 @@ impl ServedSnapshot {
         let Some(list) = snapshot.manifest_list() else {
             return Ok(None);
         };
-        let served = match served(api, site, table, list).await {
+        let row = view.entry_for_recipients(&forms.table)?;
+        let locations = row.map(|(_, row)| TableLocations::of(&row)).unwrap_or_default();
+        let overwritten = Box::pin(Overwritten::list(site, &locations)).await.map_err(unnamed)?;
+        let served = match served(api, site, table, list, &overwritten).await {
             Err(error) if error.kind == Kind::Forbidden => return Err(error),
             read => if_readable(read).map_err(unnamed)?,
         };
@@ -235,7 +239,7 @@ impl ServedSnapshot {
         let folder = folder_of(site.location, list)?;
         let Some(evidence) = Evidence::of(view, &forms.table, table, served.has_delete_files)
         else {
-            return Ok(Some(Self { served, folder, replaced: None }));
+            return Ok(Some(Self { served, overwritten, folder, replaced: None }));
         };
         let Some(last) = last_version_with(api, view, &forms.table, snapshot.id).await? else {
             return Ok(None);
@@ -244,12 +248,12 @@ impl ServedSnapshot {
             SourceVersion::of_iceberg(last.number, &served.sources, last.schema_id, evidence);
         let files = forms.replacements(&version).await.map_err(unreplaced)?;
         if files.is_empty() && !served.has_delete_files {
-            return Ok(Some(Self { served, folder, replaced: None }));
+            return Ok(Some(Self { served, overwritten, folder, replaced: None }));
         }
         let key = format!("{}-replaced{}", folder.key(), files.digest());
         let folder = Location::new(folder.bucket(), &key)?;
         let replaced = Some(Replaced { version, schema_id: last.schema_id, files });
-        Ok(Some(Self { served, folder, replaced }))
+        Ok(Some(Self { served, overwritten, folder, replaced }))
     }
 
     /// Whether recipients get the table's delete files, instead of replacements.
@@ -297,7 +301,12 @@ mod tests {
     #[test]
     fn manifests_open_only_in_the_folder_of_the_snapshot() {
         let served = Arc::new(Served { n_manifests: 2, ..Served::default() });
-        let snapshot = ServedSnapshot { served, folder: folder(), replaced: None };
+        let snapshot = ServedSnapshot {
+            served,
+            overwritten: Overwritten::default(),
+            folder: folder(),
+            replaced: None,
+        };
         let has = |rest: &str| snapshot.has_file(&format!("{}{rest}", folder().key()));
         for own in ["/list.avro", "/1.avro", "/.lakeport-generated/s2-0/1.avro"] {
             assert!(has(own), "{own}");

@@ -1,6 +1,6 @@
-//! Caches the files of stored manifests, so that a node need not decode one twice.
+//! Caches the files of stored manifests and of file indexes, so that a node need not decode them twice.
 
-use crate::converted::{Contents, Manifest};
+use crate::converted::{Contents, KnownBatches, Manifest};
 use lakeport_iceberg_format::ListedManifest;
 use lakeport_table_read::low_level::{Cancel, SHOW_DEADLINE};
 use lakeport_table_read::{Error, TableReader, TableRef};
@@ -8,37 +8,57 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 
-/// The capacity, which is enough for four million files.
-const CACHE_BYTES: u64 = 64 << 20;
-
-/// The cache key is a manifest's URI. It contains the unique id of a conversion, so an entry never becomes stale.
-pub(crate) struct ConvertedCache(Cache<String, Arc<Contents>, ByMemory>);
+/// No entry becomes stale: a manifest's URI has the unique id of its conversion, and the other keys have a layout.
+pub(crate) struct ConvertedCache {
+    /// The cache key is the URI of a manifest, or the name of a version that has no stored conversion.
+    contents: Cache<String, Arc<Contents>, ByMemory>,
+    /// The cache key is the folder of a table's conversions with their [`crate::converted::ConvertedTable::naming`].
+    pub(crate) batches: Cache<String, Arc<KnownBatches>, ByMemory>,
+}
 
 #[derive(Clone)]
-struct ByMemory;
+pub(crate) struct ByMemory;
 
 impl Weighter<String, Arc<Contents>> for ByMemory {
-    fn weight(&self, uri: &String, contents: &Arc<Contents>) -> u64 {
-        (256 + uri.len() + contents.memory()) as u64
+    fn weight(&self, key: &String, contents: &Arc<Contents>) -> u64 {
+        (256 + key.len() + contents.memory()) as u64
+    }
+}
+
+impl Weighter<String, Arc<KnownBatches>> for ByMemory {
+    fn weight(&self, key: &String, batches: &Arc<KnownBatches>) -> u64 {
+        (256 + key.len() + batches.memory()) as u64
     }
 }
 
 impl ConvertedCache {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(table_cache_bytes: u64) -> Self {
         // Few expected items give a single shard.
-        Self(Cache::with_weighter(32, CACHE_BYTES, ByMemory))
+        Self {
+            contents: Cache::with_weighter(32, table_cache_bytes / 8, ByMemory),
+            batches: Cache::with_weighter(32, table_cache_bytes / 16, ByMemory),
+        }
     }
 
     pub(crate) fn insert(&self, manifests: &[Manifest]) {
         for manifest in manifests {
-            self.0.insert(manifest.uri().to_owned(), Arc::clone(&manifest.contents));
+            self.contents.insert(manifest.uri().to_owned(), Arc::clone(&manifest.contents));
         }
     }
 
     pub(crate) fn remove(&self, manifests: &[Manifest]) {
         for manifest in manifests {
-            self.0.remove(manifest.uri());
+            self.contents.remove(manifest.uri());
         }
+    }
+
+    /// Returns the files under a key, or else finds them with `read`.
+    pub(crate) async fn files(
+        &self,
+        key: &str,
+        read: impl Future<Output = Result<Contents, Error>>,
+    ) -> Result<Arc<Contents>, Error> {
+        self.contents.get_or_insert_async(key, Box::pin(async { read.await.map(Arc::new) })).await
     }
 
     /// Returns a stored manifest of `table` with its files.
@@ -52,9 +72,9 @@ impl ConvertedCache {
             let files = reader.files_in(table.clone());
             let listed = listed.clone();
             let decode = move |cancel: &Cancel| Contents::read(&files.until(cancel), &listed);
-            reader.run_blocking(SHOW_DEADLINE, decode).await.map(Arc::new)
+            reader.run_blocking(SHOW_DEADLINE, decode).await
         };
-        let contents = self.0.get_or_insert_async(&listed.manifest.path, Box::pin(read)).await?;
+        let contents = self.files(&listed.manifest.path, read).await?;
         Ok(Manifest::new(listed, contents))
     }
 }

@@ -7,12 +7,13 @@
 
 use super::stored::read_list;
 use super::table::DeltaTable;
-use crate::converted::{LIST_ENDING, SHARED_FOLDER};
+use crate::converted::{ConversionName, LIST_ENDING, SHARED_FOLDER, publisher_of};
 use lakeport_catalog::extension::{CatalogApi, Eraser, Error, Kind, Location};
 use lakeport_catalog::protocol::key_in;
 use lakeport_gateway::SESSION_TTL;
 use lakeport_metadata::control::{ControlView, TableSource};
 use lakeport_object::{BucketHandle, ListObjects};
+use lakeport_table_read::low_level::SHOW_DEADLINE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use uuid::Uuid;
@@ -23,6 +24,9 @@ const EVERY: Duration = Duration::from_hours(1);
 /// How long a converted version is kept after a newer one was converted. A client plans queries
 /// with it for as long as its credentials last. The margin covers clock skew and the last query.
 const KEPT: Duration = SESSION_TTL.saturating_add(Duration::from_hours(2));
+
+/// How much later the conversion of a version may end than that of a later one. It is their time limit.
+const OVERTAKEN_WITHIN: Duration = SHOW_DEADLINE;
 
 /// The page size for reading control state.
 const ROWS: usize = 1_000;
@@ -38,6 +42,9 @@ pub struct ConvertedCleanup {
     /// node takes over in between.
     seen: BTreeSet<DeltaTable>,
 }
+
+/// The [`publisher_of`] each shared table that holds the commits of a Delta table back.
+type Publishers = BTreeSet<String>;
 
 /// The stored files of one converted version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,11 +84,10 @@ impl ConvertedCleanup {
         };
         self.next_ms = now_ms.saturating_add(ms(EVERY));
         let mut seen = BTreeSet::new();
-        for table in shared.union(&self.seen) {
-            let is_left = if shared.contains(table) {
-                delete_superseded(api, table, now_ms).await
-            } else {
-                delete_all(api, table).await.map(|()| false)
+        for table in BTreeSet::from_iter(shared.keys().chain(&self.seen)) {
+            let is_left = match shared.get(table) {
+                Some(publishers) => delete_superseded(api, table, publishers, now_ms).await,
+                None => delete_all(api, table).await.map(|()| false),
             };
             let is_left = is_left.unwrap_or_else(|error| {
                 tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");
@@ -99,9 +105,9 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn shared_tables(api: &CatalogApi) -> Result<BTreeSet<DeltaTable>, Error> {
+async fn shared_tables(api: &CatalogApi) -> Result<BTreeMap<DeltaTable, Publishers>, Error> {
     let view = api.view().await?;
-    let mut found = BTreeSet::new();
+    let mut found = BTreeMap::new();
     let mut after: Option<String> = None;
     loop {
         let shares = view.shares(after.as_deref(), ROWS)?;
@@ -118,7 +124,7 @@ async fn shared_tables(api: &CatalogApi) -> Result<BTreeSet<DeltaTable>, Error> 
 fn add_tables(
     view: &ControlView,
     share: Uuid,
-    found: &mut BTreeSet<DeltaTable>,
+    found: &mut BTreeMap<DeltaTable, Publishers>,
 ) -> Result<(), Error> {
     let mut after: Option<(String, String)> = None;
     loop {
@@ -126,10 +132,12 @@ fn add_tables(
         let tables = view.tables(share, behind, ROWS)?;
         let is_end = tables.len() < ROWS;
         after = tables.last().map(|t| (t.schema.clone(), t.name.clone()));
-        found.extend(tables.into_iter().filter_map(|table| match table.source {
-            TableSource::Delta { bucket, location } => Some(DeltaTable { bucket, location }),
-            TableSource::Uniform(_) => None,
-        }));
+        for table in tables {
+            let publisher = table.is_held_back().then(|| publisher_of(&table));
+            if let TableSource::Delta { bucket, location } = table.source {
+                found.entry(DeltaTable { bucket, location }).or_default().extend(publisher);
+            }
+        }
         if is_end {
             return Ok(());
         }
@@ -150,6 +158,7 @@ async fn delete_all(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
 async fn delete_superseded(
     api: &CatalogApi,
     table: &DeltaTable,
+    publishers: &Publishers,
     now_ms: u64,
 ) -> Result<bool, Error> {
     let Some((bucket, location)) = open_folder(api, table).await? else {
@@ -158,7 +167,7 @@ async fn delete_superseded(
     let mut stored = list(api, &bucket, &location).await?;
     let has_metadata = !stored.conversions.is_empty() || !stored.manifests.is_empty();
     let eraser = eraser(api, &bucket);
-    let superseded = old(&stored.conversions, now_ms);
+    let superseded = old(&stored.conversions, publishers, now_ms);
     for name in &superseded {
         let folder = format!("{}/{name}", location.key());
         let record = format!("{folder}.json");
@@ -265,32 +274,92 @@ async fn list(
 }
 
 /// Returns the names of the conversions that no client can still be reading.
-fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
-    let recorded = written.iter().filter_map(|(name, w)| Some((w.record_ms?, name.as_str())));
-    let mut recorded: Vec<(u64, &str)> = recorded.collect();
+fn old<'a>(
+    written: &'a BTreeMap<String, Written>,
+    publishers: &Publishers,
+    now_ms: u64,
+) -> Vec<&'a str> {
+    let mut unserved = Vec::new();
+    let mut by_publisher = BTreeMap::<Option<&str>, Vec<(u64, &str)>>::new();
+    for (name, written) in written {
+        let publisher = ConversionName(name).publisher();
+        match written.record_ms.filter(|_| publisher.is_none_or(|one| publishers.contains(one))) {
+            Some(ms) => by_publisher.entry(publisher).or_default().push((ms, name.as_str())),
+            None => unserved.push((written.last_ms, name.as_str())),
+        }
+    }
+    let ended = by_publisher.into_values().flat_map(replaced).chain(unserved);
+    let is_past = |(since_ms, _): &(u64, &str)| since_ms.saturating_add(ms(KEPT)) <= now_ms;
+    ended.filter(is_past).map(|(_, name)| name).collect()
+}
+
+/// Returns the conversions that others have replaced, with the time of that. `recorded` has the time of each record.
+fn replaced(mut recorded: Vec<(u64, &str)>) -> Vec<(u64, &str)> {
     recorded.sort_unstable();
+    // A slow conversion does not replace that of a later version, so the two exchange their times.
+    for mut at in 1..recorded.len() {
+        let ended_ms = recorded[at].0;
+        while at > 0 {
+            let [before, own] = [at - 1, at].map(|at| ConversionName(recorded[at].1));
+            let is_overtaken = own.version() < before.version()
+                && own.layout() == before.layout()
+                && ended_ms - recorded[at - 1].0 <= ms(OVERTAKEN_WITHIN);
+            if !is_overtaken {
+                break;
+            }
+            (recorded[at - 1].1, recorded[at].1) = (own.0, before.0);
+            at -= 1;
+        }
+    }
     // A conversion was served until the next one of another version was written. Those of one
     // version are for different clients.
-    let mut replaced = Vec::new();
-    let mut next = None;
     let versions = recorded.chunk_by(|a, b| a.1.split('-').take(3).eq(b.1.split('-').take(3)));
-    for version in versions.rev() {
-        replaced.extend(
-            next.into_iter().flat_map(|ms| version.iter().rev().map(move |(_, name)| (ms, *name))),
-        );
-        next = Some(version[0].0);
+    let versions = Vec::from_iter(versions);
+    let mut replaced = Vec::new();
+    for pair in versions.windows(2) {
+        replaced.extend(pair[0].iter().map(|(_, name)| (pair[1][0].0, *name)));
     }
-    let replaced = replaced.into_iter().rev();
-    let unfinished = written.iter().filter(|(_, w)| w.record_ms.is_none());
-    let unfinished = unfinished.map(|(name, w)| (w.last_ms, name.as_str()));
-    let is_past = |(since_ms, _): &(u64, &str)| since_ms.saturating_add(ms(KEPT)) <= now_ms;
-    let old = replaced.chain(unfinished).filter(is_past);
-    old.map(|(_, name)| name).collect()
+    replaced
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn old(written: &BTreeMap<String, Written>, now_ms: u64) -> Vec<&str> {
+        super::old(written, &["a".repeat(16), "b".repeat(16)].into(), now_ms)
+    }
+
+    fn recorded(all: &[(&str, u64)]) -> BTreeMap<String, Written> {
+        let written = |ms| Written { record_ms: Some(ms), last_ms: ms };
+        all.iter().map(|(name, ms)| ((*name).to_owned(), written(*ms))).collect()
+    }
+
+    #[test]
+    fn each_share_that_holds_commits_back_keeps_its_last_conversion() {
+        let name =
+            |version: u64, owner: &str| format!("p{version}-l-{}{version}", owner.repeat(16));
+        let names = [name(1, "a"), name(1, "b"), name(2, "b"), name(3, "c")];
+        let all = recorded(&[
+            (&names[0], 10),
+            (&names[1], 20),
+            (&names[2], 30),
+            (&names[3], 40),
+            ("4-k-h", 5),
+        ]);
+        assert_eq!(old(&all, ms(KEPT) + 29), Vec::<&str>::new());
+        assert_eq!(old(&all, u64::MAX), [&names[1], &names[3]], "no share has the publisher c");
+    }
+
+    #[test]
+    fn a_slow_conversion_does_not_replace_a_later_version() {
+        assert_eq!(old(&recorded(&[("6-l-i", 10), ("5-l-h", 20)]), u64::MAX), ["5-l-h"]);
+        let new_table = recorded(&[("6-l-i", 10), ("0-m-h", 20)]);
+        let restored = recorded(&[("6-l-i", 10), ("5-l-h", ms(KEPT))]);
+        for all in [new_table, restored] {
+            assert_eq!(old(&all, u64::MAX), ["6-l-i"]);
+        }
+    }
 
     #[test]
     fn conversions_of_one_version_expire_together() {

@@ -1,13 +1,10 @@
-//! A version of a Delta table that is converted in memory, because its share holds commits back, or
-//! the store could not write its manifests.
+//! A version of a Delta table that is converted in memory, because the store can't keep its manifests.
 //!
 //! Each manifest is named after the version and the hash of its bytes. Any node can convert that
-//! version again, and serves a file only if the hash matches. The bytes are the same whether entries
-//! come from footers or from the conversion of an earlier version.
+//! version again, and serves a file only if the hash matches.
 
 use super::record::Record;
-use crate::converted::{ConvertedFiles, ConvertedTable, Manifest};
-use crate::opened::OpenedFiles;
+use crate::converted::ConvertedFiles;
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_catalog::extension::{Error, Location, on_own_thread};
@@ -38,8 +35,6 @@ pub(crate) struct Conversion {
     pub(crate) record: Record,
     /// The manifests and their list, by key.
     files: HashMap<String, Bytes>,
-    pub(crate) manifests: Vec<Manifest>,
-    /// When its oldest entries were made from their footers.
     made: Instant,
 }
 
@@ -51,8 +46,7 @@ impl Weighter<String, Arc<Conversion>> for ByBytes {
         // The record's size is estimated from the largest manifest, since both contain the schema.
         let files = conversion.files.values().map(Bytes::len);
         let record = files.clone().max().unwrap_or(0).min(1 << 20);
-        let contents = conversion.manifests.iter().map(|manifest| manifest.contents.memory());
-        (4_096 + 8 * record + files.sum::<usize>() + contents.sum::<usize>()) as u64
+        (4_096 + 8 * record + files.sum::<usize>()) as u64
     }
 }
 
@@ -72,32 +66,7 @@ pub(crate) fn generated_version(key: &str) -> Option<u64> {
 
 impl Conversion {
     pub(crate) fn refused(why: String) -> Self {
-        Self {
-            record: Record::refused(why),
-            files: HashMap::new(),
-            manifests: Vec::new(),
-            made: Instant::now(),
-        }
-    }
-
-    /// Finds the cached conversion whose entries `table` can reuse. A later version is never chosen, because
-    /// its name mapping may have columns of files that are not published.
-    pub(crate) fn earlier(
-        conversions: &Conversions,
-        location: &Location,
-        table: &ConvertedTable,
-    ) -> Option<Arc<Self>> {
-        let folder = format!("{}/", location.url());
-        let usable = conversions.iter().filter_map(|(key, conversion)| {
-            let name = key.strip_prefix(&folder)?;
-            // The new conversion expires with this one.
-            let is_usable = conversion.made.elapsed() < KEPT / 2
-                && !conversion.manifests.is_empty()
-                && table.follows(name)
-                && !table.precedes(name);
-            is_usable.then(|| ((table.is_like(name), name.to_owned()), conversion))
-        });
-        usable.max_by(|a, b| a.0.cmp(&b.0)).map(|(_, conversion)| conversion)
+        Self { record: Record::refused(why), files: HashMap::new(), made: Instant::now() }
     }
 
     /// Names the files in `written` by their hashes, in the generated folder of `location`.
@@ -106,14 +75,12 @@ impl Conversion {
         written: &InMemory,
         location: &Location,
         version: u64,
-        earlier: Option<&Self>,
     ) -> Result<Self, Error> {
-        let made = earlier.map_or_else(Instant::now, |earlier| earlier.made);
         let folder = location.join(&format!("{GENERATED_FOLDER}/{version}"))?;
         let written = std::mem::take(&mut *written.0.lock());
         let name = move || {
             let mut files = HashMap::new();
-            let mut manifests = std::mem::take(&mut converted.manifests);
+            let manifests = std::mem::take(&mut converted.manifests);
             let bucket = folder.bucket();
             let find = |uri: &str| {
                 let found = key_in(bucket, uri).and_then(|key| written.get(key));
@@ -129,11 +96,10 @@ impl Conversion {
             let snapshot = &mut converted.metadata["snapshots"][0];
             let list = find(snapshot["manifest-list"].as_str().unwrap_or_default())?;
             let mut all = Vec::new();
-            for manifest in &mut manifests {
-                let bytes = find(manifest.uri())?;
-                manifest.listed.manifest.path = keep(bytes.clone());
-                manifest.bytes = Some(bytes);
-                all.push(manifest.listed.clone());
+            for manifest in manifests {
+                let mut listed = manifest.listed;
+                listed.manifest.path = keep(find(&listed.manifest.path)?);
+                all.push(listed);
             }
             let head = ManifestList {
                 format_version: 2,
@@ -144,7 +110,7 @@ impl Conversion {
             let mut sync = [0; 16];
             sync.copy_from_slice(&blake3::hash(&list).as_bytes()[..16]);
             snapshot["manifest-list"] = keep(head.write(&all, sync)?.into()).into();
-            Ok(Self { record: converted.into(), made, files, manifests })
+            Ok(Self { record: converted.into(), made: Instant::now(), files })
         };
         on_own_thread(&location.url(), name).await
     }
@@ -155,12 +121,6 @@ impl Conversion {
 
     pub(crate) fn file(&self, key: &str) -> Option<Bytes> {
         self.files.get(key).cloned()
-    }
-}
-
-impl OpenedFiles for Conversion {
-    fn has_file(&self, key: &str) -> bool {
-        Manifest::any_lists(&self.manifests, key)
     }
 }
 

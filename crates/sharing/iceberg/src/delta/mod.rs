@@ -6,8 +6,8 @@
 //! why there is none. All nodes use the stored result, and later versions share its manifests.
 //! [`ConvertedCleanup`] deletes a version a few hours after it was superseded, and a manifest with the
 //! last version that lists it. A table whose files a client would misread is served from copies
-//! instead, like a restricted one. While the folder can't be written, and for a share that holds
-//! commits back, each node converts the table in memory ([`conversion`]).
+//! instead, like a restricted one. While the folder can't be written, each node
+//! converts the table in memory ([`conversion`]).
 
 mod cache;
 mod cleanup;
@@ -23,5 +23,5 @@ pub(crate) use conversion::{
     Conversion, Conversions, InMemory, generated_version, new_conversions,
 };
 pub(crate) use record::Record;
-pub(crate) use stored::StoredFolder;
+pub(crate) use stored::{StoredConversion, StoredFolder};
 pub(crate) use table::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};

@@ -5,6 +5,7 @@ use super::table::NOT_NOW;
 use crate::converted::ConvertedFiles;
 use lakeport_catalog::extension::{CatalogApi, Error, Kind, Location};
 use lakeport_iceberg_format::METADATA_BYTES_MAX;
+use lakeport_metadata::control::SharedTable;
 use lakeport_object::{BucketHandle, GetRequest};
 use lakeport_table_read::low_level::NAME_MAPPING;
 use lakeport_types::ObjectKey;
@@ -19,6 +20,9 @@ pub(crate) struct Record {
     pub(crate) refusal: Option<String>,
     #[serde(default, skip_serializing_if = "Value::is_null")]
     metadata: Value,
+    /// See [`ConvertedFiles::history_mapping`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    history_mapping: Option<String>,
     /// See [`ConvertedFiles::has_vague_times`].
     #[serde(default, skip_serializing_if = "is_false")]
     has_vague_times: bool,
@@ -30,12 +34,24 @@ fn is_false(value: &bool) -> bool {
 
 impl Record {
     pub(crate) fn refused(why: String) -> Self {
-        Self { refusal: Some(why), metadata: Value::Null, has_vague_times: false }
+        Self {
+            refusal: Some(why),
+            metadata: Value::Null,
+            history_mapping: None,
+            has_vague_times: false,
+        }
     }
 
     /// Returns the metadata, adapted to the client, or the reason why the client would misread the
-    /// files that it names.
-    pub(crate) fn metadata_for(self, is_duckdb: bool) -> Result<Value, String> {
+    /// files that it names. Only the streams of a table with all its versions get the hidden columns of removed files.
+    pub(crate) fn metadata_for(
+        mut self,
+        table: &SharedTable,
+        is_duckdb: bool,
+    ) -> Result<Value, String> {
+        if let Some(mapping) = self.history_mapping.take().filter(|_| table.has_all_versions()) {
+            self.metadata["properties"][NAME_MAPPING] = mapping.into();
+        }
         match self {
             Self { refusal: Some(why), .. } => Err(why),
             Self { has_vague_times: true, .. } if is_duckdb => Err(
@@ -50,8 +66,9 @@ impl Record {
         self.metadata["snapshots"][0]["manifest-list"].as_str()
     }
 
-    pub(crate) fn name_mapping(&self) -> Option<&str> {
-        self.metadata["properties"][NAME_MAPPING].as_str()
+    /// Returns the name mapping with the hidden columns of removed files.
+    pub(crate) fn full_mapping(&self) -> Option<&str> {
+        self.history_mapping.as_deref().or(self.metadata["properties"][NAME_MAPPING].as_str())
     }
 
     /// Returns a value that differs between any two conversions with different content.
@@ -110,6 +127,7 @@ impl From<ConvertedFiles> for Record {
         Self {
             refusal: None,
             metadata: converted.metadata,
+            history_mapping: converted.history_mapping,
             has_vague_times: converted.has_vague_times,
         }
     }
@@ -127,6 +145,7 @@ mod tests {
         let converted = Record {
             refusal: None,
             metadata: json!({"snapshots": [{"manifest-list": list}]}),
+            history_mapping: None,
             has_vague_times: true,
         };
         assert_eq!(converted.manifest_list(), Some(list));

@@ -111,7 +111,8 @@ impl StoredFolder<'_> {
         Ok(StoredFiles { bucket, list: list.to_owned(), manifests })
     }
 
-    /// Finds the latest conversion with the layout of `table`, preferably for the same kind of client.
+    /// Finds the latest conversion with the layout of `table`, preferably for the same kind of client. It is never that of a
+    /// later version.
     pub(crate) async fn earlier(
         &self,
         table: &ConvertedTable,
@@ -146,7 +147,8 @@ impl StoredFolder<'_> {
                 let name = object.key.strip_prefix(&folder).unwrap_or_default();
                 let is_searched = searched_from.as_deref().is_some_and(|from| name >= from);
                 let is_like = table.is_like(name);
-                if is_searched || !table.follows(name) || (found.is_some() && !is_like) {
+                let is_base = table.follows(name) && !table.precedes(name);
+                if is_searched || !is_base || (found.is_some() && !is_like) {
                     continue;
                 }
                 let file = self.location.join(name)?;
@@ -187,7 +189,7 @@ impl StoredFolder<'_> {
         for some in all[..n_within_limit(&all)].chunks(HEADS_AT_ONCE) {
             let mut heads = Vec::new();
             for listed in some {
-                heads.push(self.exists(&listed.manifest.path));
+                heads.push(self.exists(listed));
             }
             let found = join_all(heads).await;
             for (listed, exists) in some.iter().zip(found) {
@@ -203,11 +205,13 @@ impl StoredFolder<'_> {
         Ok(manifests)
     }
 
-    async fn exists(&self, uri: &str) -> bool {
+    async fn exists(&self, listed: &ListedManifest) -> bool {
         let bucket = self.location.bucket();
-        let Some(key) = key_in(bucket, uri) else {
+        let Some(key) = key_in(bucket, &listed.manifest.path) else {
             return false;
         };
-        self.api.reader().table_store().head(bucket, key).await.is_ok()
+        // Java reads a manifest by the length in its list.
+        let found = self.api.reader().table_store().head(bucket, key).await;
+        found.is_ok_and(|object| object.size == listed.len.cast_unsigned())
     }
 }

@@ -22,6 +22,7 @@ use parquet::file::properties::WriterProperties;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use uuid::Uuid;
 
 const LOCATION: &str = "s3://lake/some/table/.lakeport-shared";
@@ -72,10 +73,11 @@ fn longs(values: &[i64]) -> ArrayRef {
 /// The options for a version that builds on an earlier one.
 fn options(lake: &Lake, version: u64, earlier: Option<&ConvertedFiles>) -> ConversionOptions {
     let manifests = earlier.map(|earlier| earlier.manifests.clone()).unwrap_or_default();
+    let batches = earlier.map(|earlier| Arc::clone(&earlier.batches)).unwrap_or_default();
     ConversionOptions {
         location: LOCATION.to_owned(),
         id: Uuid::from_u128(version.into()),
-        earlier: Earlier { manifests, ..Earlier::default() },
+        earlier: Earlier { manifests, batches, ..Earlier::default() },
         shares_manifests: true,
         replacements: Arc::default(),
         name_of: Arc::new(|key: &str| {
@@ -230,40 +232,59 @@ async fn versions_share_manifests_and_merge_small_ones() {
     }
 }
 
-/// Any node must generate the same bytes, whichever version it has converted before.
 #[tokio::test(flavor = "multi_thread")]
-async fn reuse_does_not_change_a_reproducible_conversion() {
+async fn the_name_mapping_has_only_the_hidden_columns_of_live_files() {
     let lake = Lake::new();
-    let vague: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![1]));
-    let clear: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![2]).with_timezone("UTC"));
-    let file = |path: &str, times: &ArrayRef| {
-        file(&lake, path, Some(path), &[("n", Arc::clone(times), None)])
+    let file = |path: &str, hidden: &str| {
+        file(&lake, path, None, &[("n", longs(&[1]), None), (hidden, longs(&[2]), None)])
     };
-    let convert = async |earlier: Option<&ConvertedFiles>, target: &Lake| {
-        let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
-        let options = ConversionOptions { shares_manifests: false, ..options(target, 0, earlier) };
-        let table = ConvertedTable::of(&snapshot).unwrap().reproducible();
-        write_iceberg_metadata(&lake.reader, &snapshot, table, options).await.unwrap()
+    let names = |mapping: &str| {
+        let all: Vec<Value> = serde_json::from_str(mapping).unwrap();
+        Vec::from_iter(all.iter().map(|one| one["names"][0].as_str().unwrap())).join(" ")
     };
-    let fields = json!([field("n", "timestamp"), field("p", "string")]);
-    let mut actions = vec![protocol(), table(&fields, &["p"], json!({}))];
-    actions.extend([file("f", &clear), file("b", &clear), file("d", &vague), file("c", &clear)]);
-    lake.commit(0, &actions);
-    let first = convert(None, &lake).await;
-    lake.commit(1, &[remove("c"), file("e", &clear), file("a", &vague)]);
-    let fresh = Lake::new();
-    convert(None, &fresh).await;
-    for kept in ["b", "d", "f"] {
+    let made = table(&json!([field("n", "long")]), &[], json!({}));
+    lake.commit(0, &[protocol(), made, file("1", "x"), file("2", "y"), file("3", "x")]);
+    let mut earlier = show(&lake, None).await.unwrap();
+    for kept in ["1", "2", "3"] {
         lake.store.delete("lake", &lake.table.key(kept));
     }
-    let reusing = Lake::new();
-    convert(Some(&first), &reusing).await;
-    let written = |lake: &Lake| -> Vec<_> {
-        let keys = lake.store.keys("lake", "").into_iter();
-        keys.map(|key| (lake.store.get("lake", &key), key)).collect()
-    };
-    assert_eq!(written(&fresh).len(), 3);
-    assert_eq!(written(&reusing), written(&fresh));
+    for (version, removed, expected) in [(1, "1", "n x y"), (2, "3", "n y"), (3, "2", "n")] {
+        lake.commit(version, &[remove(removed)]);
+        earlier = show(&lake, Some(&earlier)).await.unwrap();
+        let mapping = &earlier.metadata["properties"]["schema.name-mapping.default"];
+        assert_eq!(names(mapping.as_str().unwrap()), expected);
+    }
+}
+
+/// The file index has batches of 1,024 files.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_names_only_the_files_of_changed_batches() {
+    let lake = Lake::new();
+    let file = |n: i64| file(&lake, &format!("{n:04}"), None, &[("n", longs(&[n]), None)]);
+    let mut actions = vec![protocol(), table(&json!([field("n", "long")]), &[], json!({}))];
+    actions.extend((0..2_048).map(file));
+    lake.commit(0, &actions);
+    let mut earlier = show(&lake, None).await.unwrap();
+    let commits = [file(2_048), file(2_049), remove("0007"), file(2_050)];
+    let mut counts = Vec::new();
+    for (version, action) in (1..).zip(commits) {
+        lake.commit(version, &[action]);
+        let snapshot = lake.reader.open(&lake.table, At::Latest).await.unwrap();
+        let mut options = options(&lake, version, Some(&earlier));
+        let n_named = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&n_named);
+        let name_of = Arc::clone(&options.name_of);
+        options.name_of = Arc::new(move |key: &str| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            name_of(key)
+        });
+        let table = ConvertedTable::of(&snapshot).unwrap();
+        earlier = write_iceberg_metadata(&lake.reader, &snapshot, table, options).await.unwrap();
+        counts.push(n_named.load(Ordering::Relaxed));
+    }
+    assert_eq!(counts[1..], [2, 1_023, 3]);
+    let names = files_of(&lake, &earlier).into_iter().map(|file| file.0);
+    assert!(names.eq((0..=2_050).filter(|n| *n != 7).map(|n| format!("{n:04}"))));
 }
 
 /// Everything that readers of Iceberg would get wrong, and a word of the reason.
