@@ -16,6 +16,7 @@ fn main() {
     println!("cargo::rustc-env=LAKEPORT_BUILD_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     println!("cargo::rustc-env=LAKEPORT_BUILD_NOTE={}", note());
     link_libstdcxx_compat();
+    link_test_build_at_fixed_address();
 }
 
 /// Cargo reports every profile that inherits from `dev`, such as `demo`, as `debug`.
@@ -85,6 +86,15 @@ fn read(path: &Path) -> Option<String> {
 fn watch(path: &Path) {
     if path.exists() {
         println!("cargo::rerun-if-changed={}", path.display());
+    }
+}
+
+/// Spares each command and worker of the tests (`.cargo/fast.toml`) 650,000 relocations. Every
+/// other build stays position-independent, for ASLR.
+fn link_test_build_at_fixed_address() {
+    let is_release_profile = var("PROFILE").is_ok_and(|profile| profile == "release");
+    if is_release_profile && var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
 }
 
