@@ -168,17 +168,17 @@ def test_a_batch_of_appends_with_merged_manifests(followed):
         assert files_of(query(followed.profile, startingVersion=added[first][0])) == added[first:]
 
 
-def test_no_cache_outlives_an_overwritten_manifest(followed, s3):
+def test_no_cache_outlives_an_overwritten_manifest(followed):
     table = followed.table
     for n in range(2):
         table.append(rows([n]))
     [(_, first), (_, second)] = files_of(query(followed.profile, startingVersion=1))
     assert files_of(query(followed.profile, version=1)) == [(1, first)]
 
-    bucket, _, _ = table.location().removeprefix("s3://").partition("/")
-    keys = [one.manifest_path.removeprefix(f"s3://{bucket}/") for one in table.current_snapshot().manifests(table.io)]
-    bodies = [s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys]
-    for key, body in zip(keys, reversed(bodies), strict=True):
-        s3.put_object(Bucket=bucket, Key=key, Body=body)
+    paths = [one.manifest_path for one in table.current_snapshot().manifests(table.io)]
+    bodies = [table.io.new_input(path).open().read() for path in paths]
+    for path, body in zip(paths, reversed(bodies), strict=True):
+        with table.io.new_output(path).create(overwrite=True) as target:
+            target.write(body)
     assert files_of(query(followed.profile, startingVersion=1)) == [(1, second), (2, first)]
     assert files_of(query(followed.profile, version=1)) == [(1, second)]
