@@ -40,8 +40,7 @@ pub(crate) type FileSets = Arc<Vec<Arc<dyn OpenedFiles>>>;
 pub(crate) struct Basis {
     /// Covers the share, the recipient's chain, and the catalog with the commits of Iceberg tables.
     pub(crate) control_index: u64,
-    /// The latest snapshot of a Delta table. Any change to the log gives another one. It is empty for files whose names
-    /// no writer reuses, since such a name can't lead to a file of another table or version.
+    /// The latest snapshot of a Delta table. Any change to the log gives another one.
     pub(crate) log: Weak<TableSnapshot>,
 }
 
@@ -56,14 +55,11 @@ pub(crate) struct Credentials {
     token: Uuid,
     table: Uuid,
     pin: u64,
-    /// Whether the [`Basis`] of its sets has a log.
-    has_log: bool,
 }
 
 impl Credentials {
-    pub(crate) fn of(grant: &Grant, basis: &Basis) -> Self {
-        let has_log = !basis.log.ptr_eq(&Weak::new());
-        Self { token: grant.token_id, table: grant.table_id, pin: grant.commit_order, has_log }
+    pub(crate) fn of(grant: &Grant) -> Self {
+        Self { token: grant.token_id, table: grant.table_id, pin: grant.commit_order }
     }
 }
 
@@ -127,12 +123,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_set_ends_with_its_basis_and_after_a_second() {
         let basis = |control_index| Basis { control_index, log: Weak::new() };
-        let own = Credentials {
-            token: Uuid::from_u128(1),
-            table: Uuid::from_u128(2),
-            pin: 3,
-            has_log: false,
-        };
+        let own = Credentials { token: Uuid::from_u128(1), table: Uuid::from_u128(2), pin: 3 };
         let recent = RecentlyOpened::new();
         recent.add(own, &basis(7), Arc::new(NoFiles));
         assert_eq!(recent.get(own, &basis(7)).len(), 1);

@@ -24,7 +24,6 @@ use lakeport_object::BucketHandle;
 use lakeport_sharing_history::{Reader, granted_at, has_snapshot_chain};
 use lakeport_sharing_pipeline::Granted;
 use lakeport_sharing_policy::delta_table_ref;
-use lakeport_table_read::low_level::has_uuid_in_name;
 use lakeport_table_read::{At, Error as TableError, IcebergState, StoreError};
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::{Arc, Weak};
@@ -146,11 +145,10 @@ impl<'a> Session<'a> {
     }
 
     /// Returns `None` if the live log of a Delta table can't be read, although its published version may be.
-    /// `is_unique` says that the requested name can only ever have one content.
-    async fn basis(&self, is_unique: bool) -> Option<Basis> {
+    async fn basis(&self) -> Option<Basis> {
         let shared = &self.forms.table;
         let mut log = Weak::new();
-        if !is_unique && let TableSource::Delta { bucket, location } = &shared.source {
+        if let TableSource::Delta { bucket, location } = &shared.source {
             let live = delta_table_ref(bucket, location, &shared.options);
             log = Arc::downgrade(&self.api.reader.open(&live, At::Latest).await.ok()?);
         }
@@ -158,14 +156,13 @@ impl<'a> Session<'a> {
     }
 
     fn recent(&self, basis: Option<&Basis>) -> FileSets {
-        let get =
-            |basis: &Basis| self.api.recently_opened.get(Credentials::of(self.grant, basis), basis);
+        let get = |basis: &Basis| self.api.recently_opened.get(Credentials::of(self.grant), basis);
         basis.map(get).unwrap_or_default()
     }
 
     fn remember(&self, basis: Option<&Basis>, files: Arc<dyn OpenedFiles>) {
         if let Some(basis) = basis {
-            self.api.recently_opened.add(Credentials::of(self.grant, basis), basis, files);
+            self.api.recently_opened.add(Credentials::of(self.grant), basis, files);
         }
     }
 
@@ -178,8 +175,7 @@ impl<'a> Session<'a> {
                 return Ok(true);
             }
         }
-        let file = self.api.gateway.file_names().key_of(shared.source.bucket(), key);
-        let basis = self.basis(file.is_some_and(|file| has_uuid_in_name(&file))).await;
+        let basis = self.basis().await;
         if self.recent(basis.as_ref()).iter().any(|files| files.has_file(key)) {
             return Ok(true);
         }
@@ -263,7 +259,7 @@ impl<'a> Session<'a> {
     /// Returns the path that downloads a replacement, if the credentials open it. `relists` first
     /// restores the entries that the rewrite cache has lost.
     async fn path_of(&self, name: &str, relists: bool) -> Result<Option<String>, Error> {
-        let basis = self.basis(false).await;
+        let basis = self.basis().await;
         let recent = self.recent(basis.as_ref().filter(|_| !relists));
         if let Some(path) = recent.iter().find_map(|files| files.replacement(name)) {
             return Ok(Some(path.to_owned()));
