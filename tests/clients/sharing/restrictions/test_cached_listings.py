@@ -94,6 +94,11 @@ def overwrite(owner, table, new_ids):
     s3.put_object(**place, Body=file.getvalue())
 
 
+def delete_key(vault_url, name):
+    in_vault(vault_url, f"transit/keys/{name}/config", {"deletion_allowed": True})
+    in_vault(vault_url, f"transit/keys/{name}", method="DELETE")
+
+
 def at_node(reader, node):
     return Reader(node.endpoint, reader.share, reader.token, node.home)
 
@@ -128,6 +133,8 @@ def test_changes_and_batches_of_a_stream_look_at_each_file_once(store):
             before = mapped(store)
             return [(file["id"], file["version"]) for file in reader.lines(table, kind, startingVersion=start)], mapped(store) - before
 
+        # The first request promises these versions, which changes the objects that later ones see.
+        changes("add")
         added, n_mapped = changes("add")
         assert len(added) == 2 and n_mapped >= 2
         assert changes("add") == (added, 0)
@@ -374,16 +381,28 @@ def test_cached_files_end_with_the_key_of_their_source(own_store, vault):  # noq
     store.cli("admin", "kms", "create", "it", "finance")
     owner = owner_of(store, *MASK)
     reader = owner.recipient()
-    before = save(store, reader, "d")
+    before = fill(store, reader, "d")
     s3, place = first_file(owner, "d")
     s3.copy_object(**place, CopySource=place, ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
-    after = save(store, reader, "d")
+    after = fill(store, reader, "d")
     assert len([file for file in after if file not in before]) == 1
-    store.restart()
-    assert query(store, reader, "d") == (after, 0)
-    in_vault(url, "transit/keys/finance/config", {"deletion_allowed": True})
-    in_vault(url, "transit/keys/finance", method="DELETE")
+    delete_key(url, "finance")
     wait_for(lambda: not reader.ask("d").ok, "the statistics are no longer listed", 20)
+
+
+@pytest.mark.needs("vault")
+def test_saved_files_end_with_the_key_of_their_source(own_store, vault):  # noqa: F811
+    _, url, token = vault
+    store = own_store(n_drives=1, args=["--kms-vault-url", url], env={"LAKEPORT_KMS_VAULT_TOKEN": token})
+    store.cli("admin", "kms", "create", "it", "payroll")
+    owner = owner_of(store, *MASK)
+    reader = owner.recipient()
+    s3, place = first_file(owner, "d")
+    s3.copy_object(**place, CopySource=place, ServerSideEncryption="aws:kms", SSEKMSKeyId="payroll")
+    files = save(store, reader, "d")
+    store.restart()
+    assert query(store, reader, "d") == (files, 0)
+    delete_key(url, "payroll")
     store.restart()
     assert not reader.ask("d").ok
     assert saved(store, "loaded") == N_FILES - 1
