@@ -41,7 +41,7 @@ const SPAWNS: &[(&str, usize)] = &[
     ("cluster", 10),
     ("console", 2),
     ("drive", 8),
-    ("files", 3),
+    ("files", 4),
     ("gateway", 5),
     ("heal", 5),
     ("iceberg", 2),

@@ -1,7 +1,6 @@
 //! Manifests in memory, in which one snapshot adds files in a given order. The same input gives the
 //! same bytes.
 
-use super::copies::CopiedFile;
 use super::footer::AT_ONCE;
 use super::manifests::{MANIFEST_BYTES, SEQUENCE_NUMBER};
 use super::new_files::{FileNames, NewFile, describe};
@@ -10,6 +9,20 @@ use lakeport_iceberg_format::{ListedManifest, ManifestWriter, NewDataFile};
 use lakeport_table_read::low_level::Files;
 use lakeport_table_read::{Error, FileRow, TableSnapshot};
 use lakeport_table_write::iceberg_schema::copy_entry;
+
+/// A copy as a manifest lists it.
+pub(crate) struct CopiedFile {
+    pub(crate) uri: String,
+    pub(crate) size: u64,
+    /// See [`lakeport_table_write::CopyLayout::metrics`].
+    pub(crate) metrics: String,
+}
+
+impl CopiedFile {
+    pub(crate) fn n_text_bytes(&self) -> usize {
+        self.uri.len() + self.metrics.len()
+    }
+}
 
 pub(crate) struct AddedManifests {
     table: ConvertedTable,

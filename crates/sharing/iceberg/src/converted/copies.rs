@@ -1,6 +1,6 @@
 //! An unpartitioned Iceberg table of the copies that a recipient gets. The same input gives the same bytes.
 
-use super::added::AddedManifests;
+use super::added::{AddedManifests, CopiedFile};
 use super::manifests::Totals;
 use super::metadata::metadata;
 use super::table::ConvertedTable;
@@ -14,20 +14,6 @@ use std::collections::HashMap;
 
 /// How many files are the unit of [`merged_runs`]. A full manifest then has 4,096.
 const BLOCK_FILES: usize = 16;
-
-/// A copy as a manifest lists it.
-pub(crate) struct CopiedFile {
-    pub(crate) uri: String,
-    pub(crate) size: u64,
-    /// See [`lakeport_table_write::CopyLayout::metrics`].
-    pub(crate) metrics: String,
-}
-
-impl CopiedFile {
-    pub(crate) fn n_text_bytes(&self) -> usize {
-        self.uri.len() + self.metrics.len()
-    }
-}
 
 /// The manifests of a version that later ones may list too, by a hash of all that decides their bytes.
 #[derive(Default)]

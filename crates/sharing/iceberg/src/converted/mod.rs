@@ -23,10 +23,10 @@ mod reuse;
 mod table;
 mod write;
 
-pub(crate) use added::AddedManifests;
+pub(crate) use added::{AddedManifests, CopiedFile};
 pub(crate) use contents::{Contents, SHARED_FOLDER};
 pub use contents::{KnownBatches, Manifest};
-pub(crate) use copies::{CopiedFile, CopiedTable, Runs};
+pub(crate) use copies::{CopiedTable, Runs};
 pub(crate) use footer::DescribeFiles;
 pub(crate) use manifests::LIST_ENDING;
 pub(crate) use new_files::FileNames;
