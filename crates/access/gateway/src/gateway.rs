@@ -13,6 +13,7 @@ use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
 use crate::authz::decision::BucketPolicies;
 use crate::authz::resource::Context;
 use crate::files::converted_files::FileNames;
+use crate::files::grant_rows::GrantCache;
 use crate::http::endpoints::HolderHosts;
 use crate::http::request::RequestInfo;
 use crate::http::share_metrics::ShareLabels;
@@ -71,6 +72,7 @@ pub struct Gateway {
     pub(crate) sessions: Sessions,
     pub(crate) parsed_policies: Cache<(String, u64), Arc<Policy>>,
     pub(crate) bucket_policies: BucketPolicies,
+    pub(crate) grants: GrantCache,
     pub(crate) settings: GatewaySettings,
     /// `scheme://host:port` this process answers at, for when no endpoint is set.
     pub(crate) detected_endpoint: ArcSwap<String>,
@@ -138,6 +140,7 @@ impl Gateway {
             keys: KeyCache::new(),
             parsed_policies: Cache::new(PARSED_POLICIES),
             bucket_policies: BucketPolicies::default(),
+            grants: GrantCache::new(),
             settings,
             detected_endpoint: ArcSwap::from_pointee("http://localhost:9000".to_owned()),
         })

@@ -2,7 +2,6 @@
 
 use crate::files::converted_files::CONVERTED_FOLDER;
 use crate::files::grant::Grant;
-use crate::files::shared_files::table_of;
 use crate::files::virtual_files::VirtualFile;
 use crate::gateway::Gateway;
 use async_trait::async_trait;
@@ -88,10 +87,10 @@ impl Gateway {
         let generate = move |freshness| async move {
             let view = self.metadata.control(freshness).await;
             let view = view.map_err(|error| error.class())?;
-            let table = table_of(&view, grant).map_err(|error| error.class())?;
+            let rows = self.grants.rows(&view, grant).map_err(|error| error.class())?;
             let files = self.current_files.read().as_ref().and_then(Weak::upgrade);
-            let (files, table) = files.zip(table).ok_or(ErrorClass::NotFound)?;
-            let file = files.generate(&view, grant, &table, key, user_agent).await?;
+            let (files, table) = files.zip(rows.table.as_ref()).ok_or(ErrorClass::NotFound)?;
+            let file = files.generate(&view, grant, table, key, user_agent).await?;
             if let GeneratedFile::Copy { file, .. } = &file {
                 let (bucket, key) = file.source();
                 self.check_location(grant, bucket, key).await.map_err(|error| error.class())?;

@@ -203,20 +203,17 @@ impl Gateway {
     }
 
     fn grant_holds(&self, view: &ControlView, grant: &Grant) -> Result<bool, AuthError> {
-        let Some(token) = view.token(grant.token_id)? else {
+        let rows = self.grants.rows(view, grant)?;
+        let Some(token) = &rows.token else {
             return Ok(false);
         };
         if token.is_expired(view.now(self.clock.wall())) {
             return Err(AuthError::Expired);
         }
-        if self.admit(view, &token, grant.client)?.attributes.epoch != grant.properties_epoch {
+        if self.admit(view, token, grant.client)?.attributes.epoch != grant.properties_epoch {
             return Ok(false);
         }
-        if !view.is_granted(token.recipient, grant.share_id)? {
-            return Ok(false);
-        }
-        let is_shared = view.is_shared(grant.share_id, grant.table_id, grant.table_generation)?;
-        Ok(is_shared || Mutant::KeptGrants.is_on())
+        Ok(rows.is_granted && (rows.is_shared || Mutant::KeptGrants.is_on()))
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod data_files;
 pub(crate) mod directories;
 pub(crate) mod file_url;
 pub(crate) mod grant;
+pub(crate) mod grant_rows;
 pub(crate) mod neighbours;
 pub(crate) mod prepared_urls;
 mod previous_release;

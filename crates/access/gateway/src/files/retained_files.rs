@@ -1,7 +1,6 @@
 //! Reads the files of a shared table for a recipient, including those that were deleted or replaced after they were promised.
 
 use crate::files::grant::Grant;
-use crate::files::shared_files::table_of;
 use crate::gateway::Gateway;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -86,16 +85,16 @@ impl Gateway {
             Err(_) => (None, Freshness::Linearizable),
         };
         let view = self.metadata.control(freshness).await?;
-        let table = table_of(&view, grant)
-            .map_err(|error| Error::Unavailable { what: error.to_string() })?;
+        let rows = self.grants.rows(&view, grant);
+        let rows = rows.map_err(|error| Error::Unavailable { what: error.to_string() })?;
         let files = self.retained_files.get().and_then(Weak::upgrade);
-        let (Some(files), Some(table), None) = (files, table, &request.version_id) else {
+        let (Some(files), Some(table), None) = (files, &rows.table, &request.version_id) else {
             return Ok(None);
         };
         let found = files
             .promised_object(
                 &view,
-                &table,
+                table,
                 grant,
                 request.bucket.name.as_str(),
                 request.key.as_str(),

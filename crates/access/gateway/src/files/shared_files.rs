@@ -95,12 +95,13 @@ impl Gateway {
     ) -> Result<(), AuthError> {
         for freshness in [Freshness::Confirmed, Freshness::Linearizable] {
             let view = self.metadata.control(freshness).await?;
-            let is_iceberg = |table: &SharedTable| matches!(table.source, TableSource::Uniform(_));
-            let Some(table) = table_of(&view, grant)?.filter(is_iceberg) else {
-                // Whether it is still shared is the check of the grant itself.
+            let rows = self.grants.rows(&view, grant)?;
+            let is_iceberg = |table: &&SharedTable| matches!(table.source, TableSource::Uniform(_));
+            let Some(table) = rows.table.as_ref().filter(is_iceberg) else {
+                // The check of the grant decides whether the table is still shared.
                 return Ok(());
             };
-            if table_holding(&view, &table, bucket, key)?.is_some() {
+            if table_holding(&view, table, bucket, key)?.is_some() {
                 return Ok(());
             }
         }
@@ -124,14 +125,11 @@ impl Gateway {
             let view = self.metadata.control(freshness).await;
             let view =
                 view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
-            let is_file = is_file_of(&view, grant, bucket, key, &self.file_names);
             let unknown = || Denied::unavailable("failed to read table metadata");
-            if is_file.map_err(|_| unknown())?
-                && let Some(table) = table_of(&view, grant).map_err(|_| unknown())?
-                && self
-                    .is_in_shared_snapshot(&view, &table, grant, key)
-                    .await
-                    .ok_or_else(unknown)?
+            let rows = self.grants.rows(&view, grant).map_err(|_| unknown())?;
+            if let Some(table) = &rows.table
+                && is_file_of(&view, table, bucket, key, &self.file_names).map_err(|_| unknown())?
+                && self.is_in_shared_snapshot(&view, table, grant, key).await.ok_or_else(unknown)?
             {
                 return Ok(());
             }
@@ -140,43 +138,26 @@ impl Gateway {
     }
 }
 
-/// Whether an object is one that readers need of the table that a grant is for.
+/// Whether an object is one that the readers of a shared table need.
 fn is_file_of(
     view: &ControlView,
-    grant: &Grant,
+    table: &SharedTable,
     bucket: &str,
     key: &str,
     names: &FileNames,
 ) -> Result<bool, ReadError> {
-    let table = table_of(view, grant)?;
-    if let Some(table) = table.as_ref().filter(|table| is_served_from_copies(table, key)) {
+    if is_served_from_copies(table, key) {
         // No object is read for such a key. The name of a copy is verified when it is served.
         return Ok(bucket == table.source.bucket() && split_generated(key).is_some());
     }
-    let Some(table) = table else {
-        return Ok(false);
-    };
     if let TableSource::Delta { bucket: own, location } = &table.source {
         return Ok(own == bucket && is_visible(names, bucket, location, key));
     }
-    let table = table_holding(view, &table, bucket, key)?;
+    let table = table_holding(view, table, bucket, key)?;
     let path = format!("s3://{bucket}/{key}");
     let facts = table.and_then(|table| table.facts);
     let is_for_readers = !is_metadata_file(key) || is_generated_metadata(key);
     Ok(facts.is_some_and(|facts| path != facts.metadata_location) && is_for_readers)
-}
-
-pub(super) fn table_of(
-    view: &ControlView,
-    grant: &Grant,
-) -> Result<Option<SharedTable>, ReadError> {
-    let table_ref = view.table_by_id(grant.table_id)?;
-    let Some(table_ref) =
-        table_ref.filter(|table_ref| table_ref.generation == grant.table_generation)
-    else {
-        return Ok(None);
-    };
-    view.table(table_ref.share, &table_ref.schema, &table_ref.name)
 }
 
 /// The table behind a shared one, if an object is in one of its locations.
