@@ -8,6 +8,7 @@
 
 mod annotations;
 mod chunks;
+mod dictionaries;
 mod memory;
 mod metrics;
 mod partition;

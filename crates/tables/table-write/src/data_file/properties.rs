@@ -12,6 +12,9 @@ use std::str::FromStr;
 
 pub(super) const MIB: usize = 1024 * 1024;
 
+/// How the properties begin that turn a column's dictionary on or off.
+pub(super) const COLUMN_DICTIONARY: &str = "write.parquet.dict-encoding-enabled.column.";
+
 /// Memory for the bloom filters of one row group.
 const BLOOM_BYTES_MAX: usize = 64 * MIB;
 
@@ -93,7 +96,7 @@ impl<'a> Properties<'a> {
             if is_on("write.parquet.stats-enabled.column.")? == Some(false) {
                 builder = builder.set_column_statistics_enabled(path(), EnabledStatistics::None);
             }
-            if let Some(is_enabled) = is_on("write.parquet.dict-encoding-enabled.column.")? {
+            if let Some(is_enabled) = is_on(COLUMN_DICTIONARY)? {
                 builder = builder.set_column_dictionary_enabled(path(), is_enabled);
             }
             if is_on("write.parquet.bloom-filter-enabled.column.")? == Some(true) {

@@ -3,7 +3,7 @@
 use super::WriteError;
 use super::metrics::{self, ColumnSpec, METRICS, Mode, StoredName};
 use super::partition::Partitioning;
-use super::properties::{MIB, Properties, compression, flag};
+use super::properties::{COLUMN_DICTIONARY, MIB, Properties, compression, flag};
 use super::stats::FileStats;
 use arrow::array::RecordBatch;
 use lakeport_iceberg_format::{IdentityField, NewDataFile, SimpleType, SortOrder, TableMetadata};
@@ -285,6 +285,11 @@ impl WriteSpec {
     /// The table's properties that decide the bytes of a file and its statistics.
     pub fn properties(&self) -> &BTreeMap<String, String> {
         &self.properties
+    }
+
+    /// Whether the table turns the dictionary of a top-level column on or off.
+    pub(super) fn sets_dictionary_of(&self, name: &str) -> bool {
+        self.properties.contains_key(&format!("{COLUMN_DICTIONARY}{name}"))
     }
 
     /// The codec, unless the table says more about the encoding or the metrics of its files.

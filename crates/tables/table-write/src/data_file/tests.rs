@@ -69,6 +69,26 @@ fn read(file: &WrittenFile<Vec<u8>>) -> Vec<i64> {
 }
 
 #[test]
+fn a_column_of_unique_values_has_a_dictionary_only_by_its_property() {
+    let with_dictionary = |n_rows: i32, properties| {
+        let texts = StringArray::from_iter((0..n_rows).map(|n| (n % 3 > 0).then(|| n.to_string())));
+        let few = Float64Array::from_iter_values((0..n_rows).map(|n| f64::from(n % 5_000)));
+        let ids = longs(0..i64::from(n_rows));
+        let rows = batch([("n", ids), ("text", Arc::new(texts)), ("x", Arc::new(few))]);
+        let file = write(&iceberg(json!([]), properties).unwrap(), &rows).unwrap().remove(0);
+        assert_eq!(read(&file), Vec::from_iter(0..i64::from(n_rows)));
+        let footer = ParquetMetaDataReader::new().parse_and_finish(&Bytes::from(file.sink));
+        let footer = footer.unwrap();
+        let chunks = footer.row_group(0).columns().iter();
+        Vec::from_iter(chunks.map(|chunk| chunk.dictionary_page_offset().is_some()))
+    };
+    assert_eq!(with_dictionary(10_000, json!({})), [false, false, true]);
+    assert_eq!(with_dictionary(100, json!({})), [true, true, true]);
+    let demanded = json!({ "write.parquet.dict-encoding-enabled.column.text": "true" });
+    assert_eq!(with_dictionary(10_000, demanded), [false, true, true]);
+}
+
+#[test]
 fn delta_statistics_are_exact_and_nested() {
     let inner = json!({ "type": "struct", "fields": [{ "name": "x", "type": "double" }] });
     let columns = json!([["price", "decimal(20,2)"], ["at", "timestamp"], ["s", inner]]);

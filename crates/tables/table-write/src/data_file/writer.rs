@@ -2,6 +2,7 @@
 
 use super::WriteError;
 use super::chunks::Chunks;
+use super::dictionaries;
 use super::memory::{self, Contexts, ROW_GROUP_MEMORY_MAX};
 use super::partition::Partition;
 use super::spec::WriteSpec;
@@ -271,7 +272,10 @@ impl<W: Write + Send + Default> Files<'_, W> {
             while let Some(rows) = rest {
                 let mut file = match pending.open.take() {
                     Some(file) => file,
-                    None => FileWriter::new(self.spec, &self.schema, None, (self.create)()?)?,
+                    None => {
+                        let spec = dictionaries::for_rows(self.spec, &rows)?;
+                        FileWriter::new(&spec, &self.schema, None, (self.create)()?)?
+                    }
                 };
                 if self.uses_all_cores {
                     file.inner.use_all_cores();
