@@ -170,7 +170,7 @@ impl DeltaLogs {
         Ok(None)
     }
 
-    /// Returns the version that [`Self::delayed_head`] found last, if it would find that again.
+    /// Returns the version that [`Self::delayed_head`] would find, if the cache has it or can advance to it.
     async fn known_delayed_head(
         &self,
         live: &TableRef,
@@ -178,25 +178,35 @@ impl DeltaLogs {
         table: &SharedTable,
         delay: Duration,
     ) -> Result<Option<Head>, Error> {
-        let Some(known) = self.reader.known_head(table.id, live) else {
-            return Ok(None);
-        };
-        let Selection::Delayed(delayed) = &known.published.selection else {
+        let Some(mut known) = self.reader.known_head(table.id, live) else {
             return Ok(None);
         };
         let time = view.published_until(table, delay);
-        if time < delayed.since || delayed.until.is_some_and(|until| until <= time) {
-            return Ok(None);
-        }
-        let Some(found) = self.reader.reopen_head(&known).await? else {
+        let Some(until) = known.delayed().filter(|last| last.since <= time).map(|last| last.until)
+        else {
             return Ok(None);
         };
-        let is_last_by_time = delayed.until.is_some() || found.log()?.head().is_some();
+        let mut found = None;
+        if until.is_none_or(|until| time < until) {
+            let Some(last) = self.reader.reopen_head(&known).await? else {
+                return Ok(None);
+            };
+            let is_last_by_time = until.is_some() || last.log()?.head().is_some();
+            found = is_last_by_time.then_some(last);
+        }
+        if found.is_none()
+            && let Some(advanced) = self.reader.advance_head(table.id, &known, time).await?
+        {
+            found = self.reader.reopen_head(&advanced).await?;
+            known = advanced;
+        }
+        let Some((found, delayed)) = found.zip(known.delayed()) else {
+            return Ok(None);
+        };
         let has_waited = time <= view.delayed_until(delay)
             || table.last_shown().is_none_or(|shown| found.version <= shown);
-        let visible = table.timeline.visible_version;
-        let is_visible = visible == Some(found.version) || visible == delayed.visible;
-        if !(is_last_by_time && has_waited && is_visible && is_of_shared(table, &found)) {
+        let has_shown_later = table.timeline.visible_version > Some(found.version);
+        if !has_waited || has_shown_later || !is_of_shared(table, &found) {
             return Ok(None);
         }
         head_of_delayed(view, table, &found, known.published.life, Some(&delayed.commit)).map(Some)
@@ -207,7 +217,6 @@ impl DeltaLogs {
     async fn delayed_selection(
         &self,
         live: &TableRef,
-        table: &SharedTable,
         found: &TableSnapshot,
         commit: &ObjectFacts,
         since: i64,
@@ -223,8 +232,7 @@ impl DeltaLogs {
                 return Ok(None);
             }
         }
-        let visible = table.timeline.visible_version;
-        Ok(Some(Selection::Delayed(Delayed { since, until, visible, commit: commit.clone() })))
+        Ok(Some(Selection::Delayed(Delayed { since, until, commit: commit.clone() })))
     }
 
     async fn delayed_head(
@@ -287,7 +295,7 @@ impl DeltaLogs {
                     && life.is_last()
                     && by_time == Some(found.version)
                     && let Some(selection) =
-                        self.delayed_selection(live, table, &found, commit, time).await?
+                        self.delayed_selection(live, &found, commit, time).await?
                 {
                     let result = Published { selection, life, last_life: life };
                     self.reader.remember_head(table.id, live, &found, result).await?;

@@ -33,6 +33,8 @@ pub(crate) const TIMES_AHEAD: u64 = 100;
 pub(crate) const DERIVED_FORWARD_MAX: u64 = 1_000;
 /// The same from a later one. Loading it from its checkpoint may need fewer commits.
 pub(crate) const DERIVED_BACKWARD_MAX: u64 = 100;
+/// Commits that are listed to advance the published version of a delayed table. If all are due, it is searched for.
+pub(crate) const ADVANCED_MAX: u64 = 32;
 /// Batches between the kernel and the client; each has about a thousand files.
 pub(crate) const BATCHES_IN_FLIGHT: usize = 4;
 /// Rows that the kernel decodes at once.

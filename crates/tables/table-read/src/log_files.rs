@@ -65,6 +65,12 @@ impl ListedCommit {
         Self { version: file.version, identity, modified, size, revision: file.revision }
     }
 
+    /// Returns its object in the log of `table`.
+    pub(crate) fn facts(&self, table: &TableRef) -> ObjectFacts {
+        let Self { version, identity, modified, size, .. } = *self;
+        ObjectFacts { key: table.key(&commit_path(version)), size, modified, identity }
+    }
+
     /// When its file was written, in milliseconds since the epoch.
     pub(crate) fn written_ms(&self) -> i64 {
         self.modified.0.cast_signed()
@@ -104,6 +110,13 @@ impl ListedLog {
             && self.commits.first() == Some(&first)
             && self.commits.last() == Some(&last)
             && self.commits.len() as u64 == last.version - first.version + 1
+    }
+
+    /// Drops the commits after a version.
+    pub(crate) fn truncate(&mut self, last: u64) {
+        let n_kept = self.commits.partition_point(|commit| commit.version <= last);
+        self.has_later |= n_kept < self.commits.len();
+        self.commits.truncate(n_kept);
     }
 
     /// The last commit, if the log has no later version.

@@ -37,7 +37,6 @@ pub use crate::kernel::{
 pub use crate::kernel::{VectorContent, ViewFile, ViewVector};
 pub use crate::limits::COMMITS_MAX;
 pub use crate::log_files::LogEntry;
-pub use crate::overwritten::has_uuid_in_name;
 pub use crate::parallel::in_parallel;
 pub use crate::predicate::{ColumnRef, Comparison, Literal, LiteralType, Predicate, parse_filter};
 pub use crate::predicate::{Kind as ValueKind, Value as ParsedValue};

@@ -63,7 +63,7 @@ pub(crate) fn is_generated_name(path: &str, location: &str) -> bool {
     inside.is_some_and(|rest| rest.starts_with('/') && has_uuid_in_name(rest))
 }
 
-pub fn has_uuid_in_name(path: &str) -> bool {
+pub(crate) fn has_uuid_in_name(path: &str) -> bool {
     let mut parts =
         path.rsplit('/').next().unwrap_or_default().as_bytes().windows(Hyphenated::LENGTH);
     parts.any(|part| Uuid::try_parse_ascii(part).is_ok())

@@ -1,10 +1,13 @@
 //! Remembers which version each pinned or delayed Delta table publishes, so that a request need not search its logs again.
+//! A delayed table's entry advances over the commits that have become due.
 //!
 //! **Invariant:** an entry is used only after a listing has shown that the version's commit is the same object, and that no
 //! file of the folder's logs was replaced, deleted or released. An entry holds no snapshot, so both are evicted separately.
 
+use super::snapshots::unless_invalid;
 use crate::cache::{Cached, Name};
 use crate::error::Error;
+use crate::limits::{ADVANCED_MAX, SNAPSHOT_DEADLINE};
 use crate::log_files::ListedCommit;
 use crate::reader::TableReader;
 use crate::retained::LogLife;
@@ -28,8 +31,6 @@ pub struct Delayed {
     pub since: i64,
     /// The time of the next commit, or `None` if there was none.
     pub until: Option<i64>,
-    /// The version that recipients had been shown then.
-    pub visible: Option<u64>,
     pub commit: ObjectFacts,
 }
 
@@ -54,6 +55,13 @@ pub struct KnownHead {
 }
 
 impl KnownHead {
+    pub fn delayed(&self) -> Option<&Delayed> {
+        match &self.published.selection {
+            Selection::Delayed(delayed) => Some(delayed),
+            Selection::Pinned(_) => None,
+        }
+    }
+
     /// Bytes of memory, about.
     pub(crate) fn memory(&self) -> u64 {
         let text = match &self.published.selection {
@@ -65,6 +73,13 @@ impl KnownHead {
             locations.map(|(bucket, prefix)| size_of::<TableRef>() + bucket.len() + prefix.len());
         (size_of::<(Name, Cached, Self)>() + text + locations.sum::<usize>()) as u64
     }
+}
+
+/// The commits after a delayed table's version that were made by a time.
+struct Due {
+    last: ListedCommit,
+    /// The time of the commit after `last`, or `None` if there is none.
+    until: Option<i64>,
 }
 
 impl TableReader {
@@ -108,9 +123,97 @@ impl TableReader {
                 first.is_some_and(|first| first.modified == published.last_life.from);
             let log = found.table.for_log();
             let known = KnownHead { published, live: live.clone(), log, commit, has_first_commit };
-            self.cache.insert(Name::Head(id), Cached::Head(Arc::new(known)));
-            self.measure_cache();
+            self.store_head(id, known);
             Ok(())
         })
+    }
+
+    fn store_head(&self, id: Uuid, head: KnownHead) -> Arc<KnownHead> {
+        let head = Arc::new(head);
+        self.cache.insert(Name::Head(id), Cached::Head(Arc::clone(&head)));
+        self.measure_cache();
+        head
+    }
+
+    /// Advances the entry of a delayed table to the last version that was committed by `time`. [`Self::reopen_head`] has to confirm
+    /// the result. Returns `None` if that version has to be searched for.
+    pub fn advance_head<'a>(
+        &'a self,
+        id: Uuid,
+        known: &'a KnownHead,
+        time: i64,
+    ) -> BoxFuture<'a, Result<Option<Arc<KnownHead>>, Error>> {
+        Box::pin(async move {
+            let Some(delayed) = known.delayed() else {
+                return Ok(None);
+            };
+            let Some(base) = self.cached(&known.log, known.commit, false) else {
+                return Ok(None);
+            };
+            // Only the live log is listed, because commits that their writer has taken back are never published.
+            let versions = base.version..=base.version + ADVANCED_MAX;
+            let mut listed = self.log_of(&known.live).between(versions).await?;
+            if !listed.commits.last().is_some_and(|last| listed.connects(known.commit, *last)) {
+                return Ok(None);
+            }
+            let due = self.due_commits(&base, &listed.commits[1..], delayed.since, time).await;
+            let Some(Due { last, until }) = unless_invalid(due)?.flatten() else {
+                return Ok(None);
+            };
+            if until.is_none() && listed.end_of_log().is_none() {
+                return Ok(None);
+            }
+            if self.cached(&known.log, last, false).is_none() {
+                listed.truncate(last.version);
+                let Some(derived) = self.derive(&base, &listed, last).await? else {
+                    return Ok(None);
+                };
+                self.keep(derived, last, false);
+            }
+            let since = if last == known.commit { delayed.since } else { time };
+            let selection =
+                Selection::Delayed(Delayed { since, until, commit: last.facts(&known.live) });
+            let Published { life, last_life, .. } = known.published;
+            let advanced = KnownHead {
+                published: Published { selection, life, last_life },
+                live: known.live.clone(),
+                log: known.log.clone(),
+                commit: last,
+                has_first_commit: known.has_first_commit,
+            };
+            Ok(Some(self.store_head(id, advanced)))
+        })
+    }
+
+    /// Finds those of the `later` commits that were made by `time`. `base` precedes them, and was made by `since`. Returns `None` if
+    /// one of them replaces the protocol or the metadata, which can change how commits are dated.
+    async fn due_commits(
+        &self,
+        base: &TableSnapshot,
+        later: &[ListedCommit],
+        since: i64,
+        time: i64,
+    ) -> Result<Option<Due>, Error> {
+        let times: Option<Vec<i64>> = if base.log()?.basis.own_times().is_some() {
+            let facts = self.commit_facts(base, later, SNAPSHOT_DEADLINE).await?;
+            facts.iter().map(|facts| facts.own_time).collect()
+        } else {
+            Some(later.iter().map(ListedCommit::written_ms).collect())
+        };
+        let Some(times) = times else {
+            return Ok(None);
+        };
+        // Each commit counts as later than the one before it, whatever the clocks did.
+        let ordered = times.iter().scan(since, |previous, own| {
+            *previous = previous.saturating_add(1).max(*own);
+            Some(*previous)
+        });
+        let due = &later[..ordered.take_while(|made| *made <= time).count()];
+        let facts = self.commit_facts(base, due, SNAPSHOT_DEADLINE).await?;
+        if facts.iter().any(|facts| facts.has_protocol || facts.has_metadata) {
+            return Ok(None);
+        }
+        let last = due.last().copied().or(base.commit());
+        Ok(last.map(|last| Due { last, until: times.get(due.len()).copied() }))
     }
 }

@@ -27,7 +27,7 @@ fn weigh(all: &[&Arc<TableSnapshot>]) -> u64 {
     all.iter().map(|snapshot| snapshot.memory()).sum()
 }
 
-fn unless_invalid<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn unless_invalid<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::InvalidLog { .. }) => Ok(None),
         result => result.map(Some),
@@ -180,7 +180,7 @@ impl TableReader {
 
     /// Derives a version from another one. `listed` has the log from the earlier to the later. Returns `None` if the version has to
     /// be loaded from its checkpoint, which also reports the faults of the log.
-    async fn derive(
+    pub(super) async fn derive(
         &self,
         base: &TableSnapshot,
         listed: &ListedLog,
@@ -330,7 +330,7 @@ impl TableReader {
     }
 
     /// Returns the cached snapshot of a commit that has just been listed.
-    fn cached(
+    pub(super) fn cached(
         &self,
         table: &TableRef,
         commit: ListedCommit,
@@ -346,7 +346,7 @@ impl TableReader {
     }
 
     /// Caches a new snapshot, unless its log has changed since it was read. Concurrent callers all get the first one.
-    fn keep(
+    pub(super) fn keep(
         &self,
         mut snapshot: TableSnapshot,
         commit: ListedCommit,

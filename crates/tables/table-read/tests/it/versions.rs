@@ -2,7 +2,7 @@
 
 use crate::support::{EPOCH, Lake, add, load, metadata, metadata_with, protocol, remove};
 use lakeport_proto::control::PublishedVersion;
-use lakeport_table_read::heads::{Published, Selection};
+use lakeport_table_read::heads::{Delayed, Published, Selection};
 use lakeport_table_read::{
     At, ChangesOf, Error, FileRow, LogLife, Position, Settings, Sse, Subject, TableReader,
     commit_path,
@@ -466,4 +466,68 @@ async fn a_version_is_reopened_only_while_its_log_is_unchanged() {
     assert!(reader.reopen(&lake.table, commit).await.unwrap().is_none());
     assert_files(&lake, At::Version(4), 3).await;
     assert!(reader.reopen(&lake.table, commit).await.unwrap().is_none());
+}
+
+/// Searches the version that a delay publishes at a time, and caches it.
+async fn remember_delayed(lake: &Lake, since: i64) {
+    let found = lake.reader.snapshot_by(&lake.table, since).await.unwrap().unwrap();
+    let commit = lake.reader.find_commit(&lake.table, found.version).await.unwrap().unwrap();
+    let selection = Selection::Delayed(Delayed { since, until: None, commit });
+    let life = lake.reader.log_before(&lake.table, None).await.unwrap();
+    let published = Published { selection, life, last_life: life };
+    lake.reader.remember_head(CLIENT, &lake.table, &found, published).await.unwrap();
+}
+
+/// Returns the version to which the cached one advances, and the time of the next commit.
+async fn advance(lake: &Lake, time: i64) -> Option<(u64, Option<i64>)> {
+    let known = lake.reader.known_head(CLIENT, &lake.table).unwrap();
+    let advanced = lake.reader.advance_head(CLIENT, &known, time).await.unwrap()?;
+    let found = lake.reader.reopen_head(&advanced).await.unwrap().unwrap();
+    let delayed = advanced.delayed().unwrap();
+    let commit = lake.reader.find_commit(&lake.table, found.version).await.unwrap();
+    assert_eq!(commit.as_ref(), Some(&delayed.commit));
+    Some((found.version, delayed.until))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_version_advances_to_the_one_that_a_search_finds() {
+    for seed in 0..4 {
+        let lake = Lake::new();
+        let oracle = uncached(&lake);
+        let mut writer = Writer { state: seed, has_own_times: seed % 2 == 1, n_files: 0 };
+        (0..60).for_each(|version| writer.commit(&lake, version));
+        let mut time = time_of(3);
+        let mut n_advances = 0;
+        remember_delayed(&lake, time).await;
+        while time < time_of(55) {
+            time += (100 + writer.draw(2 * MINUTE)).cast_signed();
+            let Some((version, _)) = advance(&lake, time).await else {
+                remember_delayed(&lake, time).await;
+                continue;
+            };
+            let expected = oracle.reader.committed_by(&lake.table, time).await.unwrap();
+            assert_eq!(Some(version), expected, "seed {seed}, {time}");
+            let at = At::Version(version);
+            assert_eq!(describe(&lake, at).await.unwrap(), describe(&oracle, at).await.unwrap());
+            n_advances += 1;
+        }
+        assert!(n_advances > 20, "seed {seed}: {n_advances}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_version_advances_only_over_a_few_commits_of_an_unchanged_log() {
+    let lake = table_of(100);
+    remember_delayed(&lake, time_of(10)).await;
+    assert_eq!(advance(&lake, time_of(11) - 1).await, Some((10, Some(time_of(11)))));
+    assert_eq!(advance(&lake, time_of(11)).await, Some((11, Some(time_of(12)))));
+    assert_eq!(advance(&lake, time_of(90)).await, None);
+    remember_delayed(&lake, time_of(90)).await;
+    assert_eq!(advance(&lake, time_of(200)).await, Some((99, None)));
+    append(&lake, 101);
+    assert_eq!(advance(&lake, time_of(201)).await, None, "the log has a gap");
+    append(&lake, 100);
+    assert_eq!(advance(&lake, time_of(202)).await, Some((101, None)));
+    delete(&lake, &commit_path(101));
+    assert_eq!(advance(&lake, time_of(203)).await, None, "its commit was taken back");
 }
