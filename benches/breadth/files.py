@@ -42,6 +42,8 @@ def file_probes(site: Site, n_files: int) -> Iterator[Probe]:
     table = DeltaTable.of_files(site, n_files)
     shares = restricted_shares(table)
     yield Probe("query after a commit", {side: after(site, table.append, share.query()) for side, share in shares.items()})
+    for share in shares.values():
+        share.await_copies()
     yield Probe("Iceberg load after a commit", {side: after(site, table.append, share.load()) for side, share in shares.items()})
     reads = {side: repeated(site, share.file_read()) for side, share in shares.items()}
     yield Probe("read of a file at the Iceberg endpoint", reads | {"the owner's": repeated(site, table.owners_read())})

@@ -1,6 +1,7 @@
 """`lakeport table import` of CSV and JSON, beside DuckDB's conversion of the same file to Parquet."""
 
 import io
+import math
 import uuid
 from collections.abc import Iterator
 from functools import partial
@@ -18,6 +19,7 @@ from breadth.meter import Probe, Request, compared, each, scaled
 from breadth.site import NAMESPACE, WAREHOUSE, Site, expect
 
 N_ROWS, RATIO_MAX = 500_000, 1.5
+N_RUNS = 3
 COLUMNS = """range AS id, (hash(id, 't') % 20)::BIGINT AS tenant, (100000000000 + hash(id, 'p') % 900000000000)::VARCHAR AS phone,
              (100 + hash(id, 'a') % 999900) / 100 AS amount, to_timestamp(1700000000 + id) AS "at" """
 
@@ -59,6 +61,6 @@ def measure(context: Context, site: Site) -> Iterator[Figure]:
         for kind in "csv", "json":
             file = site.home / f"source.{kind}"
             connection.execute(f"COPY source TO '{file}' (FORMAT {kind})")
-            sides = {"Lakeport": each(site, partial(import_of, site, file, rows), 1),
-                     "DuckDB": each(site, partial(conversion_of, connection, file, n_rows), 1)}
+            sides = {"Lakeport": each(site, partial(import_of, site, file, rows), N_RUNS, math.inf),
+                     "DuckDB": each(site, partial(conversion_of, connection, file, n_rows), N_RUNS, math.inf)}
             yield from compared(site, f"{n_rows:,} rows", [Probe(kind.upper(), sides, RATIO_MAX)])

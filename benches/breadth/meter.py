@@ -108,7 +108,7 @@ def repeated(site: Site, request: Request, prepare: Callable[[], object] = lambd
     return measure
 
 
-def each(site: Site, prepare: Callable[[], Request], n_max: int = MEASUREMENTS_MAX) -> Side:
+def each(site: Site, prepare: Callable[[], Request], n_max: int = MEASUREMENTS_MAX, seconds_max: float = SINGLES_MAX_S) -> Side:
     """The cost of requests that are sent once, each after its preparation."""
 
     def measure() -> Report:
@@ -117,7 +117,7 @@ def each(site: Site, prepare: Callable[[], Request], n_max: int = MEASUREMENTS_M
             request = prepare()
             time.sleep(PAUSE_S)
             series.add(request)
-            if series.n_requests >= n_max or series.seconds >= SINGLES_MAX_S or site.context.quick:
+            if series.n_requests >= n_max or series.seconds >= seconds_max or site.context.quick:
                 return series.report(request)
 
     return measure

@@ -8,6 +8,7 @@ import uuid
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -27,6 +28,8 @@ PINNED, DELAY_S = "manual", 3
 DELAYED = f"delay:{DELAY_S}s"
 # How far the time at which a delayed commit is published may be from the one that the benchmark computes.
 CLOCK_SLACK_S = 0.5
+# Each load waits for copies for almost a minute.
+LOADS_MAX = 10
 PATH_IN_AVRO = re.compile(rb"s3:/(/[\w./=-]+?\.(?:avro|parquet))")
 
 
@@ -177,6 +180,13 @@ class Share:
     def load_table(self) -> Reply:
         headers = ICEBERG_CLIENT | {"x-iceberg-access-delegation": "vended-credentials"}
         return self.send(f"/_iceberg-sharing/v1/shares/{self.name}/namespaces/s/tables/t", headers)
+
+    def await_copies(self) -> None:
+        """Repeats a load while it is answered with 503, as it is until the copies of a large restricted table exist."""
+        path = f"/_iceberg-sharing/v1/shares/{self.name}/namespaces/s/tables/t"
+        for _ in range(LOADS_MAX):
+            if self.site.send("GET", path, None, self.headers | ICEBERG_CLIENT).status != HTTPStatus.SERVICE_UNAVAILABLE:
+                return
 
     def read(self, method: str, path: str, credentials: Credentials) -> Any:
         return checked(self.site.signed(method, path, headers=ICEBERG_CLIENT, credentials=credentials))

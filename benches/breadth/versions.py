@@ -5,34 +5,67 @@ import time
 from collections.abc import Callable, Iterator
 
 from runner.context import Context
-from targets.figures import Figure
+from targets.figures import Figure, Report
 
 from breadth.delta import DeltaTable, LargeLog
-from breadth.meter import Probe, Request, after, after_restart, at_two_sizes, compared, each, repeated, scaled
-from breadth.share import DELAYED, PINNED, Share
+from breadth.meter import MEASUREMENTS_MAX, Probe, Request, Side, after, after_restart, at_two_sizes, compared, each, repeated, scaled
+from breadth.share import DELAY_S, DELAYED, PINNED, Share
 from breadth.site import Site
 
 N_COMMITS, N_FILES = 1_000, 1_500
 USUAL_COMMITS, USUAL_FILES = 100, 5_000
 QUERY_MAX, VERSION_MAX, FILE_READ_MAX = 1.5, 2.0, 1.2
+COMMIT_PAUSE_S = 0.1
 
 
 def routes(table: DeltaTable) -> dict[str, Share]:
     return {"pinned": Share(table, PINNED), "delayed": Share(table, DELAYED), "immediate": Share(table)}
 
 
+def behind(share: Share, request: Request) -> Side:
+    """The cost of a request after a commit that the share does not publish yet."""
+
+    def measure() -> Report:
+        share.catch_up()
+        return after(share.site, share.table.append, request)()
+
+    return measure
+
+
+def advancing(share: Share, request: Request) -> Side:
+    """The cost of the first request after the delay has passed for one more commit."""
+    table = share.table
+
+    def measure() -> Report:
+        share.catch_up()
+        for _ in range(MEASUREMENTS_MAX):
+            table.append()
+            time.sleep(COMMIT_PAUSE_S)
+        commits = iter(table.commits[-MEASUREMENTS_MAX:])
+
+        def wait() -> None:
+            time.sleep(max(0, next(commits).ended + DELAY_S + COMMIT_PAUSE_S / 2 - time.time()))
+
+        return after(share.site, wait, request)()
+
+    return measure
+
+
 def published_probes(table: DeltaTable) -> Iterator[Probe]:
-    site, shares = table.site, routes(table)
+    site, shares, other = table.site, routes(table), DeltaTable.of_files(table.site, 1)
     requests: list[tuple[str, Callable[[Share], Request], float]] = [
         ("query", Share.query, QUERY_MAX), ("version", Share.latest_version, VERSION_MAX)]
     for name, request, at_most in requests:
-        # A published version that the commits leave alone may cost little more than a repeated request for the latest one.
-        shares["delayed"].catch_up()
-        sides = {f"{side} after a commit": after(site, table.append, request(shares[side])) for side in ("pinned", "delayed")}
-        yield Probe(name, sides | {"immediate, repeated": repeated(site, request(shares["immediate"]))}, at_most)
+        # A published version that the commits leave alone may cost little more than an unchanged latest one. A single request costs
+        # more than one of a burst, so the baseline follows a commit too.
+        sides = {f"{side} after a commit": behind(shares[side], request(shares[side])) for side in ("pinned", "delayed")}
+        unchanged = after(site, other.append, request(shares["immediate"]))
+        yield Probe(name, sides | {"immediate after another table's commit": unchanged}, at_most)
+        yield Probe(f"repeated {name}", {side: repeated(site, request(share), share.catch_up) for side, share in shares.items()}, at_most)
     for name, request, at_most in requests:
-        # The delay passes for earlier commits meanwhile, so that share's version advances too.
-        sides = {side: after(site, table.append, request(share)) for side, share in shares.items()}
+        sides = {"pinned": after(site, table.append, request(shares["pinned"])),
+                 "delayed, advancing": advancing(shares["delayed"], request(shares["delayed"])),
+                 "immediate": after(site, table.append, request(shares["immediate"]))}
         yield Probe(f"{name} after a commit", sides, at_most)
     for share in shares.values():
         share.remove()
@@ -72,8 +105,9 @@ def history_probes(site: Site, n_commits: int) -> Iterator[Probe]:
     yield Probe("two new commits", {"stream": after(site, two_commits, share.changes(2, is_stream=True)),
                                     "change feed": after(site, two_commits, share.changes(2)),
                                     "deltalake's update": after(site, two_commits, table.library_update())})
-    yield Probe("all commits", {"change feed": repeated(site, share.changes(len(table.commits))),
-                                "the owner's GETs": repeated(site, table.owners_log_download())})
+    # Only a short log fits the cache, so both sizes start without one.
+    yield Probe("all commits", {"change feed": after_restart(site, share.changes(len(table.commits))),
+                                "the owner's GETs": after_restart(site, table.owners_log_download())})
     yield Probe("after a commit", {"Iceberg load": after(site, table.append, share.load()),
                                    "query": after(site, table.append, share.query())})
     yield Probe("after a restart", {"query": after_restart(site, share.query()), "deltalake": after_restart(site, table.library_listing())})
