@@ -12,7 +12,7 @@ use std::time::Duration;
 /// How long a request waits for marks before it goes on without them.
 pub(crate) const MARKS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of a table with more locations, the whole buckets are marked.
+/// The most locations that are marked one by one. A table with more gets marks for its whole buckets.
 const LOCATIONS_MAX: usize = 16;
 
 /// The state of a table's locations at one moment.

@@ -54,7 +54,7 @@ pub(crate) struct DeltaVersion {
     snapshot: Arc<TableSnapshot>,
     replacements: Arc<Replacements>,
     converted: ConvertedTable,
-    /// As `converted`, under the name with which it is stored.
+    /// The converted table, under the name with which it is stored.
     stored: ConvertedTable,
     location: Location,
     /// The location of this version's record. Unless its share holds commits back, that holds only while it is the latest.

@@ -48,7 +48,7 @@ const SEARCHED_VERSIONS: usize = 4;
 type Copies = (Option<BatchId>, ListedFiles);
 
 /// Lists the copies of enough batches to keep all nodes busy, since a manifest may have only one file. `None` after the last.
-/// It passes over the batches for which `is_known` holds.
+/// Skips the batches for which `is_known` holds.
 async fn next_copies(
     view: &TableView,
     sources: &mut Option<SourceFiles>,

@@ -26,7 +26,7 @@ pub(super) struct Record {
     /// The data file, and then the objects that have its deletion vectors.
     pub(super) objects: Vec<UsedObject>,
     pub(super) life: Range<TimestampMs>,
-    /// Of a pinned or delayed table: the lowest commit order of a publication that selects the data file.
+    /// The lowest commit order of a publication that selects the data file, if the table is pinned or delayed.
     from_order: Option<u64>,
     entry: NeededEntry,
     mapped: Option<Mapped>,

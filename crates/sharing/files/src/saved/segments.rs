@@ -43,7 +43,7 @@ impl<'a> Segments<'a> {
         }))
     }
 
-    /// As [`Self::find`], but begins a generation if there is none.
+    /// Finds the current generation, or begins one if there is none.
     pub(super) async fn find_or_begin(
         context: &'a Context,
         scope: &blake3::Hash,

@@ -15,7 +15,7 @@ pub(super) const VAGUE: &str = "-vague.avro";
 /// The key of the Avro header under which a stored manifest has the hidden columns of its files.
 pub(super) const HIDDEN_COLUMNS: &str = "lakeport.hidden-columns";
 
-/// What all files of a stored manifest have in common. So it still holds when the manifest loses some of them.
+/// The properties that all files of a stored manifest share. They still hold when the manifest loses some files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileKind {
     pub(super) is_vague: bool,

@@ -54,7 +54,7 @@ pub struct ConvertedTable {
 /// Returns the URI under which clients read the data file with a key, or `None` if that is too long.
 pub type NameOfFile = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// What a conversion takes over from one with the same layout. The default has nothing, which a reproducible conversion requires.
+/// The reusable parts of a conversion with the same layout. A reproducible conversion requires the empty default.
 #[derive(Clone, Debug, Default)]
 pub struct Earlier {
     pub manifests: Vec<Manifest>,

@@ -49,7 +49,7 @@ impl ManifestWriter {
         Self::with_metadata(head, sync, &[])
     }
 
-    /// As [`Self::new`], with further keys and values in its Avro header.
+    /// Begins a manifest with further keys and values in its Avro header.
     pub fn with_metadata(
         head: &ManifestHead<'_>,
         sync: [u8; 16],
