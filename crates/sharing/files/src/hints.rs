@@ -4,10 +4,10 @@
 //! them. If the owner allows it, they prune the files whose copies the hints would prune anyway.
 
 use crate::plan::Plan;
-use lakeport_table_read::delta_schema::{LocalTimes, find};
+use lakeport_table_read::delta_schema::{Field, LocalTimes, find};
 use lakeport_table_read::low_level::IcebergFacts;
 use lakeport_table_read::{PartitionSource, TableSchema, TableSnapshot, Withheld};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 impl Plan {
     /// The columns of the source that hints are evaluated on. They have the recipient's names, and the physical names of the source.
@@ -21,14 +21,22 @@ impl Plan {
         let withheld = self.withheld(facts);
         let mut schema = source.schema.clone();
         let of_copies = self.spec.bound_lengths().collect::<HashMap<_, _>>();
+        let whole = projection.shared.iter().filter(|at| projection.is_whole(**at));
+        let whole = whole.map(|at| (self.fields[*at].name.as_str(), &self.fields[*at]));
+        let whole = whole.collect::<HashMap<_, _>>();
+        let specs = facts.iter().flat_map(|facts| facts.table.partition_specs());
+        let mut partition_ids = HashSet::<i32>::new();
+        for spec in specs {
+            spec.fields().iter().for_each(|field| partition_ids.extend(&field.source_ids));
+        }
         schema.columns.retain_mut(|column| {
-            let is_shared = projection
-                .shared
-                .iter()
-                .any(|at| projection.is_whole(*at) && self.fields[*at].name == column.path[0]);
+            let Some(field) = whole.get(column.path[0].as_str()) else {
+                return false;
+            };
             let is_retyped = column.type_name == "variant"
                 || (column.type_name == "timestamp_ntz" && self.times == LocalTimes::AsUtc);
-            if let Some((facts, id)) = facts.zip(self.field_id(&column.path)) {
+            let id = field_id(field, &column.path[1..]).filter(|id| partition_ids.contains(id));
+            if let Some((facts, id)) = facts.zip(id) {
                 column.partitions = PartitionSource::all(facts, id);
             }
             column.path[0] = projection.shared_name(&column.path[0]);
@@ -36,7 +44,7 @@ impl Plan {
             if prunes_before_copy {
                 column.subset_prefix = of_copies.get(&column.path[..]).copied().flatten();
             }
-            is_shared && !is_retyped
+            !is_retyped
         });
         schema
     }
@@ -60,14 +68,12 @@ impl Plan {
         }
         Withheld::Filtered { whole_specs }
     }
+}
 
-    /// The Iceberg field id of the source's column with this path.
-    fn field_id(&self, path: &[String]) -> Option<i32> {
-        let (first, rest) = path.split_first()?;
-        let mut field = &self.fields[find(&self.fields, first)?];
-        for name in rest {
-            field = &field.children()[find(field.children(), name)?];
-        }
-        field.id
+/// The Iceberg field id of the column at a path inside `field`.
+fn field_id(mut field: &Field, path: &[String]) -> Option<i32> {
+    for name in path {
+        field = &field.children()[find(field.children(), name)?];
     }
+    field.id
 }

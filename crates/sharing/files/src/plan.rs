@@ -202,7 +202,7 @@ impl Plan {
         self.iceberg = facts.map(|facts| IcebergReader::new(facts, ids));
         self.read = read;
         self.add_rules(facts, options)?;
-        self.fingerprint = self.hash_of_form(options);
+        self.fingerprint = self.hash_of_form(options)?;
         Ok(())
     }
 
@@ -447,7 +447,7 @@ impl Plan {
         written: Vec<usize>,
     ) -> Result<Self, Error> {
         let mut plan = self.narrowed(conditions, written.clone())?;
-        plan.fingerprint = plan.hash_of_form(rules);
+        plan.fingerprint = plan.hash_of_form(rules)?;
         plan.recipe.steps.push(Step::ForFile { conditions: conditions.to_vec(), written });
         Ok(plan)
     }

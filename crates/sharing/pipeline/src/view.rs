@@ -162,10 +162,12 @@ impl TableView {
         json_hints: Option<&str>,
         prunes_before_copy: bool,
     ) -> Pruning {
+        let has_hints = !sql_hints.is_empty() || json_hints.is_some();
         let withholds = |m: &&Arc<Mapping>| !m.keeps_table() || m.context.options.withholds_deleted;
         let mapped = self
             .mapping
             .as_ref()
+            .filter(|_| has_hints)
             .filter(withholds)
             .map(|m| m.head.schema_for_hints(&m.source, prunes_before_copy));
         Pruning::new(mapped.as_ref().unwrap_or(&self.source.schema), sql_hints, json_hints)

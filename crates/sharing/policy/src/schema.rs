@@ -3,6 +3,7 @@
 use crate::rules::Rules;
 use lakeport_iceberg_format::Schema as IcebergSchema;
 use lakeport_table_read::delta_schema::{Field, Kind, LocalTimes};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -80,17 +81,36 @@ pub fn type_text(field: &Field, times: LocalTimes) -> String {
     }
 }
 
-/// Describes the parts of a column that determine a rewritten file. A change of this form needs a new cache format.
-pub fn cache_key(field: &Field) -> Value {
-    let children: Value = field.children().iter().map(cache_key).collect();
+/// The parts of a column that determine a rewritten file. A change of its JSON, in which keys are sorted, needs a new cache format.
+#[derive(Serialize)]
+pub struct CacheKey<'a> {
+    id: Option<i32>,
+    is_collated: bool,
+    kind: KindKey<'a>,
+    name: &'a str,
+    physical: &'a str,
+}
+
+#[derive(Serialize)]
+enum KindKey<'a> {
+    Primitive(&'a str),
+    Struct(Vec<CacheKey<'a>>),
+    Variant(Vec<CacheKey<'a>>),
+    Array(Box<CacheKey<'a>>),
+    Map(Vec<CacheKey<'a>>),
+}
+
+pub fn cache_key(field: &Field) -> CacheKey<'_> {
+    let children = || field.children().iter().map(cache_key).collect();
     let kind = match &field.kind {
-        Kind::Primitive(name) => json!({ "Primitive": name }),
-        Kind::Struct(_) => json!({ "Struct": children }),
-        Kind::Variant(_) => json!({ "Variant": children }),
-        Kind::Array(_) => json!({ "Array": children[0] }),
-        Kind::Map(_) => json!({ "Map": children }),
+        Kind::Primitive(name) => KindKey::Primitive(name),
+        Kind::Struct(_) => KindKey::Struct(children()),
+        Kind::Variant(_) => KindKey::Variant(children()),
+        Kind::Array(element) => KindKey::Array(Box::new(cache_key(element))),
+        Kind::Map(_) => KindKey::Map(children()),
     };
-    json!({"name": field.name, "physical": field.physical, "id": field.id, "kind": kind, "is_collated": field.is_collated})
+    let Field { id, is_collated, name, physical, .. } = field;
+    CacheKey { id: *id, is_collated: *is_collated, kind, name, physical }
 }
 
 #[cfg(test)]
@@ -122,7 +142,7 @@ mod tests {
         let variant = key("v", json!({ "Variant": encoding }), false);
         let expected = json!({"name": "s", "physical": "col-1", "id": 1, "kind": {"Struct": [map, variant]},
             "is_collated": false});
-        assert_eq!(cache_key(&fields()[0]), expected);
+        assert_eq!(serde_json::to_string(&cache_key(&fields()[0])).unwrap(), expected.to_string());
     }
 
     #[test]

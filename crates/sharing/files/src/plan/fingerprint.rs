@@ -2,28 +2,52 @@
 
 use crate::plan::Plan;
 use crate::source_file::SourceFile;
-use lakeport_sharing_policy::Rules;
 use lakeport_sharing_policy::filter::Condition;
-use lakeport_sharing_policy::schema::cache_key;
+use lakeport_sharing_policy::schema::{CacheKey, cache_key};
+use lakeport_sharing_policy::{Rules, internal};
 use lakeport_table_read::Error;
 use lakeport_table_read::delta_schema::LocalTimes;
 use lakeport_table_write::IcebergReader;
 use parquet::schema::printer::print_schema;
+use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::HashSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
+
+/// What a fingerprint hashes, as JSON. Its keys are sorted.
+#[derive(Serialize)]
+struct Form<'a> {
+    bound_lengths: Vec<(&'a [String], Option<usize>)>,
+    columns: Vec<ColumnForm<'a>>,
+    iceberg_fallbacks: Option<String>,
+    iceberg_layout: Cow<'a, str>,
+    is_filtered: bool,
+    is_plain: bool,
+    /// Entries name versions, which a branch or tag numbers differently.
+    is_reference: bool,
+    keeps_local_times: bool,
+    partitions: Vec<&'a String>,
+    table: &'a str,
+    withholds_surplus: bool,
+    write_properties: &'a BTreeMap<String, String>,
+}
+
+#[derive(Serialize)]
+struct ColumnForm<'a> {
+    shape: String,
+    shared: CacheKey<'a>,
+    source: CacheKey<'a>,
+}
 
 impl Plan {
     /// Computes [`Self::fingerprint`]. It is keyed with the key of hash masks, if there is one.
-    pub(crate) fn hash_of_form(&self, rules: &Rules) -> blake3::Hash {
+    pub(crate) fn hash_of_form(&self, rules: &Rules) -> Result<blake3::Hash, Error> {
         let projection = &self.projection;
-        let columns = self.written.iter().map(|&at| {
-            json!({
-                "source": cache_key(&self.fields[at]),
-                "shape": format!("{:?}", projection.shapes[at]),
-                "shared": cache_key(&projection.fields[at]),
-            })
+        let columns = self.written.iter().map(|&at| ColumnForm {
+            shape: format!("{:?}", projection.shapes[at]),
+            shared: cache_key(&projection.fields[at]),
+            source: cache_key(&self.fields[at]),
         });
-        let partitions = self.partitions.iter().map(|at| &self.fields[*at].physical);
         let names: HashSet<_> =
             self.written.iter().map(|at| &projection.fields[*at].name).collect();
         let bounds = self.spec.bound_lengths().filter(|(path, _)| names.contains(&path[0]));
@@ -31,23 +55,22 @@ impl Plan {
         if let Some(own) = &self.layout {
             print_schema(&mut layout, own.descriptor.root_schema());
         }
-        let form = json!({
-            "table": self.table_id(),
-            "columns": Vec::from_iter(columns),
-            "partitions": Vec::from_iter(partitions),
-            "iceberg_layout": String::from_utf8_lossy(&layout),
-            "iceberg_fallbacks": self.iceberg.as_ref().map(IcebergReader::fallbacks),
-            "bound_lengths": Vec::from_iter(bounds),
-            "write_properties": self.spec.properties(),
-            "keeps_local_times": self.times == LocalTimes::Kept,
-            "is_plain": self.is_plain,
-            "is_filtered": self.is_filtered,
-            "withholds_surplus": self.withholds_surplus,
-            // Entries name versions, which a branch or tag numbers differently.
-            "is_reference": rules.head.as_ref().is_some_and(|head| head.is_reference),
-        });
+        let form = Form {
+            bound_lengths: bounds.collect(),
+            columns: columns.collect(),
+            iceberg_fallbacks: self.iceberg.as_ref().map(IcebergReader::fallbacks),
+            iceberg_layout: String::from_utf8_lossy(&layout),
+            is_filtered: self.is_filtered,
+            is_plain: self.is_plain,
+            is_reference: rules.head.as_ref().is_some_and(|head| head.is_reference),
+            keeps_local_times: self.times == LocalTimes::Kept,
+            partitions: self.partitions.iter().map(|at| &self.fields[*at].physical).collect(),
+            table: self.table_id(),
+            withholds_surplus: self.withholds_surplus,
+            write_properties: self.spec.properties(),
+        };
         let key = self.mask_key.as_ref().map_or(&[0; 32], |key| key.expose());
-        blake3::keyed_hash(key, form.to_string().as_bytes())
+        Ok(blake3::keyed_hash(key, &serde_json::to_vec(&form).map_err(internal)?))
     }
 
     /// Extends the fingerprint by all conditions, with the values of their parameters.
