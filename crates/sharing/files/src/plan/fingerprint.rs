@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
-/// What a fingerprint hashes, as JSON. Its keys are sorted.
+/// The input of a fingerprint, which is hashed as JSON with sorted keys.
 #[derive(Serialize)]
 struct Form<'a> {
     bound_lengths: Vec<(&'a [String], Option<usize>)>,
