@@ -10,7 +10,7 @@ use crate::authn::recipients::TokenUses;
 use crate::authn::sealing::Sealer;
 use crate::authn::sessions::Sessions;
 use crate::authn::sigv4::{KeyCache, SignatureClaim, parse_claim};
-use crate::authz::decision::BucketPolicies;
+use crate::authz::decision::{BucketPolicies, GrantPolicies, Policies, Revisions};
 use crate::authz::resource::Context;
 use crate::files::converted_files::FileNames;
 use crate::files::grant_rows::GrantCache;
@@ -32,6 +32,8 @@ use std::sync::atomic::AtomicBool;
 
 /// Parsed policies remembered, by name and revision.
 const PARSED_POLICIES: usize = 1_024;
+/// Users whose policies and grants are remembered.
+const CACHED_USERS: usize = 1_024;
 
 #[derive(Clone, Debug, Default)]
 pub struct GatewaySettings {
@@ -71,6 +73,8 @@ pub struct Gateway {
     pub(crate) keys: KeyCache,
     pub(crate) sessions: Sessions,
     pub(crate) parsed_policies: Cache<(String, u64), Arc<Policy>>,
+    pub(crate) user_policies: Cache<String, (Revisions, Policies)>,
+    pub(crate) grant_policies: GrantPolicies,
     pub(crate) bucket_policies: BucketPolicies,
     pub(crate) grants: GrantCache,
     pub(crate) settings: GatewaySettings,
@@ -139,6 +143,8 @@ impl Gateway {
             root: deps.root,
             keys: KeyCache::new(),
             parsed_policies: Cache::new(PARSED_POLICIES),
+            user_policies: Cache::new(CACHED_USERS),
+            grant_policies: GrantPolicies::default(),
             bucket_policies: BucketPolicies::default(),
             grants: GrantCache::new(),
             settings,

@@ -51,18 +51,24 @@ pub use authn::sessions::{
 };
 pub use authn::sigv4;
 pub use authz::authorize::Denied;
-pub use authz::decision::{Explanation, MatchedStatement, NewLocations, Policies, Requester};
+pub use authz::decision::{
+    Ability, Examined, Explanation, Extent, Limit, MatchedStatement, NewLocations, Policies,
+    Requester, Rule, Simulated, Simulation, Usable,
+};
 pub use authz::new_policy::{PolicyRefusal, check_bucket_policy};
-pub use authz::resource::{Context, RequestKeys, Resource};
+pub use authz::resource::{Breadth, Context, RequestKeys, Resource};
 pub use authz::vending::{TableFiles, VendError};
 pub use authz::watched::{Allowed, Watched};
-pub use files::converted_files::{CONVERTED_FOLDER, FileNames, aliased_manifest, manifest_alias};
+pub use files::converted_files::{
+    CONVERTED_FOLDER, ENTRY_FOLDER, FileNames, aliased_manifest, manifest_alias,
+};
 pub use files::current_files::{
     CurrentFiles, GENERATED_FOLDER, GeneratedFile, is_generated_metadata, is_served_from_copies,
     split_generated,
 };
 pub use files::data_files::DataFiles;
 pub use files::directories::{Directory, SharedAsset};
+pub use files::entry_files::{EntryFile, entry_file_name, split_entry_file};
 pub use files::file_url::{
     FILE_KEY_PREFIX, FileUrl, MAX_URL_TTL_S, UrlSigner, is_file_url, signing_key_has_ended,
     signing_key_purpose,

@@ -4,6 +4,7 @@
 //! metadata. These cover only the table's locations and last an hour. Queries may take longer, so
 //! the response also names a refresh endpoint.
 
+use crate::api::Warehouse;
 use crate::error::Error;
 use crate::location::Location;
 use crate::request::CatalogRequest;
@@ -11,11 +12,13 @@ use crate::rights::Name;
 use crate::tables::answer::json;
 use axum::response::Response;
 use lakeport_diagnostics::clients::Quirk;
+use lakeport_gateway::audit::{self, Columns, Through};
 use lakeport_gateway::sigv4::canonical::encode;
 use lakeport_gateway::{SESSION_TTL, TableFiles, TemporaryCredentials, VendError};
 use lakeport_iam::Action as A;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, TableLocations};
+use lakeport_proto::control::{EntryKind, EntryRow};
 use serde_json::{Value, json as object};
 use uuid::Uuid;
 
@@ -90,6 +93,11 @@ impl Access {
         }
     }
 
+    /// Returns how the audit log names a load with this access.
+    pub(crate) fn through(&self) -> Through {
+        if self.credentials.is_null() { Through::Load } else { Through::Credentials }
+    }
+
     /// Returns the body of a `loadCredentials` response.
     pub fn credentials_response(self) -> Value {
         object!({"storage-credentials": self.credentials})
@@ -114,7 +122,7 @@ impl Access {
 /// the credentials of all tables together and needs one for each location.
 fn prefixes(locations: &TableLocations, is_one_each: bool) -> Vec<String> {
     let each = locations.iter().map(|(key, _)| {
-        let end = if locations.is_file(key) { "" } else { "/" };
+        let end = if locations.is_file(key) || key.is_empty() { "" } else { "/" };
         format!("s3://{}/{key}{end}", locations.bucket())
     });
     let each: Vec<String> = each.collect();
@@ -163,7 +171,7 @@ fn accepts(req: &CatalogRequest, delegation: &str) -> bool {
     accepted.any(|way| way.trim() == delegation)
 }
 
-/// Vends credentials and returns them as client properties.
+/// Vends credentials and returns them as client properties. Those for a Delta table only read: Iceberg engines can't commit to it.
 async fn vend(
     req: &CatalogRequest,
     name: &Name<'_>,
@@ -171,10 +179,12 @@ async fn vend(
     staged: Option<Uuid>,
 ) -> Result<Value, VendError> {
     let gateway = &req.api.gateway;
+    let folder = format!("{}/", locations.current());
     let files = TableFiles {
         bucket: locations.bucket(),
-        prefix: &format!("{}/", locations.current()),
-        write: true,
+        // A Delta table can have its whole bucket.
+        prefix: if folder == "/" { "" } else { &folder },
+        write: name.kind != EntryKind::EntryDelta,
     };
     let mut context = req.caller.context();
     name.describe(&mut context);
@@ -261,29 +271,60 @@ fn can_renew(client_version: &str) -> bool {
 
 /// `GET …/tables/{table}/credentials`
 pub(crate) async fn load_credentials(req: CatalogRequest) -> Result<Response, Error> {
-    let (config, locations) = credentials(&req).await?;
+    let Vended { config, locations, warehouse, row } = credentials(&req).await?;
+    if let Some(row) = row {
+        record_read(&req, Through::Credentials, &warehouse, &row).await;
+    }
     Ok(json(&Access::with(&req, config, &locations).credentials_response()))
 }
 
-/// Vends credentials for the table in the request path, and returns them as client properties
-/// together with the table's locations.
-pub(crate) async fn credentials(req: &CatalogRequest) -> Result<(Value, TableLocations), Error> {
+/// Tells the audit log that the request reads a table. A failure to find its columns does not fail the request.
+pub(crate) async fn record_read(
+    req: &CatalogRequest,
+    through: Through,
+    warehouse: &Warehouse,
+    row: &EntryRow,
+) {
+    if !audit::table_read(through, warehouse.name(), row) {
+        return;
+    }
+    if row.kind() == EntryKind::EntryDelta {
+        audit::all_columns_visible();
+    } else if let Ok(loaded) = Box::pin(req.api.table(warehouse, row)).await {
+        let columns = loaded.metadata.current_schema().columns();
+        let top_level = columns.iter().filter(|column| column.parent.is_none());
+        audit::columns(Columns::visible(top_level.map(|column| column.name)));
+    }
+}
+
+/// The credentials for the table in a request's path.
+pub(crate) struct Vended {
+    /// The credentials as client properties.
+    pub(crate) config: Value,
+    locations: TableLocations,
+    warehouse: Warehouse,
+    /// `None` for a staged table.
+    row: Option<EntryRow>,
+}
+
+/// Vends credentials for the table in the request path.
+pub(crate) async fn credentials(req: &CatalogRequest) -> Result<Vended, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
     let staged = match view.entry(warehouse.id, &levels, name.name)? {
         Some(_) => None,
         None => req.staged(&warehouse, &name).await?,
     };
-    let (locations, uuid) = match staged {
-        Some((location, uuid)) => (TableLocations::single(&location.url()), Some(uuid)),
+    let (locations, uuid, row) = match staged {
+        Some((location, uuid)) => (TableLocations::single(&location.url()), Some(uuid), None),
         None => {
-            let row = req.entry(&view, &warehouse, &name, A::GetTable).await?;
-            (TableLocations::of(&row), None)
+            let row = req.table(&view, &warehouse, &name, A::GetTable).await?;
+            (TableLocations::of(&row), None, Some(row))
         }
     };
-    let config = vend(req, &name, &locations, uuid).await;
+    let config = vend(req, &row.as_ref().map_or(name, Name::of), &locations, uuid).await;
     let config = config.map_err(|error| Error { message: refusal(&error), ..error.into() })?;
-    Ok((config, locations))
+    Ok(Vended { config, locations, warehouse, row })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 use crate::change::KeyedAnswers;
 use crate::claim::Claims;
 use crate::commit_locks::{CommitLockService, CommitLocks, Neighbours};
+use crate::converted::DeltaConverter;
 use crate::delete_guard::DeleteGuard;
 use crate::error::{Error, Kind};
 use crate::files::{Loaded, MetadataFiles, NewFile};
@@ -66,6 +67,7 @@ pub struct CatalogApi {
     pub(crate) self_contained: SelfContained,
     pub(crate) is_in_backup: OnceLock<BackupCheck>,
     pub(crate) retained_files: OnceLock<Weak<dyn RetainedFiles>>,
+    pub(crate) delta_converter: OnceLock<Weak<dyn DeltaConverter>>,
     /// Restores the files of dropped tables.
     pub(crate) windows: OnceLock<Weak<dyn lakeport_table_write::restore::Windows>>,
 }
@@ -89,6 +91,7 @@ impl CatalogApi {
         let api = Arc::new(Self {
             is_in_backup: OnceLock::new(),
             retained_files: OnceLock::new(),
+            delta_converter: OnceLock::new(),
             windows: OnceLock::new(),
             files: MetadataFiles::new(engine.clone(), settings.cache_bytes),
             removal,

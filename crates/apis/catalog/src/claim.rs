@@ -88,6 +88,11 @@ impl Claims {
 }
 
 impl CatalogRequest {
+    /// Whether `claim` proves that the location was empty when it was staged for the caller.
+    pub(crate) fn has_claimed(&self, claim: Uuid, location: &Location) -> bool {
+        self.api.claims.is_claimed(claim, &self.principal(), location, self.api.now())
+    }
+
     /// Checks that the caller may create a table with `uuid` in a location of their choice. Returns
     /// whether the location holds files that are not the table's. Fails if it holds files that the
     /// caller may not access.
@@ -97,10 +102,7 @@ impl CatalogRequest {
         location: &Location,
         uuid: Option<Uuid>,
     ) -> Result<bool, Error> {
-        let claims = &self.api.claims;
-        let principal = self.principal();
-        let is_claimed =
-            uuid.is_some_and(|id| claims.is_claimed(id, &principal, location, self.api.now()));
+        let is_claimed = uuid.is_some_and(|uuid| self.has_claimed(uuid, location));
         if is_claimed || self.is_empty(warehouse, location).await? {
             return Ok(false);
         }
@@ -121,9 +123,7 @@ impl CatalogRequest {
         let (Some(Ok(uuid)), Some(Ok(location))) = (uuid, location) else {
             return Ok(None);
         };
-        let principal = self.principal();
-        let now = self.api.now();
-        if !self.api.claims.is_claimed(uuid, &principal, &location, now) {
+        if !self.has_claimed(uuid, &location) {
             return Ok(None);
         }
         location.check_warehouse(warehouse.name())?;

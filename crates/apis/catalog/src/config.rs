@@ -19,7 +19,7 @@ pub(crate) async fn get_config(req: CatalogRequest) -> Result<Response, Error> {
         return Err(Error::malformed(message));
     };
     let name = warehouse_name(wanted);
-    req.may(req.action, On::Warehouse(name)).await?;
+    req.may_discover(req.action, On::Warehouse(name)).await?;
     let view = req.api.view().await?;
     let warehouse = Warehouse::find(&view, name)?;
     let mut overrides = serde_json::Map::new();

@@ -153,11 +153,13 @@ impl Error {
         StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
+    /// Builds the response. It has the error in its extensions, from which another protocol can write its own body.
     pub(crate) fn response(&self, is_change: bool) -> Response {
         let (code, kind) = self.kind.wire(is_change);
         let body = json!({"error": {"message": self.message, "type": kind, "code": code}});
         let mut response = Response::new(Body::from(body.to_string()));
         *response.status_mut() = self.status(is_change);
+        response.extensions_mut().insert(self.clone());
         let headers = response.headers_mut();
         let json = HeaderValue::from_static("application/json");
         headers.insert(header::CONTENT_TYPE, json);

@@ -6,6 +6,7 @@
 //! | serve a route | [`Mounts::on`] in the `extend` argument of [`crate::routes()`]; the handler gets an [`CatalogRequest`] and authorises with [`CatalogRequest::may`] or [`CatalogRequest::entry`] |
 //! | find and load tables | [`CatalogApi::view`], [`tables_of`], [`CatalogApi::table`] |
 //! | commit to a table | [`CatalogApi::edit`], with the same validation and locking as a client's commit |
+//! | serve Delta tables as Iceberg tables | implement [`DeltaConverter`], and pass it to [`CatalogApi::convert_delta_with`] |
 //! | change a warehouse | [`decide`] |
 //! | read manifests and keep records in a table's location | [`Site`] |
 //! | decide whether a file may be deleted | [`Needed`], [`Folders`], [`OtherTables`], [`Borrowed`] and [`CatalogApi::arrivals`]: all must agree |
@@ -28,6 +29,7 @@ pub use crate::tables::answer::{empty, json};
 // Warehouses and tables.
 pub use crate::api::{CatalogApi, RetainedFiles, Warehouse, id_of};
 pub use crate::change::decide;
+pub use crate::converted::{ConvertedMetadata, DeltaConverter};
 pub use crate::files::Loaded;
 pub use crate::tables::validated::{file_of, location_of};
 pub use crate::tables::{Updates, tables_of};

@@ -7,6 +7,7 @@
 use crate::error::Error;
 use lakeport_iceberg_format::TableUpdate;
 use lakeport_metadata::control::limits::CATALOG_LOCATION_BYTES_MAX;
+use lakeport_types::BucketName;
 
 /// The schemes that clients use for this store. The server writes the first.
 const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
@@ -60,6 +61,17 @@ impl Location {
         Ok(Self { bucket: bucket.to_owned(), key: key.to_owned() })
     }
 
+    /// As [`Self::parse`], for a Delta table, which may fill its bucket.
+    pub fn parse_delta(location: &str) -> Result<Self, Error> {
+        let rest = SCHEMES.iter().find_map(|s| location.strip_prefix(s));
+        match rest.map(|rest| rest.strip_suffix('/').unwrap_or(rest)) {
+            Some(bucket) if BucketName::new(bucket).is_ok() => {
+                Ok(Self { bucket: bucket.to_owned(), key: String::new() })
+            }
+            _ => Self::parse(location),
+        }
+    }
+
     pub fn new(bucket: &str, key: &str) -> Result<Self, Error> {
         Self::parse(&format!("s3://{bucket}/{key}"))
     }
@@ -68,24 +80,31 @@ impl Location {
         &self.bucket
     }
 
-    /// The key, without a trailing slash.
+    /// The key, without a trailing slash. It is empty for a whole bucket.
     pub fn key(&self) -> &str {
         &self.key
     }
 
+    /// The prefix of the keys below the location.
+    pub fn prefix(&self) -> String {
+        if self.key.is_empty() { String::new() } else { format!("{}/", self.key) }
+    }
+
     /// Returns the `s3://` form that control state stores, whichever scheme the client used.
     pub fn url(&self) -> String {
-        format!("s3://{}/{}", self.bucket, self.key)
+        let slash = if self.key.is_empty() { "" } else { "/" };
+        format!("s3://{}{slash}{}", self.bucket, self.key)
     }
 
     /// Whether this is `outer` or is inside it. Whole segments are compared, so `t2` is not in `t`.
     pub(crate) fn is_in(&self, outer: &Self) -> bool {
         let rest = self.key.strip_prefix(&outer.key);
-        self.bucket == outer.bucket && rest.is_some_and(|r| r.is_empty() || r.starts_with('/'))
+        let is_below = rest.is_some_and(|r| r.is_empty() || r.starts_with('/'));
+        self.bucket == outer.bucket && (is_below || outer.key.is_empty())
     }
 
     pub fn join(&self, rest: &str) -> Result<Self, Error> {
-        Self::new(&self.bucket, &format!("{}/{rest}", self.key))
+        Self::new(&self.bucket, &format!("{}{rest}", self.prefix()))
     }
 
     /// Checks that the location is in the warehouse's bucket.
@@ -161,6 +180,17 @@ mod tests {
             assert!(Location::parse(bad).is_err(), "{bad}");
         }
         assert!(Location::parse(&format!("s3://lake/{}", "x".repeat(2_000))).is_err());
+    }
+
+    #[test]
+    fn a_delta_table_may_fill_its_bucket() {
+        let whole = Location::parse_delta("s3a://lake/").unwrap();
+        assert_eq!((whole.url().as_str(), whole.prefix().as_str()), ("s3://lake", ""));
+        assert!(whole.join("a").unwrap().is_in(&whole));
+        assert!(!location("s3://lakes/a").is_in(&whole));
+        for bad in ["s3://", "s3://lake//", "lake"] {
+            assert!(Location::parse_delta(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]

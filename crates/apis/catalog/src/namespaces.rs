@@ -12,6 +12,7 @@ use crate::rights::On;
 use crate::tables::answer::{empty, json};
 use axum::response::Response;
 use http::StatusCode;
+use lakeport_iam::Action as A;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::outcome::Kind as Outcome;
@@ -34,7 +35,8 @@ pub(crate) async fn list_namespaces(req: CatalogRequest) -> Result<Response, Err
         None => Vec::new(),
     };
     let on = On::Namespace(warehouse.name(), &parent);
-    req.may(req.action, on).await?;
+    req.may_discover(req.action, on).await?;
+    let usable = req.usable(&view, &warehouse)?;
     if !parent.is_empty() && view.namespace(warehouse.id, &parent)?.is_none() {
         return Err(no_such_namespace(&parent));
     }
@@ -43,7 +45,7 @@ pub(crate) async fn list_namespaces(req: CatalogRequest) -> Result<Response, Err
     page.answer(
         "namespaces",
         Box::new(move |after, n_max| {
-            let rows = view.namespaces(warehouse.id, &parent, after, n_max)?;
+            let rows = usable.namespaces(&parent, after, n_max)?;
             let named = rows.into_iter().map(|row| {
                 let name = row.levels.last().cloned().unwrap_or_default();
                 (name, Value::from(row.levels))
@@ -110,7 +112,7 @@ pub(crate) async fn namespace_exists(req: CatalogRequest) -> Result<Response, Er
 async fn find(req: &CatalogRequest) -> Result<(Warehouse, NamespaceRow), Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let on = On::Namespace(warehouse.name(), &levels);
-    req.may(req.action, on).await?;
+    req.may_discover(req.action, on).await?;
     let row = view.namespace(warehouse.id, &levels)?;
     let row = row.ok_or_else(|| no_such_namespace(&levels))?;
     Ok((warehouse, row))
@@ -129,24 +131,58 @@ pub(crate) async fn create_namespace(req: CatalogRequest) -> Result<Response, Er
     let warehouse = req.warehouse(&view).await?;
     let body = req.parsed(Body::parse).await?;
     let levels = body.texts("namespace")?;
-    check_new(levels.iter().map(String::as_str))?;
-    let on = On::Namespace(warehouse.name(), &levels);
-    req.may(req.action, on).await?;
-    let principal = req.principal();
-    if let Some(Outcome::Namespace(row)) =
-        answered(&view, warehouse.id, &principal, req.once.as_ref())?
-    {
-        return Ok(json(&namespace_json(row)));
+    let row = req.create_namespace(&view, &warehouse, levels, body.properties("properties")?);
+    Ok(json(&namespace_json(row.await?)))
+}
+
+impl CatalogRequest {
+    /// Authorises and creates a namespace. `properties` must be sorted by name.
+    pub async fn create_namespace(
+        &self,
+        view: &ControlView,
+        warehouse: &Warehouse,
+        levels: Vec<String>,
+        properties: Vec<Property>,
+    ) -> Result<NamespaceRow, Error> {
+        check_new(levels.iter().map(String::as_str))?;
+        self.may(A::CreateNamespace, On::Namespace(warehouse.name(), &levels)).await?;
+        let principal = self.principal();
+        if let Some(Outcome::Namespace(row)) =
+            answered(view, warehouse.id, &principal, self.once.as_ref())?
+        {
+            return Ok(row);
+        }
+        let command = Command::CreateNamespace(CreateNamespace {
+            created_revision: None,
+            warehouse_id: warehouse.row.warehouse_id.clone(),
+            levels,
+            properties,
+            once: self.once.map(|once| once.to_command(&principal)),
+        });
+        match decide(&self.api, command).await? {
+            Outcome::Namespace(row) => Ok(row),
+            other => Err(Error::unexpected(&other)),
+        }
     }
-    let command = Command::CreateNamespace(CreateNamespace {
-        warehouse_id: warehouse.row.warehouse_id,
-        levels,
-        properties: body.properties("properties")?,
-        once: req.once.map(|once| once.to_command(&principal)),
-    });
-    match decide(&req.api, command).await? {
-        Outcome::Namespace(row) => Ok(json(&namespace_json(row))),
-        other => Err(Error::unexpected(&other)),
+
+    /// Authorises and drops a namespace, which must be empty.
+    pub async fn drop_namespace(
+        &self,
+        view: &ControlView,
+        warehouse: &Warehouse,
+        levels: Vec<String>,
+    ) -> Result<(), Error> {
+        self.may(A::DeleteNamespace, On::Namespace(warehouse.name(), &levels)).await?;
+        let principal = self.principal();
+        if answered(view, warehouse.id, &principal, self.once.as_ref())?.is_none() {
+            let command = Command::RemoveNamespace(RemoveNamespace {
+                warehouse_id: warehouse.row.warehouse_id.clone(),
+                levels,
+                once: self.once.map(|once| once.to_command(&principal)),
+            });
+            decide(&self.api, command).await?;
+        }
+        Ok(())
     }
 }
 
@@ -195,17 +231,7 @@ fn summary(before: &[Property], set: &[Property], unset: &BTreeSet<String>) -> V
 /// `DELETE /namespaces/{namespace}`
 pub(crate) async fn drop_namespace(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
-    let on = On::Namespace(warehouse.name(), &levels);
-    req.may(req.action, on).await?;
-    let principal = req.principal();
-    if answered(&view, warehouse.id, &principal, req.once.as_ref())?.is_none() {
-        let command = Command::RemoveNamespace(RemoveNamespace {
-            warehouse_id: warehouse.row.warehouse_id,
-            levels,
-            once: req.once.map(|once| once.to_command(&principal)),
-        });
-        decide(&req.api, command).await?;
-    }
+    req.drop_namespace(&view, &warehouse, levels).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

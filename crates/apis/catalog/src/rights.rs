@@ -1,13 +1,14 @@
 //! Authorisation. Every route checks permissions here, and the gateway evaluates the policies.
 //!
 //! Only a caller who may perform an action on every table of a warehouse learns that a table is
-//! missing. All others get 403 for missing and forbidden tables alike.
+//! missing. All others get 403 for missing and forbidden tables alike, except where a table that
+//! they may use rules the name out.
 
 use crate::api::{Warehouse, id_of};
 use crate::error::{Error, Kind};
 use crate::location::Location;
 use crate::request::CatalogRequest;
-use lakeport_gateway::{Context, Resource};
+use lakeport_gateway::{Context, Resource, Usable};
 use lakeport_iam::Action;
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::{EntryKind, EntryRow};
@@ -52,6 +53,11 @@ impl<'a> Name<'a> {
         Self { kind, levels, name }
     }
 
+    pub fn delta(levels: &'a [String], name: &'a str) -> Self {
+        let kind = EntryKind::EntryDelta;
+        Self { kind, levels, name }
+    }
+
     pub(crate) fn view(levels: &'a [String], name: &'a str) -> Self {
         let kind = EntryKind::EntryView;
         Self { kind, levels, name }
@@ -73,7 +79,7 @@ impl<'a> Name<'a> {
 
     /// Builds the error for a name that an entry of `kind` already has.
     pub(crate) fn is_taken_by(&self, kind: EntryKind) -> Error {
-        let message = if kind == self.kind {
+        let message = if word(kind) == word(self.kind) {
             format!("{} already exists: {self}", word(kind))
         } else {
             format!("{} with same name already exists: {self}", word(kind))
@@ -118,6 +124,18 @@ impl CatalogRequest {
     pub async fn may(&self, action: Action, on: On<'_>) -> Result<(), Error> {
         let (resource, context) = self.resource(on)?;
         Ok(self.caller.authorize_in(action, &resource, &context).await?)
+    }
+
+    /// As [`Self::may`], for a request that finds tables. Its response must be filtered by [`Self::usable`].
+    pub async fn may_discover(&self, action: Action, on: On<'_>) -> Result<(), Error> {
+        let (resource, context) = self.resource(on)?;
+        let principal = &self.caller.principal;
+        Ok(self.api.gateway.authorize_discovery(principal, action, &resource, &context).await?)
+    }
+
+    /// Finds what the caller may use in a warehouse.
+    pub fn usable(&self, view: &ControlView, warehouse: &Warehouse) -> Result<Usable, Error> {
+        Ok(Usable::new(view, &self.caller.principal, &self.caller.context(), &warehouse.row)?)
     }
 
     /// Checks only that no policy explicitly denies `action`, and fails with [`Kind::Forbidden`] if
@@ -186,7 +204,8 @@ impl CatalogRequest {
         }
     }
 
-    /// Looks up a table or view, and checks that the caller may perform `action` on it.
+    /// Looks up an entry of the name's kind, and checks that the caller may perform `action` on it.
+    /// A Delta table is refused where an Iceberg table is wanted.
     pub async fn entry(
         &self,
         view: &ControlView,
@@ -194,16 +213,55 @@ impl CatalogRequest {
         name: &Name<'_>,
         action: Action,
     ) -> Result<EntryRow, Error> {
+        let row = self.table(view, warehouse, name, action).await?;
+        match row.kind() {
+            kind if kind == name.kind => Ok(row),
+            EntryKind::EntryDelta => Err(crate::delta::not_iceberg(name)),
+            _ => Err(name.is_missing()),
+        }
+    }
+
+    /// As [`Self::entry`], but the name of a table finds one of either format.
+    pub async fn table(
+        &self,
+        view: &ControlView,
+        warehouse: &Warehouse,
+        name: &Name<'_>,
+        action: Action,
+    ) -> Result<EntryRow, Error> {
+        let is_view = |kind| kind == EntryKind::EntryView;
         let found = view.entry(warehouse.id, name.levels, name.name)?;
-        match found.filter(|row| row.kind() == name.kind) {
+        match found.filter(|row| is_view(row.kind()) == is_view(name.kind)) {
             Some(row) => {
                 self.may(action, On::Entry(warehouse.name(), &row)).await?;
                 Ok(row)
             }
             None => {
-                self.may(action, On::Missing(warehouse.name(), name)).await?;
+                if !self.knows_as_missing(view, warehouse, name)? {
+                    self.may(action, On::Missing(warehouse.name(), name)).await?;
+                }
                 Err(name.is_missing())
             }
+        }
+    }
+
+    /// Whether something that the caller may use has the name, or that of its namespace. Spark tries each name as a view
+    /// first, and `orders.snapshots` as a table in a namespace `orders`. It goes on only after a 404.
+    fn knows_as_missing(
+        &self,
+        view: &ControlView,
+        warehouse: &Warehouse,
+        name: &Name<'_>,
+    ) -> Result<bool, Error> {
+        let mut other = view.entry(warehouse.id, name.levels, name.name)?;
+        if let Some((last, parent)) = name.levels.split_last()
+            && view.namespace(warehouse.id, name.levels)?.is_none()
+        {
+            other = view.entry(warehouse.id, parent, last)?;
+        }
+        match other {
+            Some(row) => Ok(self.usable(view, warehouse)?.includes(&row)),
+            None => Ok(false),
         }
     }
 

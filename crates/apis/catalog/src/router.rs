@@ -49,6 +49,8 @@ type Work = Arc<dyn Fn(CatalogRequest) -> Working + Send + Sync>;
 /// A set of routes, with the list of endpoints that is advertised to clients.
 pub struct Mounts {
     mount: Mount,
+    /// What stands between the base path and the path of each route.
+    version: &'static str,
     routes: Routes<Served>,
     endpoints: Vec<String>,
 }
@@ -57,10 +59,17 @@ impl Mounts {
     pub fn new(api: &CatalogApi, mount: Mount) -> Self {
         Self {
             mount,
+            version: "/v1",
             routes: Routes::new(Arc::clone(&api.gateway), mount.proof, unauthenticated)
                 .with_body_max(mount.body_max),
             endpoints: Vec::new(),
         }
+    }
+
+    /// Replaces `/v1` in the paths of the routes that are added from here on.
+    #[must_use]
+    pub fn with_version(self, version: &'static str) -> Self {
+        Self { version, ..self }
     }
 
     /// Adds and advertises a route of the specification. `path` is written as it is there. The
@@ -78,7 +87,7 @@ impl Mounts {
         W: Fn(CatalogRequest) -> F + Send + Sync + 'static,
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
-        self.endpoints.push(format!("{method} /v1{path}"));
+        self.endpoints.push(format!("{method} {}{path}", self.version));
         let is_change = is_change(&method);
         let work = move |req: CatalogRequest| -> Working {
             let api = Arc::clone(&req.api);
@@ -115,7 +124,7 @@ impl Mounts {
         work: Work,
     ) -> Self {
         let path = path.replace("{prefix}", self.mount.prefix);
-        let path: Arc<str> = format!("{}/v1{path}", self.mount.base).into();
+        let path: Arc<str> = format!("{}{}{path}", self.mount.base, self.version).into();
         let route = Arc::clone(&path);
         let handler =
             move |State(served): State<Served>, caller: Caller, request: Request<Body>| {

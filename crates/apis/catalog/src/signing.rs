@@ -55,7 +55,7 @@ pub(crate) fn config(vended: &Value, endpoint: &str) -> Value {
 
 /// `POST …/tables/{table}/sign`
 pub(crate) async fn sign(req: CatalogRequest) -> Result<Response, Error> {
-    let (vended, _) = credentials(&req).await?;
+    let vended = credentials(&req).await?.config;
     let property = |name: &str| vended[name].as_str().unwrap_or_default();
     let request: SignRequest = serde_json::from_slice(&req.body)
         .map_err(|error| Error::malformed(format!("invalid sign request: {error}")))?;

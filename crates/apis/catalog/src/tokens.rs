@@ -1,5 +1,6 @@
 //! The OAuth2 token endpoint, for clients that can't sign requests. The gateway issues the tokens.
 
+use crate::api::CatalogApi;
 use crate::observe::Observed;
 use crate::router::BASE;
 use axum::Router;
@@ -20,8 +21,18 @@ const FORM_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// `POST /oauth/tokens`, which needs no prior authentication.
 pub(crate) fn route(gateway: Arc<Gateway>) -> Router {
-    let path = format!("{BASE}/v1/oauth/tokens");
-    Router::new().route(&path, post(issue_token)).with_state(gateway)
+    route_at(&format!("{BASE}/v1/oauth/tokens"), gateway)
+}
+
+fn route_at(path: &str, gateway: Arc<Gateway>) -> Router {
+    Router::new().route(path, post(issue_token)).with_state(gateway)
+}
+
+impl CatalogApi {
+    /// Serves the token endpoint at the path that the clients of another protocol expect.
+    pub fn token_route(&self, path: &str) -> Router {
+        route_at(path, Arc::clone(&self.gateway))
+    }
 }
 
 async fn issue_token(State(gateway): State<Arc<Gateway>>, request: Request<Body>) -> Response {

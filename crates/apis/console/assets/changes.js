@@ -42,7 +42,8 @@ export const changedFields = (now, wanted) => Object.fromEntries(Object.entries(
 /** For a map that a request updates by key: the entries that differ, with `removal` for those that are gone. */
 export const changedEntries = (now, wanted, removal) => changedFields(now, { ...Object.fromEntries(keysOf(now).map((key) => [key, removal])), ...wanted });
 
-function differences(before, after, names = []) {
+/** The values that differ, each as a line. */
+export function differences(before, after, names = []) {
   if (isSame(before, after)) return [];
   const byName = (value) => (Array.isArray(value) && value.some(isRecord) ? Object.fromEntries(value.map((item, n) => [item.name ?? n + 1, item])) : value);
   const [old, now] = [byName(before), byName(after)];
@@ -105,18 +106,24 @@ const unread = [];
 /** The server's warnings about the last change, for the page that follows it. */
 export const takeWarnings = () => [...new Set(unread.splice(0))];
 
-async function approve(plans, details) {
-  const all = (name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))];
-  if (!all("widens").length) return;
+const linesOf = (plans, name) => [...new Set(plans.flatMap((plan) => plan[name] ?? []))];
+
+/** What plans give and take, and their warnings. */
+export function planDetails(plans, details) {
+  const [widens, narrows] = [linesOf(plans, "widens"), linesOf(plans, "narrows")];
   const part = (title, lines, ifNone) => (lines.length || ifNone ? h("div", null, h("strong", null, title), lines.length ? bullets(lines) : h("p", null, muted(ifNone))) : null);
-  await ask("Give more access?", [
-    part("What they gain", groupedEffects(all("widens"))),
-    part("What ends", groupedEffects(all("narrows"))),
-    part("Who gains", groupedNames(all("affected")), "Nobody at present. It applies to whoever gets access later."),
-    await details?.(),
+  return [
+    part("What they gain", groupedEffects(widens)),
+    part("What ends", groupedEffects(narrows)),
+    part(widens.length ? "Who gains" : "Who is affected", groupedNames(linesOf(plans, "affected")), widens.length > 0 && "Nobody at present. It applies to whoever gets access later."),
+    details,
     // The later steps were planned without the first, which may be what they warn of.
     groupedEffects(warningsOf(plans[0])).map((text) => notice("warn", text)),
-  ], "Give access");
+  ];
+}
+
+async function approve(plans, details) {
+  if (linesOf(plans, "widens").length) await ask("Give more access?", planDetails(plans, await details?.()), "Give access");
 }
 
 /**

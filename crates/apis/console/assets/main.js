@@ -54,7 +54,7 @@ function showNavigation(pages, current) {
 }
 
 function deniedPage(page, first) {
-  if (!first) return [heading(`Signed in as ${session.user}`), empty("Your policies allow no page of the console", "Ask an administrator for one that does, such as tablesReadOnly.")];
+  if (!first) return [heading(`Signed in as ${session.user}`), empty("Your policies allow no page of the console", "Ask an administrator to grant you a table, or for a policy such as tablesReadOnly.")];
   return [heading(page.title), empty("You may not use this page", ["Ask an administrator for a policy that allows it, or open ", link(first.title, [first.name]), "."])];
 }
 

@@ -4,10 +4,10 @@ import { copyable, select } from "./dialog.js";
 import { fill, h, muted, notice, stack } from "./dom.js";
 
 const NEED_CREDENTIALS = ["DuckDB", "Trino"];
-const python = JSON.stringify;
+export const python = JSON.stringify;
 const quoted = (mark) => (text) => mark + text.replaceAll(mark, mark + mark) + mark;
-const [literal, identifier, backticks] = ["'", '"', "`"].map(quoted);
-const shell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
+export const [literal, identifier, backticks] = ["'", '"', "`"].map(quoted);
+export const shell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 const property = (text) => text.replace(/[^ -[\]-~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
 /** By client: a hint, and blocks of code with their labels. */
@@ -50,15 +50,18 @@ s3.region=us-east-1`],
   };
 }
 
+/** A choice of clients, and what `render(client)` gives for the chosen one. */
+export function clientChoice(clients, render) {
+  const code = stack(render(clients[0]));
+  return [h("div.row", null, select("Client", "client", clients, { onchange: ({ target }) => fill(code, render(target.value)) })), code];
+}
+
+export const codeBlocks = ([hint, ...blocks]) => [muted(hint), blocks.map((block) => copyable(...block))];
+
 export function connectionCode(table, account) {
-  const [all, code] = [snippets(table, account), stack()];
-  const choose = (client) => {
-    const [hint, ...blocks] = all[client];
-    if (account.vendsCredentials === false && NEED_CREDENTIALS.includes(client)) {
-      return fill(code, notice("warn", `${client} needs temporary storage credentials, which this server does not send over plain HTTP. `,
-        "Ask the provider to turn on TLS. Until then, use pandas or Spark, or download the table as Parquet."));
-    }
-    return fill(code, muted(hint), blocks.map((block) => copyable(...block)));
-  };
-  return [h("div.row", null, select("Client", "client", Object.keys(all), { onchange: ({ target }) => choose(target.value) })), choose("pandas")];
+  const all = snippets(table, account);
+  return clientChoice(Object.keys(all), (client) => (account.vendsCredentials === false && NEED_CREDENTIALS.includes(client)
+    ? notice("warn", `${client} needs temporary storage credentials, which this server does not send over plain HTTP. `,
+      "Ask the provider to turn on TLS. Until then, use pandas or Spark, or download the table as Parquet.")
+    : codeBlocks(all[client])));
 }

@@ -14,7 +14,7 @@ macro_rules! files {
 
 type Files = &'static [(&'static str, &'static str)];
 
-const COMMON: Files = files!["style.css" "icon.svg" "dom.js" "format.js" "dialog.js" "grid.js" "rows.js" "requests.js"];
+const COMMON: Files = files!["style.css" "icon.svg" "dom.js" "format.js" "dialog.js" "grid.js" "rows.js" "requests.js" "snippets.js"];
 const OF_CONSOLE: Files = files![
     "index.html" "main.js" "api.js" "chart.js" "catalog.js" "search.js" "upload.js" "remedies.js" "pages/backup-setup.js"
     "pages/access.js" "pages/activity.js" "pages/audit.js" "pages/browser.js" "pages/bucket-rules.js" "pages/buckets.js"
@@ -22,10 +22,10 @@ const OF_CONSOLE: Files = files![
     "pages/protection.js" "pages/recipients.js" "pages/settings.js" "pages/share-rules.js" "pages/share-tables.js"
     "pages/shares.js" "pages/sign-in.js" "pages/tables.js" "pages/tokens.js" "pages/properties.js" "changes.js" "permissions.js"
     "pages/import-questions.js" "pages/table-edits.js" "pages/table-restore.js" "summary.js" "consequences.js" "versions.js" "pages/dropped.js"
-    "pages/object-edits.js" "pages/recovery-window.js"
+    "pages/object-edits.js" "pages/recovery-window.js" "pages/grants.js" "pages/table-access.js" "pages/table-connect.js"
+    "pages/table-names.js" "pages/table-reads.js"
 ];
-const OF_PORTAL: Files =
-    files!["portal.html" "portal.js" "portal-api.js" "portal-pages.js" "snippets.js"];
+const OF_PORTAL: Files = files!["portal.html" "portal.js" "portal-api.js" "portal-pages.js"];
 
 pub(crate) fn serve<B>(request: &Request<B>) -> Response {
     let name = match request.uri().path().trim_start_matches('/') {

@@ -21,7 +21,7 @@ pub(crate) async fn list(console: &Console, request: &Request<()>) -> Result<Res
     let mut context = console.gateway.context(info);
     let query = request.uri().query().unwrap_or_default();
     let resources = place(query, &mut context).ok_or_else(|| {
-        let message = "expected the name of one share, recipient, bucket, folder or table";
+        let message = "expected the name of one share, recipient, bucket, folder, table or view";
         Refusal::new(StatusCode::BAD_REQUEST, "InvalidArgument", message, "check the address")
     })?;
     let actions = console.gateway.permitted_actions(&principal, &resources, &context).await;
@@ -54,7 +54,11 @@ fn place(query: &str, context: &mut Context) -> Option<Vec<Resource>> {
         let levels = |namespace: String| namespace.split('.').map(str::to_owned).collect();
         context.namespace = given.remove("namespace").map(levels);
         context.table_name = given.remove("table");
+        context.view_name = given.remove("view");
         match given.remove("uuid") {
+            Some(uuid) if context.view_name.is_some() => {
+                vec![Resource::View { warehouse, uuid: uuid.parse().ok()? }]
+            }
             Some(uuid) => vec![Resource::Table { warehouse, uuid: uuid.parse().ok()? }],
             None => vec![Resource::Warehouse(warehouse)],
         }

@@ -10,6 +10,7 @@ use crate::ops::find_upload;
 use crate::query::{parameter, parameters};
 use crate::request_keys::with_default_encryption;
 use crate::supported::{Operation, not_implemented};
+use crate::table_folders::is_folder_probe;
 use crate::xml::Document;
 use lakeport_gateway::{Allowed, Context, Gateway, Principal, RequestInfo, Resource};
 use lakeport_iam::Action;
@@ -143,6 +144,11 @@ impl S3Access for Access {
         let action = operation.map_or(Some(Action::UnsupportedS3), |operation| {
             operation.action(context.version_id.is_some())
         });
+        if cx.s3_op().name() == "HeadObject"
+            && Box::pin(is_folder_probe(&self.gateway, &principal, &resource, &context)).await?
+        {
+            return Err(s3_error!(NoSuchKey));
+        }
         if let Some(action) = action {
             self.gateway
                 .authorize(&principal, action, &resource, &context)

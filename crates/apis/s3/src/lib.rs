@@ -29,6 +29,7 @@ mod query;
 mod request_keys;
 mod sts;
 mod supported;
+mod table_folders;
 mod wire;
 
 use lakeport_s3_format::xml;

@@ -1,5 +1,7 @@
 //! Searches the audit log, reports the activity of shares, and configures the webhook.
 
+mod csv;
+
 use crate::access::readers::{self, READERS_MAX};
 use crate::error::AdminError;
 use crate::json::Body;
@@ -25,6 +27,8 @@ use std::time::Duration;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&api::SEARCH_AUDIT, search)
+        .on(&api::LIST_AUDIT_READERS, list_readers)
+        .on(&api::EXPORT_AUDIT, export)
         .on(&api::GET_AUDIT_STATUS, status)
         .on(&api::PUT_AUDIT_WEBHOOK, put_webhook)
         .on(&api::DELETE_AUDIT_WEBHOOK, delete_webhook)
@@ -37,11 +41,74 @@ async fn search(
     body: Body<AuditQuery>,
 ) -> Result<Json<api::AuditPage>, AdminError> {
     caller.authorize(&Resource::Server).await?;
-    let query = body.parse_or_default()?;
+    Ok(Json(find_records(&admin, body.parse_or_default()?).await?))
+}
+
+async fn export(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<AuditQuery>,
+) -> Result<Json<api::AuditExport>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let mut query = body.parse_or_default()?;
+    query.limit.get_or_insert(api::AUDIT_PAGE_MAX);
+    let is_first = query.page_token.is_none();
+    let found = find_records(&admin, query).await?;
+    Ok(Json(api::AuditExport {
+        csv: csv::lines(&found.records, is_first),
+        records: found.records.len() as u64,
+        next_page_token: found.next_page_token,
+        warnings: found.warnings,
+    }))
+}
+
+async fn find_records(admin: &Admin, query: AuditQuery) -> Result<api::AuditPage, AdminError> {
     let page = Page::new(query.limit, query.page_token.clone()).map_err(AdminError::invalid)?;
     let view = admin.control(Freshness::Confirmed).await?;
-    let filter = filter_of(&admin, &view, query)?;
-    Ok(Json(admin.audit.search(&view, filter, page).await?))
+    let filter = match query.column {
+        Some(_) => filter_of_reads(admin, &view, query).await?,
+        None => filter_of(admin, &view, query)?,
+    };
+    Ok(admin.audit.search(&view, filter, page).await?)
+}
+
+async fn list_readers(
+    State(admin): State<Admin>,
+    caller: Caller,
+    body: Body<AuditQuery>,
+) -> Result<Json<api::AuditReaders>, AdminError> {
+    caller.authorize(&Resource::Server).await?;
+    let query = body.parse_or_default()?;
+    let view = admin.control(Freshness::Confirmed).await?;
+    let filter = filter_of_reads(&admin, &view, query).await?;
+    Ok(Json(admin.audit.readers(&view, filter).await?))
+}
+
+/// The filter for the question who has read a table. An empty answer would say that nobody has, so an unknown table is
+/// an error, and an earlier name finds the reads under all names.
+async fn filter_of_reads(
+    admin: &Admin,
+    view: &ControlView,
+    query: AuditQuery,
+) -> Result<Filter, AdminError> {
+    let name = query.source.clone();
+    let mut filter = filter_of(admin, view, query)?;
+    filter.include_users_hour();
+    let Some(source) = filter.source.as_mut().filter(|source| source.is_unknown_table()) else {
+        return Ok(filter);
+    };
+    let ever =
+        filter_of(admin, view, AuditQuery { source: name.clone(), ..AuditQuery::default() })?;
+    let found = admin.audit.readers(view, ever).await?;
+    if found.readers.is_empty() {
+        let name = name.unwrap_or_default();
+        return Err(AdminError::no_such("NoSuchTable", "table", &name).with_remedy(
+            "no table has this name, and no read was recorded under it: use the name that `lakeport table list` \
+             shows, or the table's s3://BUCKET/PATH",
+        ));
+    }
+    source.ids.extend(found.readers.into_iter().filter_map(|reader| reader.source_id));
+    Ok(filter)
 }
 
 fn filter_of(admin: &Admin, view: &ControlView, query: AuditQuery) -> Result<Filter, AdminError> {
@@ -50,8 +117,9 @@ fn filter_of(admin: &Admin, view: &ControlView, query: AuditQuery) -> Result<Fil
         Filter::new(query, admin.gateway.clock().wall().0).map_err(AdminError::invalid)?;
     if let Some(text) = source {
         let invalid = || {
-            AdminError::invalid(format!("source: '{text}' is not a table"))
-                .with_remedy("write s3://BUCKET/PATH for a Delta table, or WAREHOUSE/NAMESPACE/TABLE for an Iceberg table")
+            AdminError::invalid(format!("source: '{text}' is not a table")).with_remedy(
+                "write its name as WAREHOUSE/NAMESPACE/TABLE, or its location as s3://BUCKET/PATH",
+            )
         };
         filter.source = Some(SourceFilter::new(view, &text)?.ok_or_else(invalid)?);
     }
@@ -122,6 +190,7 @@ async fn activity(
         share: query.share.clone(),
         table: query.table.clone(),
         source: query.source.clone(),
+        column: query.column.clone(),
         recipient: query.recipient.clone(),
         ..AuditQuery::default()
     };
@@ -167,13 +236,13 @@ async fn activity(
     }
     let is_mistake = is_empty && activity.readers.is_empty() && is_unknown_source && sees_all;
     if let Some(source) = query.source.filter(|_| is_mistake) {
-        return Err(AdminError::no_such("NoSuchTable", "Iceberg table", &source)
-            .with_remedy("write a Delta table as s3://BUCKET/PATH; for a dropped or renamed table, widen --since"));
+        return Err(AdminError::no_such("NoSuchTable", "table", &source)
+            .with_remedy("write a table that has no name as s3://BUCKET/PATH; for a dropped or renamed table, widen --since"));
     }
     Ok(Json(activity))
 }
 
-/// Who can read the query's source. The filter learns all that identifies that source in records.
+/// The recipients who can read the query's source. The filter learns all that identifies that source in records.
 async fn source_readers(
     admin: &Admin,
     view: &ControlView,
@@ -203,7 +272,7 @@ async fn source_readers(
     Ok(found)
 }
 
-/// The IDs of the Iceberg tables that had the name of the query's source when they were read or shared.
+/// The IDs of the tables that had the name of the query's source when they were read or shared.
 async fn former_tables(
     admin: &Admin,
     view: &ControlView,

@@ -3,7 +3,7 @@
 //! The control leader runs a round of each [`Pass`] every `ldap.sync_interval`. Any node may run one at the same time, because each
 //! command is based on the revision that its row had before the lookup.
 //!
-//! **Invariants:** an outage changes nothing, a revocation waits for no search of groups, and no round deletes an access key or a policy mapping.
+//! **Invariants:** an outage changes nothing, a revocation waits for no search of groups, and no round deletes an access key, a policy mapping or a grant.
 
 use crate::access::Difference;
 use crate::error::AdminError;
@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const PAGE: usize = 64;
 /// How long an administrator's request waits for its change to reach the users. The job does the rest.
 const REQUEST_WAIT: Duration = Duration::from_secs(5);
-/// How long a removed user without keys and policies, or a group without policies, stays listed.
+/// How long a removed user without keys and permissions, or a group without permissions, stays listed.
 const UNUSED_RETENTION: Duration = Duration::from_hours(24);
 /// Who makes these changes, in the audit log. No user can have this name.
 const AUDIT_PRINCIPAL: &str = "lakeport:ldap-sync";
@@ -197,7 +197,7 @@ impl LdapSync {
         Ok(self.gateway.ldap_config(view)?.is_some_and(|config| config.enabled))
     }
 
-    /// Records the ID and the current DN of each group that has policies.
+    /// Records the ID and the current DN of each group that has permissions.
     async fn follow_groups(&self, time: Duration) -> Result<bool, AdminError> {
         let view = self.view().await?;
         let mut is_done = true;
@@ -226,8 +226,15 @@ impl LdapSync {
         let missing = view
             .ldap_groups()?
             .into_iter()
-            .find(|group| group.is_missing() && !group.policies.is_empty());
+            .find(|group| group.is_missing() && group.has_permissions());
         match missing {
+            Some(group) if group.policies.is_empty() && self.is_enabled(view)? => {
+                Err(AdminError::invalid(format!(
+                    "the group '{}' has table grants, and is no longer below group_search_base_dn, so they have no effect. Move \
+                     it back, or remove them with `lakeport table revoke`; `lakeport admin group info` lists them",
+                    group.name
+                )))
+            }
             Some(group) if self.is_enabled(view)? => Err(AdminError::invalid(format!(
                 "the group '{}' has policies, and is no longer below group_search_base_dn. It grants nothing, and its last members \
                  keep its Deny statements. Move it back, or run `lakeport admin idp ldap policy detach ALIAS {} --group {}`",
@@ -288,7 +295,7 @@ impl LdapSync {
         }
         if has_state(user, LdapState::LdapMissing)
             && user.enabled
-            && user.policies.is_empty()
+            && !user.has_permissions()
             && user.description.is_empty()
             && user.updated.plus(UNUSED_RETENTION) < view.now(self.gateway.clock().wall())
             && view.access_keys_of(&user.name)?.is_empty()
@@ -303,7 +310,7 @@ impl LdapSync {
     async fn remove_unused_groups(&self) -> Result<(), AdminError> {
         let view = self.view().await?;
         for group in view.ldap_groups()? {
-            if group.policies.is_empty()
+            if !group.has_permissions()
                 && group.updated.plus(UNUSED_RETENTION) < view.now(self.gateway.clock().wall())
                 && view.members(&group.name, None, 1)?.is_empty()
             {

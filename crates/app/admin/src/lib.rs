@@ -51,6 +51,7 @@ mod share_maintenance;
 mod shares;
 mod signing_key;
 mod skipped_events;
+mod table_access;
 mod table_check;
 mod table_clients;
 mod table_erasure;

@@ -192,6 +192,14 @@ async fn withhold(
     {
         return Ok(());
     }
+    // Whoever grants or revokes has named the grant, and learns its level from the response.
+    if caller.action() == Action::PutTablePolicy {
+        effect.changes.retain(|change| change.object == AccessObject::TableGrant);
+        let is_named = |line: &String| effect.changes.iter().any(|one| line.ends_with(&one.name));
+        effect.widens.retain(is_named);
+        effect.narrows.retain(is_named);
+        return Ok(());
+    }
     let summarise = |lines: &mut Vec<String>, how: &str| {
         if !lines.is_empty() {
             *lines = vec![format!(

@@ -135,6 +135,7 @@ pub fn router(settings: AdminSettings) -> Router {
         .with(crate::share_maintenance::routes)
         .with(shares::routes)
         .with(signing_key::routes)
+        .with(crate::table_access::routes)
         .with(crate::tables::routes)
         .with(crate::ldap::routes)
         .with(crate::links::routes)

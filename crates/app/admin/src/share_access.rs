@@ -41,7 +41,7 @@ pub(crate) async fn may_read_share(
             let name = format!("{}.{}", table.schema, table.name);
             may_read_table(caller, view, &name, &table.source).await?;
             may_read_allowed(caller, &name, &table.options).await?;
-            may_read_successors(caller, &table.source, &table.options).await?;
+            may_read_successors(caller, view, &table.source, &table.options).await?;
         }
         for volume in view.volumes_of_schema(share.id, &schema.name, None, n_max)? {
             let what = format!("volume '{}.{}'", volume.schema, volume.name);
@@ -68,22 +68,66 @@ pub(crate) async fn may_read_allowed(
     Ok(())
 }
 
-/// Checks that the caller may read any Iceberg table that may take the name of one that is shared by name.
+/// Checks that the caller may read any table that may take the name in the catalog of one that follows its name.
 pub(crate) async fn may_read_successors(
     caller: &Caller,
+    view: &ControlView,
     table: &TableSource,
     options: &TableOptions,
 ) -> Result<(), AdminError> {
-    let (TableSource::Uniform(table), true) = (table, options.by_name) else {
+    let Some(name) = table.catalog_name().filter(|_| options.by_name) else {
         return Ok(());
     };
     let namespace = SchemaSource {
-        bucket: table.warehouse.clone(),
-        namespace: table.namespace.clone(),
+        bucket: name.warehouse.to_owned(),
+        namespace: name.namespace.to_vec(),
         ..SchemaSource::default()
     };
     let may = may_read_source(caller, &namespace).await;
-    may.map_err(|error| error.about(&format!("sharing {table} by name")))
+    may.map_err(|error| error.about(&format!("sharing {name} by name")))?;
+    if table.is_delta() && !may_read_other_buckets(caller, view, &namespace).await? {
+        let message = format!(
+            "sharing {name} by name needs permission to read a Delta table of any bucket that takes the name"
+        );
+        return Err(AdminError::new(ErrorClass::Forbidden, "AccessDenied", message).with_remedy(
+            "ask an administrator for s3tables:GetTableData on all tables of the namespace, with no Deny of s3:GetObject \
+             in any bucket; or pass `--by-name off`",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a caller who [may read a namespace](may_read_source) may also read the Delta tables that it has or gets outside the
+/// warehouse's bucket.
+pub(crate) async fn may_read_other_buckets(
+    caller: &Caller,
+    view: &ControlView,
+    source: &SchemaSource,
+) -> Result<bool, AdminError> {
+    if caller.principal.is_root() {
+        return Ok(true);
+    }
+    let is_allowed = |decision: Result<(), Denied>| match decision {
+        Err(denied) if denied.is_unavailable => Err(denied),
+        decision => Ok(decision.is_ok()),
+    };
+    let tables = Resource::Tables(source.bucket.clone());
+    let context = Context { namespace: Some(source.namespace.clone()), ..caller.context() };
+    // No bucket can have this name, so only a statement for all buckets allows it.
+    let any_bucket = Resource::folder("*", "");
+    if !caller.allows_also(Action::GetObject, &any_bucket).await?
+        && !is_allowed(caller.authorize_in(Action::GetTableData, &tables, &context).await)?
+    {
+        return Ok(false);
+    }
+    for bucket in view.buckets("", None, usize::MAX)? {
+        let files = Resource::folder(&bucket.name, "");
+        if !is_allowed(caller.refuse_if_denied(Action::GetObject, &files, &caller.context()).await)?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Checks that the caller may list and read all of a folder.
@@ -120,7 +164,7 @@ pub(crate) async fn may_read_source(
         "sharing namespace {location} needs permission to read every table that it has or gets"
     );
     let refuse = |denied| forbidden(denied, &why, remedy);
-    // A table of the namespace can have files anywhere in the warehouse.
+    // A table of the namespace can have files anywhere in the warehouse. `may_read_other_buckets` decides about the rest.
     let tables = Resource::Tables(source.bucket.clone());
     let files = Resource::folder(&source.bucket, "");
     let context = Context { namespace: Some(source.namespace.clone()), ..caller.context() };
@@ -171,7 +215,14 @@ pub(crate) async fn may_read_table(
     source: &TableSource,
 ) -> Result<(), AdminError> {
     let files = match source {
-        TableSource::Delta { bucket, location } => vec![Resource::folder(bucket, location)],
+        TableSource::Delta { bucket, location, entry } => {
+            if entry.is_some()
+                && let Some((warehouse, entry)) = view.entry_behind(source)?
+            {
+                refuse_if_denied(caller, name, warehouse.name, entry).await?;
+            }
+            vec![Resource::folder(bucket, location)]
+        }
         TableSource::Uniform(source) => iceberg_files(caller, view, name, source).await?,
     };
     for files in &files {
@@ -219,7 +270,22 @@ fn in_catalog(caller: &Caller, warehouse: String, entry: EntryRow) -> (Resource,
     (Resource::Table { warehouse, uuid }, context)
 }
 
-/// The locations of a table of the catalog, unless the caller is denied the table itself. A dropped table has none,
+/// Fails if a policy denies the caller a table of the catalog. `name` is what the share calls it.
+async fn refuse_if_denied(
+    caller: &Caller,
+    name: &str,
+    warehouse: String,
+    entry: EntryRow,
+) -> Result<(), AdminError> {
+    let (table, context) = in_catalog(caller, warehouse, entry);
+    for action in [Action::GetTable, Action::GetTableData] {
+        let may = caller.refuse_if_denied(action, &table, &context).await;
+        may.map_err(|denied| refusal(name, denied))?;
+    }
+    Ok(())
+}
+
+/// The locations of an Iceberg table, unless the caller is denied the table itself. A dropped table has none,
 /// unless a share still publishes it.
 async fn iceberg_files(
     caller: &Caller,
@@ -231,11 +297,7 @@ async fn iceberg_files(
         return Ok(Vec::new());
     };
     let locations = TableLocations::of(&entry);
-    let (table, context) = in_catalog(caller, warehouse.name, entry);
-    for action in [Action::GetTable, Action::GetTableData] {
-        let may = caller.refuse_if_denied(action, &table, &context).await;
-        may.map_err(|denied| refusal(name, denied))?;
-    }
+    refuse_if_denied(caller, name, warehouse.name, entry).await?;
     let files = locations.iter().map(|(key, _)| {
         if locations.is_file(key) {
             Resource::Object { bucket: locations.bucket().to_owned(), key: key.to_owned() }
@@ -248,8 +310,8 @@ async fn iceberg_files(
 
 fn refusal(name: &str, denied: Denied) -> AdminError {
     let why = format!("sharing or previewing table '{name}' needs permission to read all of it");
-    let remedy = "ask an administrator for s3:GetObject on the table's whole folder (s3tables:GetTableData for an Iceberg \
-                  table), with no Deny on any part of it";
+    let remedy = "ask an administrator for s3:GetObject on the table's whole folder (s3tables:GetTableData for a table of \
+                  the catalog), with no Deny on any part of it";
     forbidden(denied, &why, remedy)
 }
 

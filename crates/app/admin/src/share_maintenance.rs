@@ -41,7 +41,7 @@ async fn get(
 
 async fn status(admin: &Admin, table: SharedTable) -> Result<TableMaintenance, AdminError> {
     let last = match &table.source {
-        TableSource::Delta { bucket, location } => {
+        TableSource::Delta { bucket, location, .. } => {
             ScheduledRun::read(admin.tables.table_store(), &TableRef::new(bucket, location)).await
         }
         TableSource::Uniform(_) => Ok(None),

@@ -9,7 +9,7 @@ use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_metadata::control::{
     ControlView, IcebergSource, SharedTable, TableOptions, TableSource,
 };
-use lakeport_proto::control::NewTable;
+use lakeport_proto::control::{EntryKind, NewTable};
 use lakeport_restrictions::bound_table;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_table_read::{
@@ -36,10 +36,7 @@ pub(crate) struct Source {
 
 pub(crate) fn requested(table: &RequestedTable) -> Result<TableSource, AdminError> {
     match table {
-        RequestedTable::Delta { bucket, location } => Ok(TableSource::Delta {
-            bucket: bucket.clone(),
-            location: location.trim_matches('/').to_owned(),
-        }),
+        RequestedTable::Delta { bucket, location } => Ok(TableSource::at(bucket, location)),
         RequestedTable::Uniform { warehouse, namespace, table, leave_out_columns } => {
             Ok(TableSource::Uniform(IcebergSource {
                 warehouse: warehouse.clone(),
@@ -60,16 +57,30 @@ pub(crate) fn requested(table: &RequestedTable) -> Result<TableSource, AdminErro
     }
 }
 
+/// Gives a [`requested`] table the format of the entry that has its name.
+pub(crate) fn with_format(
+    view: &ControlView,
+    table: TableSource,
+) -> Result<TableSource, AdminError> {
+    let is_unresolved = matches!(&table, TableSource::Uniform(source) if source.uuid.is_none());
+    let Some(name) = table.catalog_name().filter(|_| is_unresolved) else {
+        return Ok(table);
+    };
+    let entry = view.table_named(name)?.filter(|entry| entry.kind() == EntryKind::EntryDelta);
+    Ok(entry.map(|entry| TableSource::of_entry(name.warehouse, &entry)).unwrap_or(table))
+}
+
 impl Source {
     /// Finds out where a table is. Whether a Delta table is there is seen when it is read.
     pub(crate) fn find(
         view: &ControlView,
         schema: &str,
         name: &str,
-        mut table: TableSource,
+        table: TableSource,
     ) -> Result<Self, AdminError> {
+        let mut table = with_format(view, table)?;
         let (table_ref, state) = match &mut table {
-            TableSource::Delta { bucket, location } => {
+            TableSource::Delta { bucket, location, .. } => {
                 (TableRef::new(bucket.as_str(), location), None)
             }
             TableSource::Uniform(source) => {

@@ -5,6 +5,7 @@ use crate::error::AdminError;
 use crate::json::{Body, print_time};
 use crate::router::Admin;
 use crate::routes::Routes;
+use crate::table_access::words::grant_views;
 use crate::users;
 use axum::Json;
 use axum::extract::{Path, State};
@@ -13,7 +14,7 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource, audit};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, Group, check_holder_name, ldap_dn};
+use lakeport_metadata::control::{ControlView, Grantee, Group, check_holder_name, ldap_dn};
 use lakeport_proto::control::{DeleteGroup, GroupRow, Names, PutGroup, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -31,6 +32,10 @@ fn to_api(view: &ControlView, group: Group) -> Result<api::UserGroup, AdminError
     Ok(api::UserGroup {
         ldap_dn: group.dn().filter(|dn| Some(dn.as_str()) != ldap_dn(&group.name)),
         members: view.members(&group.name, None, usize::MAX)?,
+        table_grants: grant_views(
+            view,
+            &[(Grantee::Group(group.name.clone()), group.table_grants)],
+        )?,
         name: group.name,
         enabled: group.enabled,
         policies: group.policies,

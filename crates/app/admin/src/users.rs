@@ -6,6 +6,7 @@ use crate::json::{Body, print_time};
 use crate::ldap;
 use crate::router::Admin;
 use crate::routes::Routes;
+use crate::table_access::words::grant_views;
 use axum::Json;
 use axum::extract::{Path, State};
 use http::{HeaderMap, StatusCode};
@@ -13,7 +14,9 @@ use lakeport_admin_api as api;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{ControlView, User, basis_revision, check_holder_name};
+use lakeport_metadata::control::{
+    ControlView, Grantee, TableGrant, User, basis_revision, check_holder_name,
+};
 use lakeport_proto::control::{DeleteUser, LdapState, PutUser, UserRow, command};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -125,7 +128,9 @@ pub(crate) async fn edit(
 
 async fn view_of(admin: &Admin, name: &str) -> Result<api::User, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    to_api(&view, find(&view, &ldap::stored_name(&view, name.to_owned())?)?)
+    let user = find(&view, &ldap::stored_name(&view, name.to_owned())?)?;
+    let grants = view.table_grants_of(&user)?;
+    to_api(&view, user, &grants)
 }
 
 pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
@@ -133,7 +138,11 @@ pub(crate) fn find(view: &ControlView, name: &str) -> Result<User, AdminError> {
     user.ok_or_else(|| AdminError::no_such("NoSuchUser", "user", name))
 }
 
-fn to_api(view: &ControlView, user: User) -> Result<api::User, AdminError> {
+fn to_api(
+    view: &ControlView,
+    user: User,
+    grants: &[(Grantee, Vec<TableGrant>)],
+) -> Result<api::User, AdminError> {
     let access_keys = view.access_keys_of(&user.name)?;
     let disabled = access_keys.iter().filter(|key| !key.enabled);
     let ldap_state = user.ldap.as_ref().map(|account| match account.state() {
@@ -147,6 +156,7 @@ fn to_api(view: &ControlView, user: User) -> Result<api::User, AdminError> {
         ldap_state: ldap_state.map(str::to_owned),
         disabled_keys: disabled.map(|key| key.id.clone()).collect(),
         access_keys: access_keys.into_iter().map(|key| key.id).collect(),
+        table_grants: grant_views(view, grants)?,
         name: user.name,
         groups: user.groups,
         enabled: user.enabled,
@@ -165,8 +175,9 @@ async fn list(
     caller.authorize(&Resource::Server).await?;
     let view = admin.control(Freshness::Linearizable).await?;
     let mut users = Vec::new();
-    for user in view.users(None, LIST_MAX)? {
-        users.push(to_api(&view, user)?);
+    for mut user in view.users(None, LIST_MAX)? {
+        let own = (Grantee::User(user.name.clone()), std::mem::take(&mut user.table_grants));
+        users.push(to_api(&view, user, &[own])?);
     }
     Ok(Json(api::UserList { users }))
 }

@@ -12,13 +12,31 @@ use reqwest::{Method, Response};
 use serde::{Deserialize, Serialize};
 
 /// The POST routes with which a command looks up tables before its change. A dry run sends only these and GETs as they are.
-const LOOKUPS: [&str; 3] =
-    [api::DESCRIBE_TABLE.path, api::LIST_INVENTORY.path, api::LIST_SHARED_USES.path];
+const LOOKUPS: [&str; 9] = [
+    api::DESCRIBE_TABLE.path,
+    api::GET_TABLE_ACCESS.path,
+    api::GET_TABLE_HISTORY.path,
+    api::GET_TABLE_STATISTICS.path,
+    api::LIST_INVENTORY.path,
+    api::LIST_SHARED_USES.path,
+    api::PLAN_TABLE_REGISTRATION.path,
+    api::PLAN_TABLE_RENAME.path,
+    api::PREVIEW_TABLE.path,
+];
+
+/// The beginnings of the routes whose responses say how they widen access. Their commands print that.
+const TELL_WIDENINGS: [&str; 5] =
+    ["/recipients", "/shares", "/sharing", "/table-access", "/users/{name}/keys"];
+
+/// Whether a request changes nothing, although it may be a POST.
+fn is_lookup(method: api::Method, path: &str) -> bool {
+    method == api::Method::Get || LOOKUPS.contains(&path.strip_prefix(api::BASE).unwrap_or(path))
+}
 
 pub(crate) struct Api {
     store: Store,
     options: ChangeOptions,
-    /// Where to say what an edit has withdrawn.
+    /// Where to say how a change has widened and narrowed access.
     out: Option<Output>,
 }
 
@@ -53,7 +71,7 @@ impl Api {
         self
     }
 
-    /// Edits are then planned first, and their narrowings are printed for people. Programs use `--dry-run`.
+    /// Changes of access are then planned first, and their effects are printed for people. Programs use `--dry-run`.
     pub(crate) fn reporting_to(self, out: Output) -> Self {
         Self { out: Some(out).filter(|out| !out.json && !out.quiet), ..self }
     }
@@ -135,31 +153,38 @@ impl Api {
         mut basis: Basis,
     ) -> Result<R, ClientError> {
         check_segments(&params)?;
-        let mut narrows = Ok(Vec::new());
-        if route.method != api::Method::Get && !LOOKUPS.contains(&route.path) {
+        let mut effect = Ok(api::Plan::default());
+        // Commands that remove or revoke something say so themselves. Even a removal can lift a Deny, though.
+        let shows_narrowings = matches!(route.method, api::Method::Put | api::Method::Patch)
+            || [api::APPLY_SHARING.path, api::CHANGE_LDAP_POLICIES.path].contains(&route.path);
+        let shows_widenings = !TELL_WIDENINGS.iter().any(|start| route.path.starts_with(start));
+        let is_lookup = is_lookup(route.method, route.path);
+        if !is_lookup {
             let path = route.plan_path_with(params);
             basis = Box::pin(self.before_change(route.method, path.clone(), &body, basis)).await?;
-            // Commands that remove or revoke something say so themselves.
-            let is_edit = matches!(route.method, api::Method::Put | api::Method::Patch)
-                || route.path == api::APPLY_SHARING.path;
-            if is_edit && self.out.is_some() && api::PLANNED_ROUTES.contains(&route.path) {
+            if (shows_narrowings || shows_widenings)
+                && self.out.is_some()
+                && api::PLANNED_ROUTES.contains(&route.path)
+            {
                 let plan = Box::pin(self.send_plan(route.method, path, body.clone(), basis)).await;
-                narrows = match plan {
+                effect = match plan {
                     Err(error @ ClientError::Network { .. }) => return Err(error),
                     // If the change fails too, it reports why.
-                    plan => plan.map(|plan| plan.narrows),
+                    plan => plan,
                 };
             }
         }
-        let response = self.send(route.method, route.path_with(params), body, basis).await?;
+        let response = self.send(route.method, route.path_with(params), body, basis).await;
+        let response = if is_lookup { response.map_err(harmless)? } else { response? };
         if let Some(out) = self.out {
-            match narrows {
-                Ok(lines) => out.access("narrows", &lines),
+            match effect {
+                Ok(plan) => {
+                    out.widens(if shows_widenings { &plan.widens } else { &[] });
+                    out.access("narrows", if shows_narrowings { &plan.narrows } else { &[] });
+                }
                 Err(error) => out.warn(
                     Advice::PartialResult,
-                    format!(
-                        "the change is made, but what it has withdrawn can't be shown: {error}"
-                    ),
+                    format!("the change is made, but its effect on access can't be shown: {error}"),
                 ),
             }
         }
@@ -169,10 +194,7 @@ impl Api {
                 .map_err(|e| ClientError::local("the response", e.into()));
         }
         let parsed = self.store.json(response).await;
-        match route.method {
-            api::Method::Get => parsed.map_err(harmless),
-            _ => parsed,
-        }
+        if is_lookup { parsed.map_err(harmless) } else { parsed }
     }
 
     /// Ends a dry run with its plan. Otherwise returns the basis with which the change is sent.
@@ -261,6 +283,7 @@ impl Api {
         basis: Basis,
         is_confirmed: bool,
     ) -> Result<Response, ClientError> {
+        let is_lookup = is_lookup(method, path);
         let method = &match method {
             api::Method::Get => Method::GET,
             api::Method::Post => Method::POST,
@@ -281,7 +304,7 @@ impl Api {
             service: Service::S3,
             query: &[],
             headers: &headers,
-            is_repeatable: method.is_idempotent(),
+            is_repeatable: is_lookup || method.is_idempotent(),
             body: body.into(),
         };
         let answer = self.store.send(ask).await?;

@@ -32,6 +32,7 @@ mod share_maintenance;
 mod share_text;
 mod store;
 pub mod table;
+mod table_access;
 mod table_browse;
 mod table_path;
 mod table_spec;

@@ -166,6 +166,10 @@ fn described(table: &TableView) -> (&str, Vec<(&'static str, &str)>) {
             if *leave_out_columns {
                 facts.push(("Columns", "only those that recipients can read"));
             }
+            if let Some(delta) = &table.delta {
+                facts.extend([("Bucket", delta.bucket.as_str()), ("Location", &delta.location)]);
+                return ("Delta", facts);
+            }
             (if table.view.is_some() { "View" } else { "UniForm" }, facts)
         }
         TableRef::Other(source_type) => (source_type.as_str(), Vec::new()),
@@ -249,6 +253,7 @@ fn is_iceberg(share: &ShareView, name: &str) -> bool {
     share.schemas.iter().any(|schema| {
         schema.tables.iter().any(|table| {
             matches!(table.source, TableRef::Uniform { .. })
+                && !table.is_delta()
                 && format!("{}.{}", schema.name, table.name).to_lowercase() == name.to_lowercase()
         })
     })

@@ -4,7 +4,7 @@ use crate::Task;
 use crate::catalog::{
     config, dropped, encrypt, location, maintenance, migrate, namespace, table, view, warehouse,
 };
-use crate::{ClientError, Context, delta_maintenance, import, share, table_browse};
+use crate::{ClientError, Context, delta_maintenance, import, share, table_access, table_browse};
 use clap::{Args, Subcommand};
 
 /// Tables and their shares
@@ -33,10 +33,10 @@ enum Noun {
     Create(table::CreateArgs),
     /// Create or append to a table from Parquet, CSV or JSON files
     Import(import::ImportArgs),
-    /// List Iceberg and Delta tables
+    /// List the tables that you may use, or find them by name or column
     #[command(visible_alias = "ls")]
     List(table_browse::ListArgs),
-    /// Show a table and its columns
+    /// Show a table's size, properties and columns
     #[command(
         visible_alias = "info",
         before_help = "Examples:
@@ -47,6 +47,14 @@ enum Noun {
     Show(table_browse::TableArg),
     /// Print the first rows of a table
     Preview(table_browse::PreviewArgs),
+    /// List the commits of a table, newest first
+    History(table_browse::HistoryArgs),
+    /// Give a user or group access to a table or namespace
+    Grant(table_access::GrantArgs),
+    /// Take back the grant of a user or group on a table or namespace
+    Revoke(table_access::RevokeArgs),
+    /// List everybody who can read or write a table, and why
+    Access(table_access::AccessArgs),
     /// Change column types or descriptions, or undo the last import
     Update(import::correct::UpdateArgs),
     /// Rename a table, or move it to another namespace
@@ -118,6 +126,10 @@ pub fn run(args: TableArgs, context: &Context) -> Task<'_> {
             Noun::List(args) => table_browse::list(&args, context).await,
             Noun::Show(args) => table_browse::info(&args, context).await,
             Noun::Preview(args) => table_browse::preview(&args, context).await,
+            Noun::History(args) => table_browse::history(&args, context).await,
+            Noun::Grant(args) => table_access::grant(args, context).await,
+            Noun::Revoke(args) => table_access::revoke(args, context).await,
+            Noun::Access(args) => table_access::access(args, context).await,
             Noun::Update(args) => import::correct::update(args, context).await,
             Noun::Rename(args) => table::rename(&args, context).await,
             Noun::Register(args) => table::register(&args, context).await,

@@ -1,19 +1,62 @@
-//! A table by its path: `ALIAS/WAREHOUSE/NAMESPACE/TABLE`, `ALIAS/BUCKET/PATH` for Delta, or `s3://BUCKET/PATH` for either.
+//! A table by its path: `ALIAS/WAREHOUSE/NAMESPACE/TABLE` or `s3://BUCKET/PATH` for either format, or `ALIAS/BUCKET/PATH` for Delta.
 //!
-//! A path that fits both formats means the table of the catalog.
+//! A path that is both a name in the catalog and a folder means the table of that name.
 
 use crate::alias_file::AliasFile;
 use crate::catalog::{Entry, EntryRoute, Namespace, parse_entry};
-use crate::s3::RemoteTables;
+use crate::s3::S3;
 use crate::store::Store;
 use crate::target::check_word;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{self as api, InventoryQuery, TableRef, TableView};
 use lakeport_diagnostics::shell_word;
-use lakeport_table_read::{ListFrom, TableStore};
+use lakeport_table_read::{ListFrom, TableRef as Folder};
 
 pub(crate) const SCHEME: &str = "s3://";
 const FORM: &str = "ALIAS/WAREHOUSE/NAMESPACE/TABLE, ALIAS/BUCKET/PATH or s3://BUCKET/PATH";
+
+/// What a path means.
+pub(crate) struct Table {
+    pub(crate) alias: String,
+    /// Its name in the catalog. A Delta table may have none, and then need not exist.
+    pub(crate) entry: Option<Entry>,
+    pub(crate) uuid: Option<String>,
+    /// A Delta table by its location, and an Iceberg table by its name.
+    pub(crate) view: TableView,
+    /// Whether the path is its name, as opposed to its folder.
+    is_by_name: bool,
+}
+
+impl Table {
+    fn unregistered(word: &str) -> Result<Self, ClientError> {
+        let (alias, view) = delta_at(word)?;
+        Ok(Self { alias, entry: None, uuid: None, view, is_by_name: false })
+    }
+
+    /// `delta` is the URL of a Delta table.
+    fn of(entry: Entry, uuid: Option<String>, delta: Option<&str>, is_by_name: bool) -> Self {
+        let (alias, mut view) = view_of(&entry);
+        if let Some((bucket, location)) = delta.and_then(split_url) {
+            view.source =
+                TableRef::Delta { bucket: bucket.to_owned(), location: location.to_owned() };
+        }
+        Self { alias, entry: Some(entry), uuid, view, is_by_name }
+    }
+
+    /// The folder of a Delta table.
+    pub(crate) fn folder(&self) -> Option<Folder> {
+        match &self.view.source {
+            TableRef::Delta { bucket, location } => Some(Folder::new(bucket, location)),
+            _ => None,
+        }
+    }
+}
+
+/// Splits `s3://BUCKET/PATH` into its bucket and its path, which may be empty.
+pub(crate) fn split_url(url: &str) -> Option<(&str, &str)> {
+    let rest = url.strip_prefix(SCHEME)?;
+    Some(rest.split_once('/').unwrap_or((rest, "")))
+}
 
 /// Puts an alias in place of `s3://`: the one in `LAKEPORT_ALIAS`, or the only one.
 pub(crate) fn with_alias(word: &str) -> Result<String, ClientError> {
@@ -48,35 +91,52 @@ pub(crate) fn is_not_in_catalog(error: &ClientError) -> bool {
     matches!(error, ClientError::Usage { .. } | ClientError::Refused { status: 400 | 404, .. })
 }
 
-/// The Iceberg table whose location is at `ALIAS/BUCKET/PATH` or `s3://BUCKET/PATH`.
-pub(crate) async fn iceberg_at(
-    word: &str,
-    context: &Context,
-) -> Result<Option<Entry>, ClientError> {
+/// The table of the catalog whose location is `ALIAS/BUCKET/PATH` or `s3://BUCKET/PATH`.
+pub(crate) async fn entry_at(word: &str, context: &Context) -> Result<Option<Table>, ClientError> {
     let (alias, TableView { source: TableRef::Delta { bucket, location }, .. }) = delta_at(word)?
     else {
         return Ok(None);
     };
-    let query = InventoryQuery { bucket: Some(bucket), location: Some(location), page_token: None };
+    let query = InventoryQuery {
+        bucket: Some(bucket),
+        location: Some(location),
+        ..InventoryQuery::default()
+    };
     let found = match context.api(&alias)?.call(&api::LIST_INVENTORY, [], &query).await {
         // The bucket may not exist, or its name may be invalid.
         Err(error) if is_not_in_catalog(&error) => None,
         page => page?.items.pop(),
     };
     Ok(found.and_then(|mut item| {
-        Some(Entry {
+        let entry = Entry {
             name: item.path.pop()?,
             namespace: Namespace { alias, warehouse: item.bucket, levels: item.path },
-        })
+        };
+        let delta = item.location.filter(|_| item.kind == "delta");
+        Some(Table::of(entry, item.id, delta.as_deref(), false))
     }))
+}
+
+/// The table of either format that has a name.
+pub(crate) async fn by_name(entry: Entry, context: &Context) -> Result<Table, ClientError> {
+    let (catalog, route) = EntryRoute::open(&entry, "tables", context).await?;
+    let found = match catalog.get(&[&route.path()[..], &["entry"]].concat(), &[]).await {
+        // A node that is not upgraded yet has only Iceberg tables.
+        Err(error) if error.code() == "NoSuchEndpointException" => {
+            catalog.get(&route.path(), &[("snapshots", "refs")]).await?
+        }
+        found => found?,
+    };
+    let delta = found["location"].as_str().filter(|_| found["format"] == "delta");
+    Ok(Table::of(entry, found["uuid"].as_str().map(str::to_owned), delta, true))
 }
 
 pub(crate) fn is_location(words: &[String]) -> bool {
     matches!(words, [word] if word.starts_with(SCHEME))
 }
 
-/// An Iceberg table by its name or location. `form` is what the command wants, for the error.
-pub(crate) async fn iceberg_table(
+/// The name of a table of the catalog, from its name or its location. `form` is what the command wants, for the error.
+pub(crate) async fn catalog_table(
     words: &[String],
     form: &str,
     context: &Context,
@@ -84,10 +144,11 @@ pub(crate) async fn iceberg_table(
     if !is_location(words) {
         return parse_entry(words, form);
     }
-    Box::pin(iceberg_at(&words[0], context)).await?.ok_or_else(|| {
-        let message = format!("no Iceberg table that you may list has the location '{}'", words[0]);
+    let found = Box::pin(entry_at(&words[0], context)).await?;
+    found.and_then(|table| table.entry).ok_or_else(|| {
+        let message = format!("no table of the catalog that you may use has the location '{}'", words[0]);
         ClientError::refused(404, "NoSuchTableException", &message).with_remedy(
-            "see `lakeport table list ALIAS`. A Delta table is a folder: use `lakeport cp`, `table optimize` or `table vacuum`",
+            "see `lakeport table list ALIAS`. A Delta table gets a name from `lakeport table register`",
         )
     })
 }
@@ -102,24 +163,80 @@ pub(crate) fn view_of(entry: &Entry) -> (String, TableView) {
     (entry.namespace.alias.clone(), TableView::new(&entry.name, source))
 }
 
-/// The alias and the table. Only the catalog is asked, so a Delta table may not exist.
+/// Resolves a path. Only the catalog is asked, so a Delta table may not exist.
+pub(crate) async fn find(word: &str, context: &Context) -> Result<Table, ClientError> {
+    if word.starts_with(SCHEME) {
+        let found = Box::pin(entry_at(word, context)).await?;
+        return found.map_or_else(|| Table::unregistered(word), Ok);
+    }
+    let named = async { by_name(parse_entry(&[word.to_owned()], FORM)?, context).await };
+    let error = match Box::pin(named).await {
+        Err(error) if is_not_in_catalog(&error) || error.exit_code() == 4 => error,
+        found => return found,
+    };
+    let in_folder = unless_refused(Box::pin(entry_at(word, context)).await)?.flatten();
+    match in_folder.filter(|table| table.folder().is_some()) {
+        Some(table) => {
+            Box::pin(refuse_former_name(word, &table, context)).await?;
+            Ok(table)
+        }
+        None if is_not_in_catalog(&error) => Table::unregistered(word),
+        None if matches!(error, ClientError::Refused { status: 403, .. }) => Err(error
+            .with_remedy("ask for s3tables:GetTable; for a Delta table, write s3://BUCKET/PATH")),
+        None => Err(error),
+    }
+}
+
+/// Refuses the folder of a table if it reads as another name in an existing namespace. A renamed table keeps its folder, and a
+/// command for its former name must not change it.
+async fn refuse_former_name(
+    word: &str,
+    table: &Table,
+    context: &Context,
+) -> Result<(), ClientError> {
+    let (Ok(asked), Some(own)) = (parse_entry(&[word.to_owned()], FORM), &table.entry) else {
+        return Ok(());
+    };
+    let namespace = async {
+        let (catalog, route) = EntryRoute::open(&asked, "tables", context).await?;
+        let [namespace @ .., _] = route.list();
+        catalog.get(&namespace, &[]).await
+    };
+    if asked == *own || unless_refused(namespace.await)?.is_none() {
+        return Ok(());
+    }
+    let message = format!(
+        "table '{}' does not exist: the folder of that name holds table '{}'",
+        asked.rendered(),
+        own.rendered()
+    );
+    let remedy = format!("write {}", shell_word(&own.path()));
+    Err(ClientError::refused(404, "NoSuchTableException", &message).with_remedy(&remedy))
+}
+
+/// The alias and the table that [`find`] returns.
 pub(crate) async fn resolve(
     word: &str,
     context: &Context,
 ) -> Result<(String, TableView), ClientError> {
-    let in_catalog = async {
-        let entry = iceberg_table(&[word.to_owned()], FORM, context).await?;
-        let catalog = context.catalog(&entry.namespace.alias)?;
-        let route = EntryRoute::of(&catalog, &entry, "tables").await?;
-        catalog.get(&route.path(), &[("snapshots", "refs")]).await?;
-        Ok(view_of(&entry))
+    find(word, context).await.map(|table| (table.alias, table.view))
+}
+
+/// The Delta table of the catalog at a path, for commands that also work on folders, with only S3 permissions. Fails with
+/// 404 only for a former name.
+pub(crate) async fn delta_entry(
+    word: &str,
+    context: &Context,
+) -> Result<Option<Table>, ClientError> {
+    let found = match Box::pin(find(word, context)).await {
+        Err(error @ ClientError::Refused { status: 404, .. })
+            if error.code() == "NoSuchTableException" =>
+        {
+            return Err(error);
+        }
+        found => unless_refused(found)?,
     };
-    match Box::pin(in_catalog).await {
-        Err(error) if is_not_in_catalog(&error) => delta_at(word),
-        Err(error @ ClientError::Refused { status: 403, .. }) => Err(error
-            .with_remedy("ask for s3tables:GetTable; for a Delta table, write s3://BUCKET/PATH")),
-        found => found,
-    }
+    Ok(found.filter(|table| table.entry.is_some() && table.folder().is_some()))
 }
 
 /// As [`resolve`], but a path without a table is an error.
@@ -173,31 +290,27 @@ pub(crate) async fn resolve_in(
     word: &str,
     context: &Context,
 ) -> Result<TableView, ClientError> {
-    let (_, table) = match word.strip_prefix(SCHEME).map(|path| format!("{alias}/{path}")) {
-        Some(path) => iceberg_at(&path, context)
-            .await?
-            .as_ref()
-            .map(view_of)
-            .map_or_else(|| delta_at(&path), Ok)?,
-        None => match resolve(word, context).await {
-            Ok(found) if matches!(found.1.source, TableRef::Uniform { .. }) => found,
-            other => Box::pin(iceberg_view(word, context)).await?.map_or(other, Ok)?,
-        },
-    };
-    Ok(table)
+    find_in(alias, word, context).await.map(|table| table.view)
 }
 
-/// The alias and the Iceberg view at a path, if the user may load one there.
-async fn iceberg_view(
-    word: &str,
-    context: &Context,
-) -> Result<Option<(String, TableView)>, ClientError> {
+async fn find_in(alias: &str, word: &str, context: &Context) -> Result<Table, ClientError> {
+    if let Some(path) = word.strip_prefix(SCHEME).map(|path| format!("{alias}/{path}")) {
+        return entry_at(&path, context).await?.map_or_else(|| Table::unregistered(&path), Ok);
+    }
+    match find(word, context).await {
+        Ok(found) if found.is_by_name => Ok(found),
+        other => Box::pin(iceberg_view(word, context)).await?.map_or(other, Ok),
+    }
+}
+
+/// The Iceberg view at a path, if the user may load one there.
+async fn iceberg_view(word: &str, context: &Context) -> Result<Option<Table>, ClientError> {
     let found = async {
         let entry = parse_entry(&[word.to_owned()], FORM)?;
         let catalog = context.catalog(&entry.namespace.alias)?;
         let route = EntryRoute::of(&catalog, &entry, "views").await?;
         catalog.get(&route.path(), &[]).await?;
-        Ok(view_of(&entry))
+        Ok(Table::of(entry, None, None, true))
     };
     unless_refused(found.await)
 }
@@ -226,17 +339,50 @@ pub(crate) async fn existing(
     unless_refused(found.await)
 }
 
-/// The alias and the Delta table at a path, even a damaged one, unless the path may be an Iceberg table's.
-pub(crate) async fn existing_delta(word: &str, context: &Context) -> Option<(String, TableRef)> {
-    let (alias, table) = resolve(word, context).await.ok()?;
-    let TableRef::Delta { bucket, location } = &table.source else {
-        return None;
-    };
-    let store = Store::new(crate::alias_of(&alias).ok()?, &context.trust).ok()?;
-    let prefix = &lakeport_table_read::TableRef::new(bucket, location).key("_delta_log/");
-    let log = ListFrom { bucket, prefix, is_recursive: true, after: "", max: 1 };
-    let page = RemoteTables::new(store, None).list(&log).await.ok()?;
-    (!page.objects.is_empty()).then_some((alias, table.source))
+/// The Delta table at a path that has no name in the catalog, even a damaged one, unless the path may be another table's.
+pub(crate) async fn unregistered_delta(word: &str, context: &Context) -> Option<Table> {
+    let table = find(word, context).await.ok().filter(|table| table.entry.is_none())?;
+    let lacks_log = is_empty(&table.alias, &table.folder()?, "_delta_log/", context).await.ok()?;
+    (!lacks_log).then_some(table)
+}
+
+/// Rewords the error of a command that needs a name, if the path is that of a Delta table without one. Its code stays.
+pub(crate) async fn explain_unregistered(
+    mut error: ClientError,
+    word: &str,
+    context: &Context,
+) -> ClientError {
+    if is_not_in_catalog(&error)
+        && let ClientError::Usage { message, remedy } | ClientError::Refused { message, remedy, .. } =
+            &mut error
+        && let Some(table) = Box::pin(unregistered_delta(word, context)).await
+        && let Some(folder) = table.folder()
+    {
+        let name = parse_entry(&[word.to_owned()], FORM).map_or_else(
+            |_| format!("{}/WAREHOUSE/NAMESPACE/{}", table.alias, table.view.name),
+            |entry| entry.path(),
+        );
+        *message = format!("'{word}' is a Delta table that has no name in the catalog yet");
+        *remedy = format!(
+            "give it one with `lakeport table register {} --location {}`. `table optimize` and `table vacuum` need none",
+            shell_word(&name),
+            shell_word(&crate::catalog::register::url_of(&folder))
+        );
+    }
+    error
+}
+
+/// Whether a folder has no object at or below the path `below`.
+pub(crate) async fn is_empty(
+    alias: &str,
+    folder: &Folder,
+    below: &str,
+    context: &Context,
+) -> Result<bool, ClientError> {
+    let s3 = S3::new(Store::new(crate::alias_of(alias)?, &context.trust)?);
+    let prefix = &folder.key(below);
+    let from = ListFrom { bucket: &folder.bucket, prefix, is_recursive: true, after: "", max: 1 };
+    Ok(s3.list(&from).await?.objects.is_empty())
 }
 
 /// Takes the alias off a `--source`, unless a warehouse has the alias's name.
@@ -269,7 +415,10 @@ pub(crate) async fn to_spec(
 ) -> Result<String, ClientError> {
     let table = match word.split_once('/') {
         Some((own, _)) if own == alias || word.starts_with(SCHEME) => {
-            resolve_in(alias, word, context).await?
+            match find_in(alias, word, context).await? {
+                Table { entry: Some(entry), is_by_name: true, .. } => view_of(&entry).1,
+                table => table.view,
+            }
         }
         Some(_) if !word.contains(':') => {
             return Err(ClientError::usage(

@@ -25,6 +25,7 @@ const PLANNED: Commands = &[
     ("admin idp ldap policy", "attach detach"),
     ("admin config", "update delete"),
     ("admin prometheus", "generate"),
+    ("table", "grant revoke rename"),
     ("table location", "add remove"),
 ];
 
@@ -82,8 +83,7 @@ pub(crate) fn change_options(mut matches: &ArgMatches, yes: bool) -> ChangeOptio
 mod tests {
     use super::*;
 
-    const READING_VERBS: &str =
-        "list info get show describe status preview verify exists search explain watch lookup";
+    const READING_VERBS: &str = "list info get show describe status preview verify exists search explain watch lookup access history";
 
     /// The commands that change no permission, credential or share: they read, or work on data or on the cluster.
     const OTHERS: Commands = &[
@@ -91,7 +91,7 @@ mod tests {
         ("recover", "apply"),
         ("alias", "set remove"),
         ("share", "erase-copies activity doctor maintenance"),
-        ("table", "create rename register remove undrop checkpoint config tag mirror"),
+        ("table", "create register remove undrop checkpoint config tag mirror"),
         ("table warehouse", "create remove tag"),
         ("table warehouse maintenance", "set update remove run"),
         ("table maintenance", "set update remove run"),

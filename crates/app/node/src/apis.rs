@@ -73,7 +73,7 @@ pub(crate) fn catalog(
     let maintenance = catalog.scheduler(move || duties.tends_cluster());
     let api = Arc::clone(catalog.api());
     let shares = lakeport_sharing_iceberg::routes(&api, Arc::clone(sharing));
-    (maintenance, catalog.routes().merge(shares), api)
+    (maintenance, catalog.routes().merge(shares).merge(lakeport_unity::routes(&api)), api)
 }
 
 /// Connects the delete protection of the S3 API to the catalog.

@@ -43,6 +43,7 @@ impl Banner {
              Console:         {console}\n  \
              S3:              {endpoint}\n  \
              Iceberg catalog: {endpoint}/_iceberg\n  \
+             Unity Catalog:   {endpoint}/_unity\n  \
              Delta Sharing:   {sharing}/_delta-sharing/v1\n  \
              Metrics:         {endpoint}/_lakeport/metrics\n\n\
              {warning}Next, in another terminal:\n  \

@@ -26,6 +26,8 @@ open_enum! {
         User = "user",
         /// A group of users.
         Group = "group",
+        /// The grant of a user or group on a table or namespace, named by the path of that.
+        TableGrant = "tableGrant",
         /// An access key, named by its ID.
         AccessKey = "accessKey",
         /// A policy.
@@ -128,6 +130,9 @@ pub struct Access {
     /// The owner of an access key or a share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The terms of a grant on a table or namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table_grant: Option<GrantedAccess>,
     /// Attached policies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<String>,
@@ -148,6 +153,28 @@ pub struct Access {
     pub retention_mode: Option<String>,
 }
 
+/// Who has a grant, on what, and for what.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GrantedAccess {
+    /// The user who has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The group that has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// Warehouse name.
+    pub warehouse: String,
+    /// The levels of the namespace; absent if it is on a table.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespace: Vec<String>,
+    /// The UUID of the table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table_id: Option<String>,
+    /// Whether it allows writing besides reading.
+    pub write: bool,
+}
+
 /// The access that one object gave before a change, and gives after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -165,7 +192,7 @@ pub struct AccessChange {
     /// Absent if it was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Access>,
-    /// How it widens the access of recipients, in words.
+    /// How it widens the access of recipients or grantees, in words.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widens: Vec<String>,
 }
@@ -193,6 +220,8 @@ pub const PLANNED_ROUTES: &[&str] = &[
     "/shares/{share}/sync",
     "/shares/{share}/tokens",
     "/sharing/apply",
+    "/table-access/grant",
+    "/table-access/revoke",
     "/tokens/{id}",
     "/user-groups/{name}",
     "/users/{name}",

@@ -8,6 +8,10 @@ use utoipa::ToSchema;
 routes! {
     /// Search the audit records of all nodes, newest first
     SEARCH_AUDIT: Post "/audit/search", AuditRead, AuditQuery => AuditPage;
+    /// Show who read tables, with a row for each reader and table
+    LIST_AUDIT_READERS: Post "/audit/readers", AuditRead, AuditQuery => AuditReaders;
+    /// Export the audit records of all nodes as CSV, newest first
+    EXPORT_AUDIT: Post "/audit/export", AuditRead, AuditQuery => AuditExport;
     /// Show each node's stored, pending and dropped audit records
     GET_AUDIT_STATUS: Get "/audit", AuditRead, () => AuditStatus;
     /// Send audit records to a webhook
@@ -34,6 +38,8 @@ open_enum! {
         Metadata = "metadata",
         /// A download of a shared file.
         Read = "read",
+        /// A user's read of a table. Repeats within the hour are not recorded.
+        Table = "table",
         /// Any other request, recorded because it was denied or throttled.
         Access = "access",
         /// A deletion by a lifecycle rule.
@@ -59,6 +65,20 @@ open_enum! {
     }
 }
 
+open_enum! {
+    /// What a reader got of a column.
+    ColumnExposure {
+        /// The record can't tell.
+        Unknown = "unknown",
+        /// Its stored values, or those of some of its fields.
+        Visible = "visible",
+        /// Only masked values.
+        Masked = "masked",
+        /// Nothing.
+        Withheld = "withheld",
+    }
+}
+
 /// One request. Sinks receive the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -71,7 +91,7 @@ pub struct AuditRecord {
     pub node: u64,
     /// What kind of request it was.
     pub event: AuditEvent,
-    /// `admin`, `s3`, `sts`, `catalog`, `sharing`, `iceberg-sharing` or `file`.
+    /// `admin`, `s3`, `sts`, `catalog`, `unity`, `sharing`, `iceberg-sharing` or `file`.
     pub api: String,
     /// The permission that it needs, or the kind of login.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,6 +112,9 @@ pub struct AuditRecord {
     /// The ID of the access key that the request named, if that key exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,
+    /// The user that an admin change is about, or whose access key it changes. Without `principal`, the owner of `accessKey`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The recipient's name, or `token:ID` for a token that has no named recipient.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
@@ -143,12 +166,30 @@ pub struct AuditRecord {
     /// Further facts, such as what an admin change set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// What the table or volume shared at that time: `s3://BUCKET/PATH` or `WAREHOUSE/NAMESPACE/TABLE`.
+    /// The table or folder that was read: its `WAREHOUSE/NAMESPACE/TABLE` at that time, or else `s3://BUCKET/PATH`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The UUID of that Iceberg table.
+    /// The UUID of that table in the catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_id: Option<String>,
+    /// The `s3://BUCKET/PATH` of that table, if `source` is a name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// How a user read the table: `load`, `credentials`, `preview` or `files`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub through: Option<String>,
+    /// The columns that were visible, by their names in the source. A field of a struct is `column.field`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// The columns that were masked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub masked_columns: Vec<String>,
+    /// The columns that were not shared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld_columns: Vec<String>,
+    /// What holds for the columns that are in none of these lists; absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub other_columns: Option<ColumnExposure>,
     /// The revision of the configuration before the changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
@@ -185,12 +226,18 @@ pub struct AuditQuery {
     /// Share name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<String>,
-    /// `TABLE`, `SCHEMA.TABLE` or `SCHEMA/TABLE`.
+    /// A table as records name it: `[[SHARE.]SCHEMA.]TABLE` or `[[WAREHOUSE.]NAMESPACE.]TABLE`, also with slashes, or `s3://BUCKET/PATH`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
-    /// A source table, under any name in any share: `s3://BUCKET/PATH` or `WAREHOUSE/NAMESPACE/TABLE`.
+    /// A table under any of its names, for users and in any share: `s3://BUCKET/PATH` or `WAREHOUSE/NAMESPACE/TABLE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// Only reads in which this column was visible or masked, or may have been. It needs `source`, `table` or `share`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<String>,
+    /// A part of a record's `detail`, `changes`, `reason`, `action`, `path`, `resource`, `source` or `user`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
     /// The client's IP address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
@@ -253,6 +300,61 @@ pub struct AuditPage {
     pub warnings: Vec<AuditWarning>,
 }
 
+/// Records as CSV, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditExport {
+    /// A line for each record. The first page begins with the headings, so the pages add up to one file.
+    pub csv: String,
+    /// The number of records in it.
+    pub records: u64,
+    /// Present if there are older ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+    /// Empty if no record of the period is known to be missing.
+    pub warnings: Vec<AuditWarning>,
+}
+
+/// Who read tables. The query's `limit` and `pageToken` do not apply.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditReaders {
+    /// By table and reader.
+    pub readers: Vec<AuditReader>,
+    /// Whether any of the records lists the query's `column`. If none does, its name may be misspelt.
+    pub is_column_listed: bool,
+    /// Empty if no record of the period is known to be missing.
+    pub warnings: Vec<AuditWarning>,
+}
+
+/// One reader of one table. A reader who got a column in several forms has a row for each.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditReader {
+    /// The name of the user or recipient, or `anonymous`.
+    pub reader: String,
+    /// `user`, `recipient` or `anonymous`.
+    pub reader_type: String,
+    /// The table's name or location in the reader's last record.
+    pub source: String,
+    /// Its UUID in the catalog.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
+    /// What the reader got of the query's `column`: `visible`, `masked` or `unknown`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<ColumnExposure>,
+    /// Up to 8 ways: a user's `load`, `credentials`, `preview` and `files`, or a recipient's `SHARE.SCHEMA.TABLE`.
+    pub through: Vec<String>,
+    /// The number of records.
+    pub records: u64,
+    /// Time of the first one.
+    pub first_at: String,
+    /// Time of the last one.
+    pub last_at: String,
+    /// Up to 8 client addresses.
+    pub addresses: Vec<String>,
+}
+
 /// Which accesses to shares to report. Names match in any case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -266,6 +368,9 @@ pub struct ActivityQuery {
     /// A source table, under any name in any share: `s3://BUCKET/PATH` or `WAREHOUSE/NAMESPACE/TABLE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// Only queries in which this column was visible or masked, or may have been. It needs `source`, `table` or `share`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<String>,
     /// A recipient's name or ID, or a token ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,
@@ -297,7 +402,7 @@ pub struct Activity {
     pub since: String,
     /// Its end.
     pub until: String,
-    /// Who can read the `source` of the query now.
+    /// The recipients who can read the `source` of the query now. Users are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readers: Vec<SourceReader>,
     /// One row for each table, recipient and interval; empty if records were asked for.
@@ -329,9 +434,12 @@ pub struct ActivityRow {
     /// What it shared at the time of the last request, as in a record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The UUID of that Iceberg table.
+    /// The UUID of that table in the catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_id: Option<String>,
+    /// What the recipient got of the query's `column`: `visible`, `masked` or `unknown`. Each has its own row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub column: Option<ColumnExposure>,
     /// As in a record; absent for requests without valid credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<String>,

@@ -65,7 +65,7 @@ pub struct AccessQuestion {
     pub user: String,
     /// Such as `s3:GetObject`.
     pub action: String,
-    /// `BUCKET`, `BUCKET/KEY`, their ARN, or the ARN of a share or recipient (default: the store).
+    /// `BUCKET[/KEY]`, `WAREHOUSE[/NAMESPACE[/TABLE]]`, an `s3://` URL or an ARN (default: the store).
     #[serde(default)]
     pub resource: String,
     /// Condition keys as `KEY=VALUE`, such as `aws:SourceIp=10.0.0.1`.
@@ -77,10 +77,10 @@ pub struct AccessQuestion {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MatchedStatement {
-    /// Policy name; absent for the bucket's policy.
+    /// Policy name, or a grant in words; absent for the bucket's policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Its `Sid`, or `#` and its position.
+    /// Its `Sid`, or `#` and its position; empty for a grant.
     pub statement: String,
     /// `Allow` or `Deny`.
     pub effect: String,

@@ -22,7 +22,7 @@ routes! {
 pub struct RestoreSpec {
     /// `BUCKET`, `BUCKET/PREFIX/` or `BUCKET/KEY`. With `table`, its warehouse or bucket.
     pub path: String,
-    /// `NAMESPACE/TABLE` of an Iceberg table, or the folder of a Delta table.
+    /// `NAMESPACE/TABLE` of a table in the warehouse, or the folder of a Delta table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
     /// A time in RFC 3339, a duration before now such as `5m`, or `latest` for what a replica has now.

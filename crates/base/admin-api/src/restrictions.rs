@@ -57,6 +57,7 @@ impl Access {
             issuer: _,
             subjects: _,
             user: _,
+            table_grant: _,
             policies: _,
             groups: _,
             policy: _,

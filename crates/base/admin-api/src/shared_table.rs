@@ -16,8 +16,10 @@ pub struct TableView {
     pub id: String,
     /// The name that recipients see.
     pub name: String,
-    /// Where it is stored.
+    /// Its location, or its name in the catalog.
     pub source: TableRef,
+    /// Where it is stored, if `source` names a Delta table of the catalog. Only in responses.
+    pub delta: Option<Box<DeltaLocation>>,
     /// Whether it was dropped from the catalog. A new table of the same name is not shared.
     pub removed: bool,
     /// How it is shared.
@@ -58,17 +60,26 @@ pub struct ViewDefinition {
     pub version: Option<u64>,
 }
 
-/// Where a table is stored.
+/// The location of a Delta table of the catalog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeltaLocation {
+    /// Bucket name.
+    pub bucket: String,
+    /// Path in the bucket.
+    pub location: String,
+}
+
+/// A table, by its location or its name in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TableRef {
-    /// A Delta table.
+    /// A Delta table at a location.
     Delta {
         /// Bucket name.
         bucket: String,
         /// Path in the bucket.
         location: String,
     },
-    /// An Iceberg table of the catalog.
+    /// A table of either format in the catalog, or a view.
     Uniform {
         /// Warehouse name.
         warehouse: String,
@@ -100,6 +111,7 @@ impl TableView {
             id: String::new(),
             name: name.to_owned(),
             source,
+            delta: None,
             removed: false,
             options: TableOptionsView::default(),
             own_options: None,
@@ -111,8 +123,16 @@ impl TableView {
         }
     }
 
-    /// The table that has its data: the base table of a view, or else its source.
+    /// Whether it is a Delta table, however it is shared.
+    pub fn is_delta(&self) -> bool {
+        self.delta.is_some() || matches!(self.source, TableRef::Delta { .. })
+    }
+
+    /// The table that has its data: the base table of a view, the location of a Delta table, or else its source.
     pub fn base_table(&self) -> TableRef {
+        if let Some(DeltaLocation { bucket, location }) = self.delta.as_deref().cloned() {
+            return TableRef::Delta { bucket, location };
+        }
         let mut source = self.source.clone();
         if let (TableRef::Uniform { namespace, table, .. }, Some(view)) = (&mut source, &self.view)
         {
@@ -155,7 +175,8 @@ struct TableFields {
     id: String,
     /// The name that recipients see.
     name: String,
-    /// `delta` for a Delta table, or `uniform` for an Iceberg table of the catalog. Requests may say `iceberg` instead.
+    /// `delta` for a Delta table, or `uniform` for an Iceberg table. Requests may say `iceberg` instead. A request with `table`
+    /// means the table of that name in the catalog, whatever its format.
     source_type: String,
     /// Bucket of a Delta table.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -163,13 +184,13 @@ struct TableFields {
     /// Path of a Delta table in its bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     location: Option<String>,
-    /// Warehouse of an Iceberg table.
+    /// Warehouse of a table of the catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     warehouse: Option<String>,
-    /// Namespace of an Iceberg table, its levels joined by dots.
+    /// Namespace of a table of the catalog, its levels joined by dots.
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
-    /// Name of an Iceberg table or view in the catalog.
+    /// Name of a table or view in the catalog.
     #[serde(skip_serializing_if = "Option::is_none")]
     table: Option<String>,
     /// Share an Iceberg table without the columns whose types recipients can't read.
@@ -231,12 +252,15 @@ impl TryFrom<TableFields> for TableView {
         let required = |value: Option<String>, name: &str| {
             value.ok_or_else(|| format!("missing field `{name}`"))
         };
+        let is_entry = fields.source_type == "delta" && fields.table.is_some();
+        let folder = fields.bucket.clone().zip(fields.location.clone()).filter(|_| is_entry);
+        let delta = folder.map(|(bucket, location)| Box::new(DeltaLocation { bucket, location }));
         let source = match fields.source_type.as_str() {
-            "delta" => TableRef::Delta {
+            "delta" if fields.table.is_none() => TableRef::Delta {
                 bucket: required(fields.bucket, "bucket")?,
                 location: required(fields.location, "location")?,
             },
-            "uniform" | "iceberg" => TableRef::Uniform {
+            "delta" | "uniform" | "iceberg" => TableRef::Uniform {
                 warehouse: required(fields.warehouse, "warehouse")?,
                 namespace: required(fields.namespace, "namespace")?,
                 table: required(fields.table, "table")?,
@@ -248,6 +272,7 @@ impl TryFrom<TableFields> for TableView {
             id: fields.id,
             name: fields.name,
             source,
+            delta,
             removed: fields.removed,
             options: fields.options,
             own_options: fields.own_options.map(Box::new),
@@ -283,7 +308,9 @@ impl From<TableView> for TableFields {
                 ..common
             },
             TableRef::Uniform { warehouse, namespace, table, leave_out_columns } => Self {
-                source_type: "uniform".to_owned(),
+                source_type: if view.delta.is_some() { "delta" } else { "uniform" }.to_owned(),
+                bucket: view.delta.as_ref().map(|delta| delta.bucket.clone()),
+                location: view.delta.map(|delta| delta.location),
                 warehouse: Some(warehouse),
                 namespace: Some(namespace),
                 table: Some(table),
@@ -334,9 +361,14 @@ mod tests {
         let iceberg = json!({ "id": "1", "name": "t", "sourceType": "uniform", "warehouse": "w",
             "namespace": "n", "table": "x", "leaveOutColumns": true, "removed": true });
         let unknown = json!({ "name": "t", "sourceType": "hudi" });
-        for (table, spec) in
-            [(delta, "t:delta:b:p"), (iceberg, "t:uniform:w:n:x:readable"), (unknown, "t:hudi")]
-        {
+        let entry = json!({ "name": "t", "sourceType": "delta", "bucket": "b", "location": "p",
+            "warehouse": "w", "namespace": "n", "table": "x" });
+        for (table, spec) in [
+            (delta, "t:delta:b:p"),
+            (entry, "t:uniform:w:n:x"),
+            (iceberg, "t:uniform:w:n:x:readable"),
+            (unknown, "t:hudi"),
+        ] {
             let view: TableView = serde_json::from_value(table.clone()).unwrap();
             assert_eq!((view.spec().as_str(), json!(view)), (spec, table));
         }

@@ -82,10 +82,10 @@ pub struct SchemaConfig {
 pub struct TableConfig {
     /// The name that recipients see.
     pub name: String,
-    /// `s3://BUCKET/PATH` of a Delta table.
+    /// `s3://BUCKET/PATH` of a Delta table that is shared by location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta: Option<String>,
-    /// An Iceberg table of the catalog.
+    /// A table of either format in the catalog, or a view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iceberg: Option<IcebergTableRef>,
     /// Every omitted option has its default. History is off.

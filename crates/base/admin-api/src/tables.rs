@@ -1,4 +1,4 @@
-//! Tables, whether or not they are shared: finding Delta tables, and reading a table's schema and first rows.
+//! Tables, whether or not they are shared: finding them, and reading a table's schema, history and first rows.
 
 use crate::TableView;
 use lakeport_diagnostics::{Diagnostic, Warning};
@@ -14,10 +14,12 @@ routes! {
     PREVIEW_TABLE: Post "/tables/preview", GetObject, TableView => TablePreview;
     /// Read the first 100 rows of a table as a recipient would get them with these options
     PREVIEW_TABLE_AS: Post "/recipients/{recipient}/preview", GetObject, TableView => TablePreview;
-    /// List a page of the warehouses, namespaces, tables, views and Delta tables; each needs the permission to list it
+    /// List or search the tables and views that the caller may use, with their warehouses and namespaces, one page at a time
     LIST_INVENTORY: Post "/tables/inventory", ListBucket, InventoryQuery => Inventory;
     /// Show the rows, size and last commit of up to 50 tables
     GET_TABLE_STATISTICS: Post "/tables/statistics", GetObject, StatisticsQuery => StatisticsList;
+    /// List a page of a table's commits, newest first
+    GET_TABLE_HISTORY: Post "/tables/history", GetObject, TableHistoryQuery => TableHistory;
 }
 
 /// Where to search.
@@ -49,6 +51,12 @@ pub struct TableDescription {
     /// The id in the table's metadata.
     #[serde(default)]
     pub id: String,
+    /// `delta` or `iceberg`.
+    #[serde(default)]
+    pub format: String,
+    /// The table's folder, as `s3://BUCKET/PATH`.
+    #[serde(default)]
+    pub location: String,
     /// Version number.
     pub version: u64,
     /// The schema in Delta's JSON form.
@@ -104,25 +112,49 @@ pub struct TablePreview {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct InventoryQuery {
-    /// Only this bucket or warehouse, which is then searched to its end.
+    /// Only this warehouse, and the Delta tables in this bucket, which is then searched to its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
-    /// Only the Iceberg table of `bucket` whose location is this folder.
+    /// Only the table of the catalog whose location is this folder of `bucket`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
+    /// Only this namespace of the warehouse `bucket`, by its levels. Its own item comes first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespace: Vec<String>,
+    /// Whether to leave out the namespaces inside `namespace`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shallow: bool,
+    /// Only the table or view of `namespace` with exactly this name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// Only the Delta tables at or below this folder of `bucket`, registered or not. Empty for the whole bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
+    /// Only tables and views whose name contains this text, or matches it if it has `*` or `?`. Case is ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Only tables and views with this column or nested field. It may have `*` and `?`, and case is ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<String>,
+    /// Whether to add each table's rows, size and last commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub statistics: bool,
     /// The `nextPageToken` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
 }
 
-/// A page of the inventory: first the catalog, then Delta tables. It can be empty and still have a next one.
+/// A page of the inventory: first the catalog, then unregistered Delta tables. It can be empty and still have a next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Inventory {
     /// What was found.
     pub items: Vec<InventoryItem>,
-    /// Whether something was left out for lack of a permission.
+    /// Whether the caller's permissions cover only part of what was asked for. It does not say that anything else exists.
     pub denied: bool,
+    /// The tables whose columns could not be read, and which may therefore have `column`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsearched: Vec<UnsearchedTable>,
     /// Buckets in which the search for Delta tables ended early, after about 500,000 objects outside tables.
     pub incomplete: Vec<String>,
     /// Absent on the last page.
@@ -137,10 +169,31 @@ pub struct InventoryItem {
     /// `warehouse`, `namespace`, `iceberg`, `view` or `delta`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its bucket or warehouse.
+    /// Its warehouse, or the bucket of an unregistered Delta table.
     pub bucket: String,
-    /// Its namespace's levels and its name, or the folders of a Delta table.
+    /// Its namespace's levels and its name, or the folders of an unregistered Delta table.
     pub path: Vec<String>,
+    /// The UUID of a table or view in the catalog. Absent for an unregistered Delta table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The folder of a table or view, as `s3://BUCKET/PATH`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// The first 20 columns that match the query's `column`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// Present for a table if the query asks for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statistics: Option<TableStatistics>,
+}
+
+/// A table that a search by column could not read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnsearchedTable {
+    /// The table.
+    pub item: InventoryItem,
+    /// Why it can't be read.
+    pub error: String,
 }
 
 /// The tables whose statistics are wanted.
@@ -158,7 +211,7 @@ pub struct StatisticsList {
     pub tables: Vec<TableStatistics>,
 }
 
-/// Of a table's latest version. The counts are absent if listing its files takes more than 5 seconds.
+/// The size of a table's latest version. The counts are absent if listing its files takes more than 5 seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TableStatistics {
@@ -177,4 +230,67 @@ pub struct TableStatistics {
     /// Why it can't be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The table whose commits are wanted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TableHistoryQuery {
+    /// The table.
+    pub table: TableView,
+    /// Most commits of the page, from 1 to 1,000 (default: 100). A page of large Delta commits has fewer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// The `nextPageToken` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+}
+
+/// A page of the commits that a table's log or metadata still has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TableHistory {
+    /// `delta` or `iceberg`.
+    pub format: String,
+    /// Newest first.
+    pub commits: Vec<HistoryCommit>,
+    /// Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+/// A Delta version or an Iceberg snapshot. A count is absent if it is unknown. The rows of a rewritten file count as removed
+/// and added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HistoryCommit {
+    /// The version number or snapshot ID, as text: JavaScript would round an ID.
+    pub version: String,
+    /// When it was committed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub committed_at: Option<String>,
+    /// What its writer calls it, such as `WRITE` or `append`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// The engine that wrote it, if the commit names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub engine: Option<String>,
+    /// Rows that it added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows_added: Option<u64>,
+    /// Rows that it removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows_removed: Option<u64>,
+    /// Data files that it added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_added: Option<u64>,
+    /// Data files that it removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_removed: Option<u64>,
+    /// The Iceberg branches and tags that point to it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refs: Vec<String>,
+    /// Whether it is an Iceberg snapshot outside the history of `main`: staged, rolled back, or of another branch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outside_main: bool,
 }

@@ -44,10 +44,13 @@ pub struct UserGroupChange {
 pub struct UserGroup {
     /// Group name.
     pub name: String,
-    /// Whether its policies apply to its members.
+    /// Whether its policies and grants apply to its members.
     pub enabled: bool,
     /// Names of the attached policies.
     pub policies: Vec<String>,
+    /// Its grants on tables and namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub table_grants: Vec<crate::TableGrantView>,
     /// Of a directory group that was moved or renamed: its current DN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ldap_dn: Option<String>,

@@ -53,6 +53,9 @@ pub struct User {
     /// The groups that the user is in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+    /// The user's grants on tables and namespaces. Only the response about one user also has those of their enabled groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub table_grants: Vec<crate::TableGrantView>,
     /// Of a directory user: `active`, `disabled` or `missing` at the last check, or `unchecked`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ldap_state: Option<String>,

@@ -36,6 +36,10 @@ advice! {
     SettingOverridden,
     /// A policy allows less than it would in MinIO.
     ListingNotAllowed,
+    /// A Deny, or a disabled user or group, keeps a new grant from working.
+    GrantWithoutEffect,
+    /// After a revocation, a policy or another grant still allows access.
+    AccessRemains,
     /// The LDAP configuration has `server_insecure` or `tls_skip_verify` on.
     InsecureDirectory,
     /// Audit records of the period were dropped or have expired, or a node or sink is behind.

@@ -67,6 +67,8 @@ quirks! {
     MisreadsDeltaFiles: "extends the name mapping, and converts such timestamps",
     /// keeps the credentials of all tables together
     PoolsCredentials: "vends them for each location",
+    /// fails on all tables of a Unity schema if it can't parse the type of one column
+    ParsesFewUnityTypes: "lists such a table without columns",
     /// waits only seconds for a file
     HasShortFileTimeout: "makes copies while the table is loaded",
     /// shows nulls for partition columns that are not in the files
@@ -185,11 +187,16 @@ pub const CLIENTS: [Client; 14] = [
         quirks: &[Quirk::ReadsPartitionValues, Quirk::ReadsInt96],
     },
     Client {
-        name: "DuckDB's Iceberg extension",
+        name: "DuckDB's Iceberg and Unity extensions",
         agent: "duckdb/",
         versions: "1.5.5",
         capabilities: "",
-        quirks: &[Quirk::MisreadsDeltaFiles, Quirk::PoolsCredentials, Quirk::ReadsPartitionValues],
+        quirks: &[
+            Quirk::MisreadsDeltaFiles,
+            Quirk::PoolsCredentials,
+            Quirk::ReadsPartitionValues,
+            Quirk::ParsesFewUnityTypes,
+        ],
     },
     Client {
         name: "PyIceberg",

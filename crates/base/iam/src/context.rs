@@ -11,6 +11,9 @@ pub struct EvalContext {
     values: BTreeMap<String, Vec<String>>,
     /// Lower-case keys that may have any value.
     unknown: BTreeSet<String>,
+    /// Lower-case keys that may have any value that begins with a text.
+    prefixes: BTreeMap<String, String>,
+    assumes_best: bool,
 }
 
 impl EvalContext {
@@ -51,6 +54,33 @@ impl EvalContext {
     pub fn set_unknown(&mut self, key: &'static str) -> &mut Self {
         self.unknown.insert(canonical_key(key));
         self
+    }
+
+    /// As [`Self::set_unknown`], for every value that begins with `prefix`.
+    pub fn set_prefix(&mut self, key: &'static str, prefix: impl Into<String>) -> &mut Self {
+        self.values.remove(&canonical_key(key));
+        self.prefixes.insert(canonical_key(key), prefix.into());
+        self
+    }
+
+    /// Asks whether any request may be allowed, instead of all: for some value of the unknown keys, and on some resource
+    /// below a prefix. It is for reports, and must admit no request.
+    pub fn assume_best(&mut self) -> &mut Self {
+        self.assumes_best = true;
+        self
+    }
+
+    pub(crate) fn assumes_best(&self) -> bool {
+        self.assumes_best
+    }
+
+    pub(crate) fn prefix(&self, canonical_key: &str) -> Option<&str> {
+        self.prefixes.get(canonical_key).map(String::as_str)
+    }
+
+    /// Whether a key stands for several requests, which may differ in it.
+    pub(crate) fn varies(&self, canonical_key: &str) -> bool {
+        self.is_unknown(canonical_key) || self.prefixes.contains_key(canonical_key)
     }
 
     pub(crate) fn is_unknown(&self, canonical_key: &str) -> bool {

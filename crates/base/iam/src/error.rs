@@ -19,6 +19,9 @@ pub enum Error {
         statement: usize,
         reason: String,
     },
+    /// An ARN of a statement, or the whole statement, can match no request.
+    #[error("statement {statement}: {reason}")]
+    NoMatch { statement: usize, reason: String },
 }
 
 impl HasClass for Error {

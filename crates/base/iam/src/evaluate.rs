@@ -83,6 +83,30 @@ pub fn evaluate_possible<'p>(
     decide(numbered(policies), |s| s.decides_possibility(action, prefix, context))
 }
 
+/// The resources on which policies may allow an action. Each must still be evaluated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reach {
+    /// The ARNs that statements write out.
+    pub named: Vec<String>,
+    /// Whether a statement may allow it on others too.
+    pub has_wildcard: bool,
+}
+
+/// Finds the resources whose ARNs begin with `prefix` on which an action may be allowed, so that a listing need not
+/// evaluate all others.
+pub fn reach<'p>(
+    policies: impl IntoIterator<Item = &'p Policy>,
+    action: &str,
+    prefix: &str,
+    context: &EvalContext,
+) -> Reach {
+    let mut reach = Reach::default();
+    for statement in policies.into_iter().flat_map(|policy| &policy.statements) {
+        statement.add_reach(Names::of(action), prefix, context, &mut reach);
+    }
+    reach
+}
+
 fn numbered<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
 ) -> impl Iterator<Item = (usize, usize, &'p Statement)> {

@@ -1,8 +1,8 @@
 //! Policies in AWS's language, and their evaluation.
 //!
 //! [`Policy::parse`] reads a document strictly: what it does not understand it refuses, because a
-//! rule that is silently left out is an API left open. [`Policy::parse_new`] also refuses names of
-//! actions that there are not. [`evaluate`] decides: nothing is allowed unless a statement allows it,
+//! rule that is silently left out is an API left open. [`Policy::parse_new`] also refuses actions
+//! and ARNs that can match nothing. [`evaluate`] decides: nothing is allowed unless a statement allows it,
 //! and a deny wins over every allow. Where a statement can't be evaluated, because it names a
 //! variable that the request has no value for, an allow does not count and a deny does.
 //!
@@ -27,7 +27,9 @@ pub use condition::{CONDITION_KEYS, EXISTING_OBJECT_TAG, Network, REQUEST_OBJECT
 pub use context::EvalContext;
 pub use error::Error;
 pub use evaluate::{
-    Decision, StatementRef, allows_by_name, concern, evaluate, evaluate_possible, evaluate_prefix,
-    evaluate_some,
+    Decision, Reach, StatementRef, allows_by_name, concern, evaluate, evaluate_possible,
+    evaluate_prefix, evaluate_some, reach,
 };
-pub use policy::{ACCOUNT, BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, STATEMENTS_MAX};
+pub use policy::{
+    ACCOUNT, Applying, BucketPolicy, Effect, POLICY_BYTES_MAX, Policy, Resources, STATEMENTS_MAX,
+};

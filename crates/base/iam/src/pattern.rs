@@ -3,6 +3,7 @@
 
 use crate::condition::is_variable;
 use crate::context::{EvalContext, canonical_key};
+use std::fmt;
 
 /// Whether a text fits, as far as the request tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,9 +105,21 @@ impl Pattern {
         text.chars().all(|c| tokens.next() == Some(&Token::Char(c)))
     }
 
+    /// The one text that fits, if it has no wildcard and no variable.
+    pub(crate) fn literal(&self) -> Option<String> {
+        let chars = self.tokens.iter().map(|token| match token {
+            Token::Char(c) => Some(*c),
+            Token::One | Token::Any | Token::Variable(_) => None,
+        });
+        chars.collect()
+    }
+
     /// Whether `text` as a whole fits. A variable stands for its value, letter by letter; one
     /// without a value could stand for anything.
     pub(crate) fn matches(&self, text: &str, context: &EvalContext) -> Verdict {
+        if !self.ignore_case && self.has_other_end(text) {
+            return Verdict::No;
+        }
         let text: Vec<char> = if self.ignore_case {
             text.chars().flat_map(folded).collect()
         } else {
@@ -118,6 +131,60 @@ impl Pattern {
         let (resolved, unknown) = self.resolved(context);
         let matches = fits(&resolved, &text);
         if matches && unknown { Verdict::Unknown } else { Verdict::of(matches) }
+    }
+
+    /// Rules most texts out without an allocation. The ARNs of a thousand granted tables differ only at their ends.
+    fn has_other_end(&self, text: &str) -> bool {
+        let written = self.tokens.iter().rev().map_while(|token| match token {
+            Token::Char(c) => Some(*c),
+            Token::One | Token::Any | Token::Variable(_) => None,
+        });
+        written.zip(text.chars().rev()).any(|(expected, found)| expected != found)
+    }
+
+    /// Whether it has a variable that no request of this context has a value for.
+    pub(crate) fn lacks_variable(&self, context: &EvalContext) -> bool {
+        self.tokens.iter().any(|token| {
+            matches!(token, Token::Variable(key) if context.value(key).is_none() && !context.varies(key))
+        })
+    }
+
+    /// Says yes if every text that begins with `prefix` matches, and no if none does.
+    pub(crate) fn matches_below(&self, prefix: &str, context: &EvalContext) -> Verdict {
+        if self.ignore_case {
+            return Verdict::Unknown;
+        }
+        match (self.matches_every(prefix, context), self.matches_some(prefix, context)) {
+            (Verdict::Yes, _) => Verdict::Yes,
+            (_, Verdict::No) => Verdict::No,
+            _ => Verdict::Unknown,
+        }
+    }
+
+    /// Whether it matches some text of a shape. A variable may have any value.
+    pub(crate) fn can_match(&self, shape: &[Part]) -> bool {
+        // The numbers of parts that the tokens so far can have used up.
+        let mut reached = vec![false; shape.len() + 1];
+        reached[0] = true;
+        for token in &self.tokens {
+            let Some(first) = reached.iter().position(|is_reached| *is_reached) else {
+                return false;
+            };
+            let accepts = |part: &Part| match token {
+                Token::Char(c) => part.accepts(*c),
+                Token::One | Token::Any | Token::Variable(_) => true,
+            };
+            if matches!(token, Token::Any | Token::Variable(_)) {
+                reached[first..].fill(true);
+                continue;
+            }
+            for (at, part) in shape.iter().enumerate().rev() {
+                let repeats = reached[at + 1] && matches!(part, Part::Run(_));
+                reached[at + 1] = (reached[at] || repeats) && accepts(part);
+            }
+            reached[0] = false;
+        }
+        reached[shape.len()]
     }
 
     /// Whether some text that begins with `prefix` matches. For patterns that regard case.
@@ -166,6 +233,37 @@ impl Pattern {
             }
         }
         (resolved, unknown)
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.tokens.iter().try_for_each(|token| match token {
+            Token::Char(c @ ('*' | '?')) => write!(f, "${{{c}}}"),
+            Token::Char(c) => write!(f, "{c}"),
+            Token::One => f.write_str("?"),
+            Token::Any => f.write_str("*"),
+            Token::Variable(key) => write!(f, "${{{key}}}"),
+        })
+    }
+}
+
+/// One part of the shape of a text.
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Char(char),
+    /// One character of a class.
+    One(fn(char) -> bool),
+    /// One or more characters of a class.
+    Run(fn(char) -> bool),
+}
+
+impl Part {
+    fn accepts(self, c: char) -> bool {
+        match self {
+            Self::Char(expected) => c == expected,
+            Self::One(is_in_class) | Self::Run(is_in_class) => is_in_class(c),
+        }
     }
 }
 

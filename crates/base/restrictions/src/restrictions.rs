@@ -124,6 +124,7 @@ impl<'a> Restrictions<'a> {
             bucket_id: _,
             namespace: _,
             prefix: _,
+            other_buckets: _,
             skipped: _,
             former: _,
         } = source;

@@ -6,6 +6,7 @@ use crate::journal::{Journal, Limits, Sink, Stream};
 use crate::record::Names;
 use crate::recorder::{Recorder, Writer};
 use crate::sinks::{self, TableAccess};
+use crate::table_reads::TableReads;
 use futures::future::BoxFuture;
 use lakeport_gateway::Gateway;
 use lakeport_jobs::{Failure, Job, JobSet, Runner};
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) archive: Archive,
     pub(crate) recorder: Recorder,
     pub(crate) names: Names,
+    pub(crate) table_reads: TableReads,
     pub(crate) is_enabled: AtomicBool,
     /// `None` until control state has been read.
     pub(crate) config: watch::Sender<Option<Arc<Config>>>,
@@ -88,6 +90,7 @@ impl Running {
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.jobs.shutdown().await;
+            self.audit.0.table_reads.release_view();
             self.audit.finish_archive().await;
             self.audit.0.recorder.stop();
             let close = async {
@@ -114,6 +117,7 @@ impl Audit {
             archive: Archive::default(),
             recorder: Recorder::new(deps.memory_bytes),
             names: Names::new(),
+            table_reads: TableReads::new(),
             is_enabled: AtomicBool::new(true),
             config: watch::Sender::new(None),
             config_index: Mutex::new(0),
@@ -140,6 +144,7 @@ impl Audit {
             self.0.is_open.store(true, Relaxed);
             if let Some(view) = self.view(TICK).await {
                 self.configure(&view);
+                self.0.table_reads.follow(&view);
             }
             jobs.every("audit-config", TICK, self, Self::follow_config);
             jobs.spawn("audit-retention", self, Self::maintain);
@@ -246,13 +251,17 @@ impl Audit {
 
     /// Apart from [`Self::maintain`], which a hung drive holds up.
     async fn follow_config(self) -> Result<(), Failure> {
-        let configured = self.view(TICK).await.map(|view| self.configure(&view));
+        let view = self.view(TICK).await;
+        if let Some(view) = &view {
+            self.configure(view);
+            self.0.table_reads.follow(view);
+        }
         for sink in Sink::ALL {
             metrics::gauge!("lakeport_audit_pending_records", "sink" => sink.name())
                 .set(self.pending(sink) as f64);
         }
         metrics::gauge!("lakeport_audit_stored_bytes").set(self.0.journal.totals().1 as f64);
-        Ok(configured.ok_or("control state is not confirmed")?)
+        Ok(view.map(drop).ok_or("control state is not confirmed")?)
     }
 
     async fn maintain(self, job: Job) {

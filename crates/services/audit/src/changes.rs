@@ -4,6 +4,7 @@ use crate::record::{EventId, piece_id};
 use crate::times;
 use lakeport_admin_api::{Access, AccessChange, AccessObject, AuditOutcome, AuditRecord};
 use lakeport_gateway::audit::{Event, LockChange};
+use lakeport_iam::Action;
 use serde::Deserialize;
 
 /// The changes in one record, so that a full page of records fits the response of a node.
@@ -28,6 +29,38 @@ pub(crate) fn describe(event: &Event, record: &mut AuditRecord) {
     );
     let lock = event.lock.as_deref().filter(|_| !is_refused);
     record.changes.extend(lock.map(lock_change));
+    describe_identity(record);
+}
+
+/// Says in words what happened to a user or an access key, since one permission covers several of these changes.
+fn describe_identity(record: &mut AuditRecord) {
+    let of_kind = |object| record.changes.iter().find(move |change| change.object == object);
+    let Some(change) = of_kind(AccessObject::User).or(of_kind(AccessObject::AccessKey)) else {
+        return;
+    };
+    let enabled = |side: &Option<Access>| side.as_ref().map(|access| access.enabled == Some(true));
+    let (verb, action) = match (enabled(&change.before), enabled(&change.after)) {
+        (None, _) => ("created", None),
+        (_, None) => ("removed", None),
+        (Some(true), Some(false)) => ("disabled", Some(Action::DisableUser)),
+        (Some(false), Some(true)) => ("enabled", Some(Action::EnableUser)),
+        _ => ("changed", None),
+    };
+    let name = &change.name;
+    if change.object == AccessObject::AccessKey {
+        let user = change.after.iter().chain(&change.before).find_map(|side| side.user.clone());
+        let owner = user.as_deref().unwrap_or("root");
+        record.detail = Some(format!("{verb} access key {name} of {owner}"));
+        record.user = user;
+        return;
+    }
+    record.detail = Some(format!("{verb} user {name}"));
+    record.user = Some(name.clone());
+    if let Some(action) = action
+        && record.action.as_deref() == Some(Action::CreateUser.as_str())
+    {
+        record.action = Some(action.as_str().to_owned());
+    }
 }
 
 fn lock_change(lock: &LockChange) -> AccessChange {

@@ -5,6 +5,8 @@
 //! of all nodes. Each of the [`sinks`] follows the journal with a cursor, so the journal is also their queue. The
 //! [`archive`] keeps a copy of each journal in the store, which searches read when a node or a drive is gone.
 //!
+//! Users' reads pass [`table_reads`] first, which keeps one of each table and hour.
+//!
 //! **Invariants:** no request waits for a drive, except an admin change, and that only for a bounded time. A record that
 //! is lost is counted, or the period in which records may be missing is reported. No record holds a secret.
 
@@ -13,16 +15,19 @@ mod audit;
 mod changes;
 mod config;
 mod journal;
+mod owners;
 mod record;
 mod recorder;
 mod search;
 mod sinks;
 mod source;
+mod table_reads;
 mod times;
 
 pub use audit::{Audit, Deps, Homes, Running};
 pub use config::{WEBHOOK_SECRET, validate_webhook};
 pub use journal::{JournalChanges, read_changes};
+pub use lakeport_gateway::audit::Source;
 pub use search::{Filter, Page, Period, Summarized};
 pub use sinks::TableAccess;
-pub use source::{Source, SourceFilter};
+pub use source::SourceFilter;

@@ -1,10 +1,12 @@
 //! Turns an event into a record: looks up names, and leaves out what may be a secret.
 
-use crate::source::Source;
 use crate::{changes, times};
-use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditRecord};
+use lakeport_admin_api::{AuditEvent, AuditOutcome, AuditRecord, ColumnExposure};
 use lakeport_gateway::TOKEN_PREFIX;
-use lakeport_gateway::audit::{Api, Event, Kind, decode_query_id};
+use lakeport_gateway::audit::{
+    Api, Columns, Event, Exposure, Kind, Source, Through, decode_query_id,
+};
+use lakeport_iam::Action;
 use lakeport_metadata::control::{ControlView, SharedTable};
 use lakeport_types::RequestId;
 use percent_encoding::percent_decode_str;
@@ -28,7 +30,7 @@ const TOKEN_BYTES_MIN: usize = 32;
 #[derive(Clone)]
 enum Named {
     Share(String),
-    Table { schema: String, name: String, source: Option<Source> },
+    Table { schema: String, name: String, source: Option<Source>, is_volume: bool },
     Token { recipient: Uuid },
     Recipient(Option<String>),
 }
@@ -56,7 +58,7 @@ impl<'a> Builder<'a> {
         Self { node, views, names, seen: HashMap::new() }
     }
 
-    pub(crate) fn build(&mut self, kind: Kind, event: Event) -> AuditRecord {
+    pub(crate) fn build(&mut self, kind: Kind, mut event: Event) -> AuditRecord {
         let outcome = outcome(kind, &event);
         let mut record = AuditRecord {
             id: id_of(&event),
@@ -80,6 +82,15 @@ impl<'a> Builder<'a> {
         self.name_table(&event, &mut record);
         self.name_recipient(&event, &mut record);
         record.outcome = outcome.clone();
+        // A request that failed gave access to nothing.
+        let is_answered = event.status.is_none_or(|status| status < 400);
+        if let Some(columns) = event.columns.take().filter(|_| is_answered) {
+            set_columns(*columns, &mut record);
+        }
+        if is_answered {
+            describe_read(&event, &mut record);
+        }
+        self.name_key(&mut event, &mut record);
         changes::describe(&event, &mut record);
         if outcome != AuditOutcome::Success {
             record.reason = event.reason.map(|reason| cut(reason, TEXT_BYTES_MAX));
@@ -91,8 +102,24 @@ impl<'a> Builder<'a> {
         record.principal = event.principal;
         record.access_key = event.access_key;
         record.user_agent = Some(event.user_agent).filter(|text| !text.is_empty());
-        record.detail = Some(cut(event.detail, TEXT_BYTES_MAX)).filter(|text| !text.is_empty());
+        let details = record.detail.take().into_iter().chain([event.detail]);
+        let detail = Vec::from_iter(details.filter(|text| !text.is_empty())).join("; ");
+        record.detail = Some(cut(detail, TEXT_BYTES_MAX)).filter(|text| !text.is_empty());
         record
+    }
+
+    /// Names the owner of an access key with which a request was refused.
+    fn name_key(&self, event: &mut Event, record: &mut AuditRecord) {
+        if let Some((key, why)) = event.refused_key.take()
+            && event.access_key.is_none()
+            && record.outcome != AuditOutcome::Success
+        {
+            event.access_key = Some(key);
+            record.detail = Some(why.to_owned());
+        }
+        if let (None, Some(key)) = (&event.principal, &event.access_key) {
+            record.user = self.views.iter().find_map(|view| view.access_key(key).ok()??.user);
+        }
     }
 
     fn look_up(&mut self, id: Uuid, find: impl Fn(&ControlView) -> Option<Named>) -> Option<Named> {
@@ -128,6 +155,7 @@ impl<'a> Builder<'a> {
                 source: Some(Source::folder(&volume.bucket, &volume.location)),
                 schema: volume.schema,
                 name: volume.name,
+                is_volume: true,
             })
         };
         set_table(self.look_up(table, find), record);
@@ -199,18 +227,52 @@ impl<'a> Builder<'a> {
 
 fn named(view: &ControlView, table: SharedTable) -> Named {
     Named::Table {
-        source: Source::of_table(view, &table.source).ok(),
+        source: Source::named(view, &table.source).ok(),
         schema: table.schema,
         name: table.name,
+        is_volume: false,
     }
 }
 
 fn set_table(found: Option<Named>, record: &mut AuditRecord) {
-    if let Some(Named::Table { schema, name, source }) = found {
+    if let Some(Named::Table { schema, name, source, is_volume }) = found {
         (record.schema, record.table) = (Some(schema), Some(name));
         if let Some(source) = source {
-            (record.source, record.source_id) = (Some(source.name), source.id);
+            set_source(source, record);
         }
+        // A volume may hold the files of a table.
+        record.other_columns = is_volume.then_some(ColumnExposure::Visible);
+    }
+}
+
+fn set_source(source: Source, record: &mut AuditRecord) {
+    record.location = source.location.filter(|location| *location != source.name);
+    record.source = Some(source.name);
+    record.source_id = source.id;
+}
+
+fn set_columns(columns: Columns, record: &mut AuditRecord) {
+    record.columns = columns.visible;
+    record.masked_columns = columns.masked;
+    record.withheld_columns = columns.withheld;
+    record.other_columns = columns.others.map(|others| match others {
+        Exposure::Visible => ColumnExposure::Visible,
+        Exposure::Masked => ColumnExposure::Masked,
+        Exposure::Withheld => ColumnExposure::Withheld,
+    });
+}
+
+/// Describes a user's read. The user can get the stored files, which also have dropped and renamed columns.
+fn describe_read(event: &Event, record: &mut AuditRecord) {
+    let Some(read) = &event.table else { return };
+    set_source(Source::clone(&read.source), record);
+    record.through = Some(read.through.as_str().to_owned());
+    record.other_columns = Some(ColumnExposure::Visible);
+    if let (Through::Files, Some((bucket, key))) = (read.through, &event.object)
+        && event.method == http::Method::PUT
+    {
+        record.action = Some(Action::GetObject.as_str().to_owned());
+        record.detail = Some(format!("copied from {bucket}/{key}"));
     }
 }
 
@@ -249,6 +311,7 @@ fn event_of(kind: Kind) -> AuditEvent {
         Kind::Query => AuditEvent::Query,
         Kind::Metadata => AuditEvent::Metadata,
         Kind::Read => AuditEvent::Read,
+        Kind::Table => AuditEvent::Table,
         Kind::Access => AuditEvent::Access,
     }
 }
@@ -260,6 +323,7 @@ fn api_of(event: &Event) -> &'static str {
         Api::File => "file",
         Api::Sharing => "sharing",
         Api::IcebergSharing => "iceberg-sharing",
+        Api::Catalog if event.path.starts_with("/_unity") => "unity",
         Api::Catalog => "catalog",
         Api::Admin if event.login.is_some_and(|login| login.starts_with("console:")) => "console",
         Api::Admin if event.login.is_some() => "sharing",

@@ -87,10 +87,12 @@ struct Queue {
 }
 
 impl Queue {
-    /// Adds an event, or counts it as dropped. Returns whether it is the first.
+    /// Adds an event, or counts it as dropped. Returns whether it was added.
     fn push(&mut self, kind: Kind, event: Event, bytes_max: usize) -> bool {
-        let is_anonymous =
-            event.principal.is_none() && event.token_id.is_none() && event.grant.is_none();
+        let is_anonymous = kind != Kind::Table
+            && event.principal.is_none()
+            && event.token_id.is_none()
+            && event.grant.is_none();
         if self.bytes >= bytes_max || (is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX)
         {
             self.dropped.add(Extent::one(event.time_ms));
@@ -102,13 +104,15 @@ impl Queue {
             + event.user_agent.len()
             + event.detail.len()
             + event.lock.as_ref().map_or(0, |lock| lock.key.len() + 256)
+            + event.object.as_ref().map_or(0, |(_, key)| key.len() + 256)
+            + event.columns.as_ref().map_or(0, |columns| columns.memory_bytes())
             + denial;
         self.bytes += bytes;
         if is_anonymous {
             self.anonymous_bytes += bytes;
         }
         self.events.push((kind, event));
-        self.events.len() == 1
+        true
     }
 }
 
@@ -142,14 +146,43 @@ impl AuditLog for Audit {
         self.0.is_enabled.load(Relaxed)
     }
 
-    fn record(&self, kind: Kind, event: Event) {
+    fn record(&self, kind: Kind, mut event: Event) {
         if !self.is_enabled() {
             return;
         }
         let recorder = &self.0.recorder;
-        if recorder.queue.lock().push(kind, event, recorder.queue_bytes_max) {
+        let reads = &self.0.table_reads;
+        let mut read = None;
+        if kind == Kind::Table {
+            if self.find_table(&mut event).is_err() {
+                recorder.queue.lock().dropped.add(Extent::one(event.time_ms));
+                return;
+            }
+            if !self.is_new_read(&event) {
+                return;
+            }
+            read = reads.id(&event);
+        }
+        let mut queue = recorder.queue.lock();
+        // Checked again under the lock, because an engine's first requests arrive together.
+        if read.is_some_and(|id| reads.is_recorded(id))
+            || !queue.push(kind, event, recorder.queue_bytes_max)
+        {
+            return;
+        }
+        if let Some(id) = read {
+            reads.remember(id);
+        }
+        if queue.events.len() == 1 {
             recorder.filled.notify_one();
         }
+    }
+
+    fn is_new_read(&self, event: &Event) -> bool {
+        let reads = &self.0.table_reads;
+        self.is_enabled()
+            && event.table.is_some()
+            && !reads.id(event).is_some_and(|id| reads.is_recorded(id))
     }
 
     fn begin_change(&self, event: Event) -> BoxFuture<'_, ()> {
@@ -343,12 +376,16 @@ impl Writer {
             for (kind, event) in events.by_ref().take(EVENTS_PER_BATCH) {
                 let time = Extent::one(event.time_ms);
                 let ids = ids_of(&event);
+                let read = shared.table_reads.id(&event);
                 let mut record = builder.build(kind, event);
                 // The first one last, since its intent is deleted with it.
                 let further = changes::split(&mut record, ids, RECORD_BYTES);
                 for record in further.into_iter().chain([record]) {
                     if !self.add(kind, &record, time) {
                         dropped.add(time);
+                        if let Some(id) = read {
+                            shared.table_reads.forget(id);
+                        }
                     }
                     if !record.changes.is_empty() {
                         self.write(WRITE_BYTES).await;
@@ -379,6 +416,7 @@ impl Writer {
             AuditOutcome::Success | AuditOutcome::Unknown if is_change => Stream::Changes,
             _ if is_change && !record.changes.is_empty() => Stream::Changes,
             _ if record.principal.is_some() || record.recipient.is_some() => Stream::Requests,
+            _ if kind == Kind::Table => Stream::Requests,
             _ => Stream::Anonymous,
         };
         let intents = is_change.then(|| self.audit.0.recorder.intents.lock().remove(&record.id));

@@ -1,59 +1,16 @@
-//! The source of a shared table as records name it, and which records are about a source.
+//! Which records are about a table.
 
 use lakeport_admin_api::{AuditEvent, AuditRecord};
-use lakeport_metadata::control::{ControlView, ReadError, TableSource};
+use lakeport_gateway::audit::Source;
+use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_proto::control::EntryKind;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// What a table or volume of a share reads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
-    /// `s3://BUCKET/PATH`, or the present `WAREHOUSE/NAMESPACE/TABLE`.
-    pub name: String,
-    /// The UUID of an Iceberg table.
-    pub id: Option<String>,
-    /// `s3://BUCKET/PATH`; `None` for an Iceberg table that was dropped.
-    pub location: Option<String>,
-}
-
-impl Source {
-    /// A Delta table or a volume.
-    pub fn folder(bucket: &str, path: &str) -> Self {
-        let url = format!("s3://{bucket}/{path}");
-        let name = url.trim_end_matches('/').to_owned();
-        Self { location: Some(name.clone()), name, id: None }
-    }
-
-    pub fn of_table(view: &ControlView, table: &TableSource) -> Result<Self, ReadError> {
-        let shared = match table {
-            TableSource::Delta { bucket, location } => return Ok(Self::folder(bucket, location)),
-            TableSource::Uniform(shared) => shared,
-        };
-        let Some((warehouse, entry)) = view.shared_entry(shared)? else {
-            return Ok(Self {
-                name: shared.to_string(),
-                id: shared.uuid.map(|id| id.to_string()),
-                location: None,
-            });
-        };
-        let namespace = entry.levels.join(".");
-        Ok(Self {
-            name: format!("{}/{namespace}/{}", warehouse.name, entry.name),
-            id: Uuid::from_slice(&entry.uuid).ok().map(|id| id.to_string()),
-            location: entry.facts.map(|facts| normalised(&facts.location)),
-        })
-    }
-}
-
-fn normalised(text: &str) -> String {
-    let text = text.trim().trim_end_matches('/');
-    match text.split_once("://") {
-        Some(("s3a" | "s3n", rest)) => format!("s3://{rest}"),
-        _ => text.to_owned(),
-    }
-}
+/// The Iceberg tables in a folder whose IDs a filter carries to the other nodes.
+const TABLES_IN_FOLDER_MAX: usize = 10_000;
 
 /// Whether `inner` is `outer`, or lies below it.
 fn is_within(inner: &str, outer: &str) -> bool {
@@ -66,10 +23,14 @@ fn is_within(inner: &str, outer: &str) -> bool {
 pub struct SourceFilter {
     /// Matches whichever table had this name at the time.
     name: String,
-    /// Matches these Iceberg tables under any name.
+    /// Matches these tables of the catalog under any name.
     pub ids: BTreeSet<String>,
     /// The folder of its files, which a volume may serve too.
     location: Option<String>,
+    /// Whether it is a folder or a Delta table, which is the same under any name. An Iceberg table is not: a dropped one may
+    /// have had its location.
+    #[serde(default)]
+    is_folder: bool,
     /// The share ID, schema, name and RFC 3339 start of its present shared tables: records of earlier releases have no source.
     aliases: Vec<[String; 4]>,
 }
@@ -77,9 +38,19 @@ pub struct SourceFilter {
 impl SourceFilter {
     /// Parses a source, and looks it up in the catalog. `None` if the text names none.
     pub fn new(view: &ControlView, text: &str) -> Result<Option<Self>, ReadError> {
-        let mut filter = Self { name: normalised(text), ..Self::default() };
-        if filter.name.starts_with("s3://") {
+        let mut filter = Self { name: Source::normalised(text), ..Self::default() };
+        if let Some(path) = filter.name.strip_prefix("s3://") {
+            // Records of earlier releases have no location for an Iceberg table.
+            let bucket = path.split('/').next().unwrap_or_default();
+            if let Some(warehouse) = view.warehouse(bucket)? {
+                let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+                let entries = view.entries_within(id, &filter.name, TABLES_IN_FOLDER_MAX)?;
+                filter
+                    .ids
+                    .extend(entries.iter().filter_map(|row| Source::of_entry(bucket, row).id));
+            }
             filter.location = Some(filter.name.clone());
+            filter.is_folder = true;
             return Ok(Some(filter));
         }
         let parts = filter.name.split_once('/');
@@ -92,9 +63,10 @@ impl SourceFilter {
             let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
             let levels: Vec<String> = namespace.split('.').map(str::to_owned).collect();
             if let Some(entry) = view.entry(id, &levels, table)? {
-                let id = Uuid::from_slice(&entry.uuid).unwrap_or_default();
-                filter.ids.insert(id.to_string());
-                filter.location = entry.facts.map(|facts| normalised(&facts.location));
+                let source = Source::of_entry(&warehouse.name, &entry);
+                filter.ids.extend(source.id);
+                filter.location = source.location;
+                filter.is_folder = entry.kind() == EntryKind::EntryDelta;
             }
         }
         Ok(Some(filter))
@@ -103,6 +75,11 @@ impl SourceFilter {
     /// Whether it is a folder, or a table that is in the catalog now.
     pub fn has_location(&self) -> bool {
         self.location.is_some()
+    }
+
+    /// Whether it has the form of a table's name, and no table has that name now.
+    pub fn is_unknown_table(&self) -> bool {
+        self.location.is_none() && self.name.matches('/').count() > 1
     }
 
     /// Whether a shared table reads it.
@@ -125,7 +102,7 @@ impl SourceFilter {
         self.aliases.push([share, schema.to_owned(), table.to_owned(), added]);
     }
 
-    /// The IDs of the Iceberg tables that have its name in the changes of a record.
+    /// The IDs of the tables that have its name in the changes of a record.
     pub fn ids_in(&self, record: &AuditRecord) -> Vec<String> {
         let changes = record.changes.iter();
         let sides = changes.flat_map(|change| change.before.iter().chain(&change.after));
@@ -134,14 +111,24 @@ impl SourceFilter {
     }
 
     fn names(&self, name: Option<&String>, id: Option<&String>) -> bool {
-        name.is_some_and(|name| is_within(name, &self.name))
+        name.is_some_and(|name| is_within(name, &self.name) || self.holds(name))
             || id.is_some_and(|id| self.ids.contains(id))
+    }
+
+    fn holds(&self, location: &str) -> bool {
+        self.location.as_ref().is_some_and(|own| is_within(location, own))
+    }
+
+    /// Whether the record is about this table itself, and not about a folder or a table that includes its files.
+    pub(crate) fn is_source_of(&self, record: &AuditRecord) -> bool {
+        self.names(record.source.as_ref(), record.source_id.as_ref())
+            || (self.is_folder && record.location.as_ref().is_some_and(|at| self.holds(at)))
     }
 
     pub(crate) fn matches(&self, record: &AuditRecord) -> bool {
         let changes = record.changes.iter();
         let mut sides = changes.flat_map(|change| change.before.iter().chain(&change.after));
-        self.names(record.source.as_ref(), record.source_id.as_ref())
+        self.is_source_of(record)
             || sides.any(|side| self.names(side.source.as_ref(), side.source_id.as_ref()))
             || self.has_file_of(record)
             || (record.source.is_none() && self.has_alias_of(record))
@@ -174,7 +161,7 @@ mod tests {
             name: "lake/ns/orders".to_owned(),
             ids: ["1".to_owned()].into(),
             location: Some("s3://lake/a b".to_owned()),
-            aliases: Vec::new(),
+            ..SourceFilter::default()
         }
     }
 

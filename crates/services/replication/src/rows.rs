@@ -8,9 +8,9 @@ use bytes::Bytes;
 use lakeport_gateway::{Sealer, access_key_purpose, signing_key_purpose};
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::replicated::{
-    Owner, SecretRow, lane_of, owner_of, shift_bucket_ids,
+    Owner, SecretRow, for_buckets, lane_of, owner_of, shift_bucket_ids,
 };
-use lakeport_proto::control::{Counters, Lane, ReplicatedRow, Sealed};
+use lakeport_proto::control::{Counters, Lane, ReplicatedRow, Sealed, TableGrant};
 use lakeport_sharing_policy::access::intersect::{self, State};
 
 /// Rows of one message, and so of one command, which may have 1 MiB.
@@ -56,8 +56,8 @@ impl<'a> SiteRows<'a> {
     /// A row that is gone, or not replicated, has no value.
     pub(crate) fn export(&self, key: Bytes) -> Result<ReplicatedRow> {
         let value = match self.view.raw_row(&key)? {
-            Some(value) if self.is_included(&key)? => Some(self.export_value(&key, value)?),
-            _ => None,
+            Some(value) => self.export_value(&key, value)?,
+            None => None,
         };
         Ok(ReplicatedRow { key, value })
     }
@@ -71,16 +71,26 @@ impl<'a> SiteRows<'a> {
         Ok(take_page(&mut rows)?.0)
     }
 
-    fn export_value(&self, key: &[u8], value: Bytes) -> Result<Bytes> {
+    /// Returns `None` if the row is not replicated.
+    fn export_value(&self, key: &[u8], value: Bytes) -> Result<Option<Bytes>> {
+        let selected = match self.filter {
+            _ if !self.is_included(key)? => None,
+            Some(filter) => for_buckets(self.view, key, value, &|name| filter.includes(name))?,
+            None => Some(value),
+        };
+        let Some(value) = selected else {
+            return Ok(None);
+        };
         let value = shift_bucket_ids(key, value, self.offset.wrapping_neg())?;
-        edit_secret(key, value, |purpose, secret, _| {
+        let opened = edit_secret(key, value, |purpose, secret, _| {
             let plain = self
                 .sealer
                 .open(purpose, &secret.ciphertext)
                 .map_err(|error| Error::failed(error).about(purpose))?;
             *secret = Sealed { key_id: String::new(), ciphertext: plain.expose().clone().into() };
             Ok(())
-        })
+        });
+        opened.map(Some)
     }
 
     pub(crate) fn import(&self, rows: Vec<ReplicatedRow>) -> Result<Vec<ReplicatedRow>> {
@@ -118,8 +128,9 @@ impl<'a> SiteRows<'a> {
         let mut next = Bytes::new();
         for (key, value) in self.view.lane_rows(lane, after, 4 * PAGE_BYTES)? {
             next = key.clone();
-            if key != WITHHELD_KEY && self.is_included(&key)? {
-                let value = self.export_value(&key, value)?;
+            if key != WITHHELD_KEY
+                && let Some(value) = self.export_value(&key, value)?
+            {
                 digests.push(digest(key, value)?);
             }
         }
@@ -131,6 +142,10 @@ impl State for SiteRows<'_> {
     fn row(&self, key: &[u8]) -> intersect::Result<Option<Bytes>> {
         // A promoted store's list is about its own past.
         Ok(self.export(Bytes::copy_from_slice(key))?.value.filter(|_| key != WITHHELD_KEY))
+    }
+
+    fn path_of(&self, grant: &TableGrant) -> intersect::Result<Option<String>> {
+        Ok(self.view.granted(grant)?.map(|granted| granted.path(&grant.warehouse)))
     }
 
     fn keys_under(&self, prefix: &[u8]) -> intersect::Result<Vec<Bytes>> {

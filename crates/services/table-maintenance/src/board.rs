@@ -12,6 +12,7 @@ use lakeport_settings::maintenance::Job;
 use lakeport_types::NodeId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,8 @@ struct LocalRuns(Mutex<HashMap<Uuid, Arc<Progress>>>);
 pub(crate) struct RunGuard {
     pub(crate) name: Uuid,
     pub(crate) progress: Arc<Progress>,
-    job: Job,
+    /// The job's name in metrics.
+    job: &'static str,
     local: Arc<LocalRuns>,
 }
 
@@ -88,7 +90,17 @@ impl Board {
         let progress = Arc::default();
         local.0.lock().insert(name, Arc::clone(&progress));
         observe::running(job.name(), 1.0);
-        RunGuard { name, progress, job, local }
+        RunGuard { name, progress, job: job.name(), local }
+    }
+
+    /// Registers a run, unless this node has one with the id `name`.
+    pub(crate) fn try_begin(&self, job: &'static str, name: Uuid) -> Option<RunGuard> {
+        let progress = match self.local.0.lock().entry(name) {
+            Entry::Occupied(_) => return None,
+            Entry::Vacant(vacant) => Arc::clone(vacant.insert(Arc::default())),
+        };
+        observe::running(job, 1.0);
+        Some(RunGuard { name, progress, job, local: Arc::clone(&self.local) })
     }
 
     /// Asks the node that started a run for its state.
@@ -137,7 +149,7 @@ impl LocalRuns {
 impl Drop for RunGuard {
     fn drop(&mut self) {
         self.local.0.lock().remove(&self.name);
-        observe::running(self.job.name(), -1.0);
+        observe::running(self.job, -1.0);
     }
 }
 

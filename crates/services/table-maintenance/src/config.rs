@@ -4,11 +4,13 @@
 //! name as a server setting, a warehouse property and a table property. Each value comes from the
 //! most specific level that sets it. Jobs are disabled by default, because expiry can't be undone.
 
+use crate::delta_entries::own_line;
 use crate::job_config::{of_line, of_table};
 use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::control::{ControlView, ReadError};
-use lakeport_proto::control::WarehouseRow;
+use lakeport_proto::control::{EntryRow, WarehouseRow};
 use lakeport_settings::maintenance::{Job, JobConfig, Number, status};
+use lakeport_table_write::ScheduledRun;
 use serde_json::{Map, Value, json};
 
 /// The level that a value comes from.
@@ -50,13 +52,46 @@ impl Config {
         warehouse: &WarehouseRow,
         table: Option<&TableMetadata>,
     ) -> Result<Self, ReadError> {
+        let own = table.map_or_else(JobConfig::default, |table| of_table(job, table));
+        Self::inheriting(job, view, warehouse, own)
+    }
+
+    /// Resolves the configuration of a Delta entry's compaction.
+    pub(crate) fn of_delta(
+        view: &ControlView,
+        warehouse: &WarehouseRow,
+        entry: &EntryRow,
+    ) -> Result<Self, ReadError> {
+        let job = Job::Compaction;
+        let mut config = Self::inheriting(job, view, warehouse, of_line(job, own_line(entry)))?;
+        for (number, value, level) in &mut config.numbers {
+            if (*number, *level) == (Number::TargetFileSizeMb, Level::Default) {
+                *value = ScheduledRun::TARGET_BYTES >> 20;
+            }
+        }
+        Ok(config)
+    }
+
+    /// Returns the target file size, unless it is the default.
+    pub(crate) fn chosen_target_bytes(&self) -> Option<u64> {
+        self.numbers.iter().find_map(|(number, mb, level)| {
+            (*number == Number::TargetFileSizeMb && *level != Level::Default).then_some(mb << 20)
+        })
+    }
+
+    fn inheriting(
+        job: Job,
+        view: &ControlView,
+        warehouse: &WarehouseRow,
+        own: JobConfig,
+    ) -> Result<Self, ReadError> {
         let mut properties = warehouse.properties.iter();
         let of_warehouse = properties.find(|p| p.name == job.setting());
         let of_server = view.setting_value(job.setting())?;
         let layers = [
             (Level::Server, of_line(job, of_server.as_deref())),
             (Level::Warehouse, of_line(job, of_warehouse.map(|p| p.value.as_str()))),
-            (Level::Table, table.map_or_else(JobConfig::default, |table| of_table(job, table))),
+            (Level::Table, own),
         ];
         Ok(Self::new(job, layers))
     }

@@ -1,5 +1,5 @@
 //! Maintenance of Iceberg tables (compaction, snapshot expiry and removal of unreferenced files)
-//! and of shared Delta tables (compaction and checkpoints, in [`delta`]).
+//! and of Delta tables (compaction and checkpoints, in [`delta`]).
 //!
 //! [`MaintainedCatalog`] builds a catalog together with its maintenance. [`config`] resolves the
 //! settings of a job for a table, and [`Maintenance`] visits all tables and runs the jobs that are
@@ -15,6 +15,7 @@ mod board;
 mod compact;
 mod config;
 mod delta;
+mod delta_entries;
 mod erase;
 mod expire;
 mod health;

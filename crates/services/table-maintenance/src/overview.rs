@@ -4,23 +4,23 @@
 //! table must therefore be read, and the response is paginated.
 
 use crate::board::Board;
+use crate::delta_entries;
 use crate::health::Health;
-use crate::runs::{Outcome, Runs};
+use crate::runs::Runs;
 use crate::status::JobStatus;
 use axum::response::Response;
 use lakeport_catalog::extension::{
     CatalogRequest, Error, Name, On, Site, Warehouse, delayed_purges, id_of, json, location_of,
     no_such_namespace, open_page_token, page_token,
 };
-use lakeport_gateway::Resource;
+use lakeport_gateway::{Resource, Usable};
 use lakeport_iam::Action as A;
-use lakeport_metadata::control::{ControlView, ReadError};
+use lakeport_metadata::control::{ReadError, TABLE_KINDS};
 use lakeport_object::BucketHandle;
 use lakeport_proto::control::{EntryKind, EntryRow};
 use lakeport_settings::maintenance::Job;
 use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
-use uuid::Uuid;
 
 /// The most tables that one page covers. Each costs reads of its run record, its metadata and its
 /// manifest list.
@@ -48,7 +48,7 @@ pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<R
         _ => req.levels(&view)?,
     };
     let on = On::Namespace(warehouse.name(), &root);
-    req.may(A::ListTables, on).await?;
+    req.may_discover(A::ListTables, on).await?;
     if !root.is_empty() && view.namespace(warehouse.id, &root)?.is_none() {
         return Err(no_such_namespace(&root));
     }
@@ -57,7 +57,7 @@ pub(crate) async fn overview(board: Arc<Board>, req: CatalogRequest) -> Result<R
         None | Some("") => Cursor::first_in(&root),
         Some(token) => Cursor::parse(&open_page_token(token, &scope)?)?,
     };
-    let (listed, next) = tables_from(&view, warehouse.id, &root, from)?;
+    let (listed, next) = tables_from(&req.usable(&view, &warehouse)?, &root, from)?;
     // A view pins old rows, so it is released early.
     drop(view);
     let mut rows = Vec::new();
@@ -154,6 +154,11 @@ async fn jobs_of(
     bucket: &BucketHandle,
     row: &EntryRow,
 ) -> Result<Map<String, Value>, Error> {
+    if row.kind() == EntryKind::EntryDelta {
+        let known = delta_entries::status(&req.api, board, row).await?;
+        let job = || (Job::Compaction.name().to_owned(), known.rendered().into());
+        return Ok(known.needs_attention().then(job).into_iter().collect());
+    }
     let site = Site {
         engine: req.api.engine(),
         bucket,
@@ -169,11 +174,7 @@ async fn jobs_of(
     let mut jobs = Map::new();
     for job in Job::ALL {
         let known = JobStatus::of(&req.api, board, site, job, &runs).await?;
-        let has_trouble = known
-            .last
-            .as_ref()
-            .is_some_and(|run| run.outcome == Outcome::Failed || !run.warning.is_empty());
-        if known.running.is_some() || has_trouble || !health.warnings(job).is_empty() {
+        if known.needs_attention() || !health.warnings(job).is_empty() {
             let mut status = known.rendered();
             status.entry("status").or_insert_with(|| "Not_Yet_Run".into());
             jobs.insert(job.name().to_owned(), health.add_to(job, status));
@@ -206,10 +207,9 @@ impl Cursor {
     }
 }
 
-/// Returns the next page of tables under `root`, and the cursor for the page after it.
+/// Returns the next page of usable tables under `root`, and the cursor for the page after it.
 fn tables_from(
-    view: &ControlView,
-    warehouse: Uuid,
+    usable: &Usable,
     root: &[String],
     from: Cursor,
 ) -> Result<(Vec<EntryRow>, Option<Cursor>), ReadError> {
@@ -219,7 +219,7 @@ fn tables_from(
         let levels = &cursor.levels;
         let after = cursor.after.as_deref();
         let n_max = TABLES_MAX - tables.len();
-        let rows = view.entries(warehouse, levels, EntryKind::EntryTable, after, n_max)?;
+        let rows = usable.entries(levels, &TABLE_KINDS, after, n_max)?;
         let last = rows.last().map(|row| row.name.clone());
         let is_full = rows.len() == n_max;
         tables.extend(rows);
@@ -227,7 +227,7 @@ fn tables_from(
             cursor.after = last;
             return Ok((tables, Some(cursor)));
         }
-        match next_namespace(view, warehouse, root, &cursor.levels)? {
+        match next_namespace(usable, root, &cursor.levels)? {
             Some(levels) => cursor = Cursor::first_in(&levels),
             None => return Ok((tables, None)),
         }
@@ -238,16 +238,15 @@ fn tables_from(
 /// Returns the next namespace in pre-order: the first child, or else the next sibling of this
 /// namespace or of an ancestor.
 fn next_namespace(
-    view: &ControlView,
-    warehouse: Uuid,
+    usable: &Usable,
     root: &[String],
     now: &[String],
 ) -> Result<Option<Vec<String>>, ReadError> {
     let mut now = now.to_vec();
-    let mut inner = view.namespaces(warehouse, &now, None, 1)?;
+    let mut inner = usable.namespaces(&now, None, 1)?;
     while inner.is_empty() && now.len() > root.len() {
         let last = now.pop();
-        inner = view.namespaces(warehouse, &now, last.as_deref(), 1)?;
+        inner = usable.namespaces(&now, last.as_deref(), 1)?;
     }
     Ok(inner.pop().map(|namespace| namespace.levels))
 }

@@ -1,20 +1,20 @@
 //! The handlers that read and change maintenance configuration. Their bodies follow S3 Tables.
 
 use crate::config::Config;
+use crate::delta_entries;
 use crate::job_config::{self, parse_job};
 use async_trait::async_trait;
 use axum::response::Response;
 use http::StatusCode;
 use lakeport_catalog::extension::{
-    CatalogRequest, Error, Kind, Loaded, Name, On, Updates, Warehouse, decide, empty, json,
+    CatalogRequest, Error, Kind, Name, On, Updates, Warehouse, decide, empty, json,
 };
 use lakeport_iceberg_format::{TableMetadata, TableUpdate};
 use lakeport_metadata::control::ControlView;
 use lakeport_proto::control::command::Kind as Command;
-use lakeport_proto::control::{Basis, EntryRow, Property, UpdateWarehouse};
+use lakeport_proto::control::{Basis, EntryKind, EntryRow, Property, UpdateWarehouse};
 use lakeport_settings::maintenance::{Job, JobConfig};
 use serde_json::{Map, json as object};
-use std::sync::Arc;
 
 /// The most attempts at a conditional update of a warehouse's properties. Conflicts are rare.
 const CHANGES_MAX: usize = 8;
@@ -95,17 +95,20 @@ async fn update_warehouse(
 /// `GET …/tables/{table}/maintenance`
 pub(crate) async fn get_table(req: CatalogRequest) -> Result<Response, Error> {
     let view = req.api.view().await?;
-    let (warehouse, _, table) = table(&req, &view).await?;
+    let (warehouse, row) = table(&req, &view).await?;
+    if row.kind() == EntryKind::EntryDelta {
+        let config = Config::of_delta(&view, &warehouse.row, &row)?;
+        return Ok(json(&object!({"configuration": {Job::Compaction.name(): config.rendered()}})));
+    }
+    let table = req.api.table_or_later(&warehouse, &row).await?;
     configuration(&view, &warehouse, Some(&table.metadata))
 }
 
 /// `PUT …/tables/{table}/maintenance/{job}`
 pub(crate) async fn put_table(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let line = job_config::read(job, &req.body)?.line(job);
-    let set = vec![(job.setting().to_owned(), line)];
-    let updates = |_: &TableMetadata| vec![TableUpdate::SetProperties(set.clone())];
-    update_table(&req, &updates).await
+    update_table(&req, Edit { job, change: Change::Replace(job_config::read(job, &req.body)?) })
+        .await
 }
 
 /// `PATCH …/tables/{table}/maintenance/{job}`
@@ -114,53 +117,73 @@ pub(crate) async fn put_table(req: CatalogRequest) -> Result<Response, Error> {
 pub(crate) async fn patch_table(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
     let more = job_config::read_patch(job, &req.body)?;
-    update_table(&req, &Addition { job, more }).await
-}
-
-/// Values to merge into a table's configuration of a job.
-struct Addition {
-    job: Job,
-    more: JobConfig,
-}
-
-#[async_trait]
-impl Updates for Addition {
-    async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error> {
-        let setting = self.job.setting();
-        let own = table.properties().get(setting).map(String::as_str);
-        let line = job_config::merge_into(&self.more, self.job, own)?;
-        let set = vec![(setting.to_owned(), line)];
-        Ok(vec![TableUpdate::SetProperties(set)])
-    }
+    update_table(&req, Edit { job, change: Change::Merge(more) }).await
 }
 
 /// `DELETE …/tables/{table}/maintenance/{job}`
 pub(crate) async fn delete_table_config(req: CatalogRequest) -> Result<Response, Error> {
     let job = parse_job(req.param("job"))?;
-    let unset = vec![job.setting().to_owned()];
-    let updates = |_: &TableMetadata| vec![TableUpdate::RemoveProperties(unset.clone())];
-    update_table(&req, &updates).await
+    update_table(&req, Edit { job, change: Change::Remove }).await
 }
 
-async fn update_table<U: Updates>(req: &CatalogRequest, updates: &U) -> Result<Response, Error> {
-    let view = req.api.view().await?;
-    let (warehouse, row, _) = table(req, &view).await?;
-    let principal = req.principal();
-    req.api.edit(&warehouse, &row, principal.as_str(), req.once.as_ref(), updates).await?;
+/// A change of a table's configuration of a job.
+struct Edit {
+    job: Job,
+    change: Change,
+}
+
+enum Change {
+    Replace(JobConfig),
+    Merge(JobConfig),
+    Remove,
+}
+
+impl Edit {
+    /// Returns the line that replaces the stored line `own`, or `None` if that is removed.
+    fn line(&self, own: Option<&str>) -> Result<Option<String>, Error> {
+        match &self.change {
+            Change::Replace(config) => Ok(Some(config.line(self.job))),
+            Change::Merge(more) => job_config::merge_into(more, self.job, own).map(Some),
+            Change::Remove => Ok(None),
+        }
+    }
+}
+
+#[async_trait]
+impl Updates for Edit {
+    async fn of(&self, table: &TableMetadata) -> Result<Vec<TableUpdate>, Error> {
+        let setting = self.job.setting();
+        let own = table.properties().get(setting).map(String::as_str);
+        Ok(vec![match self.line(own)? {
+            Some(line) => TableUpdate::SetProperties(vec![(setting.to_owned(), line)]),
+            None => TableUpdate::RemoveProperties(vec![setting.to_owned()]),
+        }])
+    }
+}
+
+async fn update_table(req: &CatalogRequest, edit: Edit) -> Result<Response, Error> {
+    let (warehouse, row) = table(req, &req.api.view().await?).await?;
+    if row.kind() == EntryKind::EntryDelta {
+        delta_entries::check_job(edit.job)?;
+        let line = edit.line(delta_entries::own_line(&row))?;
+        delta_entries::configure(req, &warehouse, &row, line).await?;
+    } else {
+        let principal = req.principal();
+        req.api.edit(&warehouse, &row, principal.as_str(), req.once.as_ref(), &edit).await?;
+    }
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Loads the table that the path names, after authorising the route's action on it.
+/// Finds the table of either format that the path names, and authorises the route's action on it.
 pub(crate) async fn table(
     req: &CatalogRequest,
     view: &ControlView,
-) -> Result<(Warehouse, EntryRow, Arc<Loaded<TableMetadata>>), Error> {
+) -> Result<(Warehouse, EntryRow), Error> {
     let warehouse = req.warehouse(view).await?;
     let levels = req.levels(view)?;
     let name = Name::table(&levels, req.param("table"));
-    let row = req.entry(view, &warehouse, &name, req.action).await?;
-    let loaded = req.api.table_or_later(&warehouse, &row).await?;
-    Ok((warehouse, row, loaded))
+    let row = req.table(view, &warehouse, &name, req.action).await?;
+    Ok((warehouse, row))
 }
 
 /// Responds with the effective configuration of every job.

@@ -3,6 +3,7 @@
 
 use crate::board::{Board, RunState};
 use crate::config::Config;
+use crate::delta_entries::{self, ONLY_COMPACTION};
 use crate::erase::Erasure;
 use crate::health::Health;
 use crate::job_config::parse_job;
@@ -13,10 +14,11 @@ use crate::work::Work;
 use crate::{exemption, exemption_from};
 use axum::response::Response;
 use lakeport_catalog::extension::{
-    CatalogApi, CatalogRequest, Error, Kind, Name, Site, json, location_of,
+    CatalogApi, CatalogRequest, Error, Kind, Name, Site, Warehouse, json, location_of,
 };
 use lakeport_diagnostics::{Advice, Warning};
 use lakeport_iam::Action;
+use lakeport_proto::control::{EntryKind, EntryRow};
 use lakeport_settings::maintenance::Job;
 use lakeport_table_write::RewriteMode;
 use lakeport_types::NodeId;
@@ -31,6 +33,10 @@ const INTERRUPTED: &str = "the run was interrupted: its node stopped or could no
 const UNREACHABLE: &str =
     "its node is not responding: the job may still be running, or may have stopped";
 
+const BUSY: &str = "this node is busy with another manually started maintenance job, try again";
+const ALREADY_RUNNING: &str =
+    "this job is already running on the table: see its status for progress";
+
 /// Query parameters of a compaction run.
 const REWRITE_ALL: &str = "rewriteAll";
 const TRUNCATE_TIMESTAMPS: &str = "truncateTimestamps";
@@ -43,7 +49,19 @@ pub(crate) async fn status(board: Arc<Board>, req: CatalogRequest) -> Result<Res
     let job = parse_job(req.param("job"))?;
     let api = &req.api;
     let view = api.view().await?;
-    let (warehouse, row, table) = table(&req, &view).await?;
+    let (warehouse, row) = table(&req, &view).await?;
+    if row.kind() == EntryKind::EntryDelta {
+        let status = if job == Job::Compaction {
+            let config = Config::of_delta(&view, &warehouse.row, &row)?;
+            drop(view);
+            let known = delta_entries::status(api, &board, &row).await?;
+            Value::Object(rendered(&known, &config, delta_entries::exemption(api, &row).await?))
+        } else {
+            object!({"status": "Disabled", "failureMessage": ONLY_COMPACTION})
+        };
+        return Ok(json(&object!({"status": {job.name(): status}})));
+    }
+    let table = api.table_or_later(&warehouse, &row).await?;
     let config = Config::of(job, &view, &warehouse.row, Some(&table.metadata))?;
     drop(view);
     let bucket = api.bucket(&warehouse).await?;
@@ -68,11 +86,17 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     let job = parse_job(req.param("job"))?;
     let api = &req.api;
     let view = api.view().await?;
-    let (warehouse, row, table) = table(&req, &view).await?;
+    let (warehouse, row) = table(&req, &view).await?;
     let mode = mode_of(&req, job)?;
     if view.is_read_only() {
         return Err(lakeport_metadata::MetadataError::ReadOnly.into());
     }
+    if row.kind() == EntryKind::EntryDelta {
+        delta_entries::check_job(job)?;
+        drop(view);
+        return Box::pin(run_delta(&board, &req, &warehouse, &row, mode)).await;
+    }
+    let table = api.table_or_later(&warehouse, &row).await?;
     if job != Job::Compaction && view.is_restore_pending() {
         let message = "a restore is waiting for confirmation: run `lakeport admin backup confirm ALIAS` first";
         return Err(Error::invalid(message));
@@ -95,10 +119,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     }
     // A view pins old rows, and a job may take long.
     drop(view);
-    let Ok(_lock) = board.manual_run.try_acquire() else {
-        let message = "this node is busy with another manually started maintenance job, try again";
-        return Err(Error::new(Kind::NotNow, message));
-    };
+    let _lock = board.manual_run.try_acquire().map_err(|_| Error::new(Kind::NotNow, BUSY))?;
     let bucket = api.bucket(&warehouse).await?;
     let site = Site {
         engine: api.engine(),
@@ -108,10 +129,7 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
     };
     let work =
         Work { api, board: &board, warehouse: &warehouse, row: &row, site, config: &config, mode };
-    let run = work.run(job).await?.ok_or_else(|| {
-        let message = "this job is already running on the table: see its status for progress";
-        Error::new(Kind::NotNow, message)
-    })?;
+    let run = work.run(job).await?.ok_or_else(|| Error::new(Kind::NotNow, ALREADY_RUNNING))?;
     let health = match api.latest_table(&warehouse, &row).await {
         Ok(table) => board.near_limit.check(site, &table, api.now()).await,
         // The run has ended, and its result must reach the client.
@@ -123,6 +141,26 @@ pub(crate) async fn run(board: Arc<Board>, req: CatalogRequest) -> Result<Respon
         response[REWRITE_ALL] = true.into();
     }
     Ok(json(&response))
+}
+
+async fn run_delta(
+    board: &Board,
+    req: &CatalogRequest,
+    warehouse: &Warehouse,
+    row: &EntryRow,
+    mode: RewriteMode,
+) -> Result<Response, Error> {
+    if mode != RewriteMode::Compact || req.flag(ERASE)? {
+        return Err(Error::invalid(
+            "the server rewrites all files, or erases, only in Iceberg tables: compact a Delta table without that option, \
+             or run `lakeport table erase-deleted`",
+        ));
+    }
+    let config = Config::of_delta(&req.api.view().await?, &warehouse.row, row)?;
+    let _lock = board.manual_run.try_acquire().map_err(|_| Error::new(Kind::NotNow, BUSY))?;
+    let run = delta_entries::run(&req.api, board, row, &config).await?;
+    let run = run.ok_or_else(|| Error::new(Kind::NotNow, ALREADY_RUNNING))?;
+    Ok(json(&object!({"status": {Job::Compaction.name(): render_run(&run)}})))
 }
 
 fn mode_of(req: &CatalogRequest, job: Job) -> Result<RewriteMode, Error> {
@@ -165,6 +203,24 @@ pub(crate) struct Running {
     message: Option<&'static str>,
 }
 
+impl Running {
+    /// Returns `None` for a run that has finished.
+    pub(crate) fn of(begun: StartedRun, state: RunState) -> Option<Self> {
+        let (reached, message) = match state {
+            RunState::Running(reached) => (Some(reached), None),
+            RunState::Unreachable => (None, Some(UNREACHABLE)),
+            RunState::Finished => return None,
+        };
+        let node = Some(begun.node).filter(|node| *node != 0);
+        Some(Self { started_ms: begun.began_ms, node, reached, message })
+    }
+
+    /// Whether its node has said that it runs.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.reached.is_some()
+    }
+}
+
 impl JobStatus {
     /// Builds the status from freshly read `runs`, and asks the node of an unfinished run for its
     /// progress.
@@ -179,33 +235,29 @@ impl JobStatus {
         let Some(begun) = runs.begun(job) else {
             return Ok(Self { running: None, last });
         };
-        let running = |reached, message| Running {
-            started_ms: begun.began_ms,
-            node: Some(begun.node).filter(|node| *node != 0),
-            reached,
-            message,
-        };
         let mut state = board.query(begun).await;
         let node = NodeId(begun.node);
         if state == RunState::Unreachable && api.view().await?.node(node)?.is_none() {
             // The node has left the cluster.
             state = RunState::Finished;
         }
-        let running = match state {
-            RunState::Running(reached) => running(Some(reached), None),
-            RunState::Unreachable => running(None, Some(UNREACHABLE)),
-            // A run records its result before it unregisters, so read the record again.
-            RunState::Finished => {
-                let runs: Runs = site.read(Runs::NAME).await?;
-                let last = if runs.begun(job) == Some(begun) {
-                    Some(interrupted(begun))
-                } else {
-                    runs.last(job).cloned()
-                };
-                return Ok(Self { running: None, last });
-            }
+        if let Some(running) = Running::of(begun, state) {
+            return Ok(Self { running: Some(running), last });
+        }
+        // A run records its result before it unregisters, so read the record again.
+        let runs: Runs = site.read(Runs::NAME).await?;
+        let last = if runs.begun(job) == Some(begun) {
+            Some(interrupted(begun.began_ms))
+        } else {
+            runs.last(job).cloned()
         };
-        Ok(Self { running: Some(running), last })
+        Ok(Self { running: None, last })
+    }
+
+    /// Whether a run is in progress, or the last one failed or left something undone.
+    pub(crate) fn needs_attention(&self) -> bool {
+        let has_trouble = |run: &Run| run.outcome == Outcome::Failed || !run.warning.is_empty();
+        self.running.is_some() || self.last.as_ref().is_some_and(has_trouble)
     }
 
     pub(crate) fn rendered(&self) -> Map<String, Value> {
@@ -221,10 +273,10 @@ impl JobStatus {
     }
 }
 
-fn interrupted(begun: StartedRun) -> Run {
+pub(crate) fn interrupted(began_ms: u64) -> Run {
     Run {
         outcome: Outcome::Failed,
-        began_ms: begun.began_ms,
+        began_ms,
         ended_ms: None,
         counts: Counts::default(),
         failure: INTERRUPTED.to_owned(),

@@ -6,9 +6,7 @@ use lakeport_gateway::{Principal, RecipientInfo};
 
 use lakeport_gateway::{Caller, Gateway, Resource};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{
-    ControlView, Publishing, Share, SharedTable, TableSource, ViewState, Volume,
-};
+use lakeport_metadata::control::{ControlView, Publishing, Share, SharedTable, ViewState, Volume};
 use lakeport_object::Engine;
 use lakeport_sharing_history::{Reader, Reading, ResolvedTable};
 use lakeport_sharing_pipeline::{Pipeline, SourceTable};
@@ -168,8 +166,7 @@ impl SharingApi {
                     "the bucket of table '{}' was deleted: ask its provider to share it again",
                     name()
                 );
-                let is_delta = matches!(table.source, TableSource::Delta { .. });
-                return Err(if is_delta && view.bucket(&bucket)?.is_some() {
+                return Err(if table.source.is_delta() && view.bucket(&bucket)?.is_some() {
                     forbidden(message)
                 } else {
                     Error::absent(message)
@@ -179,35 +176,36 @@ impl SharingApi {
             if state.is_closed() {
                 return Err(Error::view_closed(&table));
             }
-            match &table.source {
-                _ if state == ViewState::Outdated => {}
-                TableSource::Uniform(source)
-                    if table.options.by_name
-                        && table.published.is_none()
-                        && !matches!(table.publishing, Publishing::Delayed(_))
-                        && view.successor(source)?.is_some() => {}
-                _ => {
-                    let recipient = recipient_of(caller)?;
-                    if recipient.is_outdated(&view)? {
-                        return Err(Error::access_changed());
-                    }
-                    let reader = Reader {
-                        share: share.id,
-                        recipient: recipient.recipient_id,
-                        is_named: recipient.recipient_name.is_some(),
-                    };
-                    let resolved = self.pipeline.tables.resolve(
-                        &view,
-                        share.id,
-                        table.clone(),
-                        &recipient.attributes,
-                    );
-                    let mut table =
-                        resolved.await.map_err(|error| Error::of_table(&table, error))?;
-                    table.offset = view.version_offset(&table);
-                    table.limit_to_grant(&view, reader)?;
-                    return Ok(FoundTable { view, share, table, reader });
+            let is_replaced = table.options.by_name
+                && table.published.is_none()
+                && !matches!(table.publishing, Publishing::Delayed(_))
+                && view.successor(&table.source)?.is_some();
+            if state != ViewState::Outdated && !is_replaced {
+                if view.has_lost_entry(&table.source)? {
+                    return Err(Error::absent(format!(
+                        "table '{}' was removed by its provider: ask the provider to share it again",
+                        name()
+                    )));
                 }
+                let recipient = recipient_of(caller)?;
+                if recipient.is_outdated(&view)? {
+                    return Err(Error::access_changed());
+                }
+                let reader = Reader {
+                    share: share.id,
+                    recipient: recipient.recipient_id,
+                    is_named: recipient.recipient_name.is_some(),
+                };
+                let resolved = self.pipeline.tables.resolve(
+                    &view,
+                    share.id,
+                    table.clone(),
+                    &recipient.attributes,
+                );
+                let mut table = resolved.await.map_err(|error| Error::of_table(&table, error))?;
+                table.offset = view.version_offset(&table);
+                table.limit_to_grant(&view, reader)?;
+                return Ok(FoundTable { view, share, table, reader });
             }
             drop(view);
             tokio::time::sleep(SUCCESSOR_CHECK_EVERY).await;

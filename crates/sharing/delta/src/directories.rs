@@ -8,8 +8,9 @@ use crate::wire::read_body;
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
-use lakeport_gateway::{Caller, Directory, SharedAsset, VendError};
+use lakeport_gateway::{Caller, Directory, SharedAsset, VendError, audit};
 use lakeport_metadata::control::ControlView;
+use lakeport_table_read::At;
 use lakeport_types::{ErrorClass, HasClass};
 use serde::Deserialize;
 use serde_json::Value;
@@ -60,6 +61,13 @@ pub(crate) async fn table_credentials(
         generation: found.table.generation,
     };
     let mut credentials = api.credentials(caller, &found.view, asset).await?;
+    // The credentials open every file, also those of a table that can't be opened here.
+    if let Ok(source) = api.open(&found.table, At::Latest).await
+        && let Ok(view) = source.view(None).await
+    {
+        view.audit_columns();
+    }
+    audit::all_columns_visible();
     credentials["location"] = location.into();
     Ok(secret(&serde_json::json!({ "credentials": credentials })))
 }
@@ -85,6 +93,7 @@ pub(crate) async fn volume_credentials(
     check_overlap(&found.view, found.share.id, &directory)?;
     let asset = SharedAsset { share: found.share.id, id: volume.id, generation: volume.generation };
     let mut credentials = api.credentials(caller, &found.view, asset).await?;
+    audit::all_columns_visible();
     credentials["location"] = directory.uri().into();
     Ok(secret(&credentials))
 }

@@ -40,7 +40,7 @@ pub(crate) async fn details(api: &SharingApi, found: &FoundTable) -> Result<Resp
 
 /// `GET …/sample`: the first rows that the recipient gets, as text.
 pub(crate) async fn sample(api: &SharingApi, found: &FoundTable) -> Result<Response, Error> {
-    latest(api, found).await?;
+    latest(api, found).await?.audit_columns();
     let preview = api
         .pipeline
         .previews
@@ -70,7 +70,7 @@ pub(crate) async fn download(
         "parquet" => (ExportFormat::Parquet, "application/vnd.apache.parquet"),
         _ => return Err(Error::parameter("'format' must be csv or parquet")),
     };
-    latest(api, found).await?;
+    latest(api, found).await?.audit_columns();
     match api
         .pipeline
         .previews

@@ -79,7 +79,7 @@ pub(crate) struct Estimate {
 /// The folder of a table's objects, in [`FILES`], [`ENTRIES`] and [`LEASES`].
 pub fn folder_of(source: &TableSource) -> String {
     match source {
-        TableSource::Delta { bucket, location } => {
+        TableSource::Delta { bucket, location, .. } => {
             let hash = blake3::hash(format!("{bucket}/{location}").as_bytes());
             format!("delta.{}/", &hash.to_hex()[..32])
         }

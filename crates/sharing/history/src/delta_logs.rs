@@ -74,7 +74,7 @@ impl DeltaLogs {
         table: &'a SharedTable,
     ) -> BoxFuture<'a, Result<Option<Arc<Head>>, Error>> {
         Box::pin(async move {
-            let TableSource::Delta { bucket, location } = &table.source else {
+            let TableSource::Delta { bucket, location, .. } = &table.source else {
                 return Ok(None);
             };
             if !table.is_held_back() {

@@ -61,7 +61,7 @@ impl Identities {
     /// Runs [`Self::check`] for the table that is at the path now.
     pub fn check_latest<'a>(&'a self, table: &'a SharedTable) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let TableSource::Delta { bucket, location } = &table.source else {
+            let TableSource::Delta { bucket, location, .. } = &table.source else {
                 return Ok(());
             };
             let live = delta_table_ref(bucket, location, &table.options);

@@ -27,7 +27,7 @@ impl Numbering {
         Box::pin(async move {
             if !options.by_name
                 && options.numbering.is_none()
-                && let TableSource::Delta { bucket, location } = source
+                && let TableSource::Delta { bucket, location, .. } = source
             {
                 let table_ref = delta_table_ref(bucket, location, options);
                 let latest = self.reader.open(&table_ref, At::Latest).await?;
@@ -46,7 +46,7 @@ impl Numbering {
             let start = table.start_version;
             let latest = match &table.source {
                 _ if start == 0 => return None,
-                TableSource::Delta { bucket, location } => {
+                TableSource::Delta { bucket, location, .. } => {
                     let table_ref = delta_table_ref(bucket, location, &table.options);
                     let latest = self.reader.open(&table_ref, At::Latest).await.ok()?;
                     self.versions.identities.check(table, &latest).await.ok()?;

@@ -119,7 +119,7 @@ impl Versions {
         rules: &Rules,
         time: i64,
     ) -> Result<Option<u64>, Error> {
-        let TableSource::Delta { bucket, location } = &table.source else {
+        let TableSource::Delta { bucket, location, .. } = &table.source else {
             return self.in_catalog(&table.source, |found| found.committed_by(time)).await;
         };
         let log =
@@ -233,7 +233,7 @@ impl Versions {
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             let published = table.rules.head.as_ref().map(|head| head.version);
-            let TableSource::Delta { bucket, location } = &table.source else {
+            let TableSource::Delta { bucket, location, .. } = &table.source else {
                 return self
                     .in_catalog(&table.source, |t| {
                         published.map_or_else(|| Ok(t.state(At::Latest)?.version), Ok)
@@ -264,7 +264,7 @@ impl Versions {
     ) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             let found = match &table.source {
-                TableSource::Delta { bucket, location } => {
+                TableSource::Delta { bucket, location, .. } => {
                     if table.rules.head.is_none() {
                         self.identities.check_latest(table).await?;
                     }
@@ -313,7 +313,7 @@ impl Versions {
         version: u64,
     ) -> BoxFuture<'a, Result<TableRef, Error>> {
         Box::pin(async move {
-            let TableSource::Delta { bucket, location } = &table.source else {
+            let TableSource::Delta { bucket, location, .. } = &table.source else {
                 return Err(internal("an Iceberg table has no Delta log"));
             };
             let live = TableRef::of_shared(bucket, location, &table.options)?;
@@ -334,7 +334,7 @@ impl Versions {
         at: At,
         state: impl Fn(CatalogTable<'_>) -> Result<IcebergState, Error>,
     ) -> Result<Arc<TableSnapshot>, Error> {
-        if let TableSource::Delta { bucket, location } = source {
+        if let TableSource::Delta { bucket, location, .. } = source {
             return Box::pin(self.logs.open_delta(
                 delta_table_ref(bucket, location, options),
                 options,

@@ -6,7 +6,7 @@
 use lakeport_catalog::extension::CatalogRequest;
 use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_iceberg_format::TableMetadata;
-use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
+use lakeport_metadata::control::{ControlView, SharedTable};
 use lakeport_table_read::Needs;
 
 /// The feature level from which all nodes serve replaced files.
@@ -39,7 +39,11 @@ impl Defects {
             req.header("x-client-version").filter(|text| text.starts_with("Apache Iceberg "));
         let defects =
             Self::of_client(&Client::of(java.or(req.header("user-agent")).unwrap_or_default()));
-        if is_delta(table) { defects } else { Self::for_iceberg(defects.misreads_int96_zone) }
+        if table.source.is_delta() {
+            defects
+        } else {
+            Self::for_iceberg(defects.misreads_int96_zone)
+        }
     }
 
     /// Returns the defects for an Iceberg table. Its pin has room for only one, so every client is
@@ -58,11 +62,26 @@ impl Defects {
 
     /// Returns the defects that the credentials for `table` carry.
     pub(crate) fn of_pin(table: &SharedTable, pin: u64) -> Self {
-        if is_delta(table) { Self::decode(pin) } else { Self::for_iceberg(pin & ZONE_BIT != 0) }
+        if table.source.is_delta() {
+            Self::decode(pin)
+        } else {
+            Self::for_iceberg(pin & ZONE_BIT != 0)
+        }
     }
 
     fn decode(pin: u64) -> Self {
-        let has = |bit: u32| (pin >> (VERSION_BITS + bit)) & 1 == 1;
+        Self::of_bits(pin >> VERSION_BITS)
+    }
+
+    /// Encodes the defects for a Delta table as a number from 0 to 7.
+    pub(crate) fn bits(self) -> u64 {
+        u64::from(self.ignores_partition_values)
+            | (u64::from(self.misreads_int96) << 1)
+            | (u64::from(self.misreads_int96_zone) << 2)
+    }
+
+    pub(crate) fn of_bits(bits: u64) -> Self {
+        let has = |bit: u32| (bits >> bit) & 1 == 1;
         Self {
             ignores_partition_values: has(0),
             misreads_int96: has(1),
@@ -72,10 +91,7 @@ impl Defects {
 
     /// Returns the pin of credentials for a version of a Delta table.
     pub(crate) fn pin(self, version: u64) -> u64 {
-        let bits = u64::from(self.ignores_partition_values)
-            | (u64::from(self.misreads_int96) << 1)
-            | (u64::from(self.misreads_int96_zone) << 2);
-        (bits << VERSION_BITS) | pinned_version(version)
+        (self.bits() << VERSION_BITS) | pinned_version(version)
     }
 
     /// Returns the pin of credentials for a snapshot of an Iceberg table.
@@ -92,7 +108,7 @@ impl Defects {
             misreads_int96: self.misreads_int96,
             misreads_int96_zone: self.misreads_int96_zone,
             // No Iceberg client heeds Spark's marks, so an Iceberg table's values are the stored ones.
-            misreads_legacy_calendar: is_delta(table),
+            misreads_legacy_calendar: table.source.is_delta(),
             ..Needs::default()
         }
     }
@@ -114,10 +130,6 @@ pub(crate) fn pinned_snapshot(table: &TableMetadata, pin: u64) -> i64 {
 /// can't be read they are, which reveals less.
 pub(crate) fn replaces_files(view: &ControlView) -> bool {
     view.has_level(REPLACES_FILES_LEVEL).unwrap_or(true)
-}
-
-fn is_delta(table: &SharedTable) -> bool {
-    matches!(table.source, TableSource::Delta { .. })
 }
 
 #[cfg(test)]

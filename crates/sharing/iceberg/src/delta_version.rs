@@ -1,12 +1,13 @@
-//! Finds the served version of a shared Delta table, and loads or creates its conversion.
+//! Finds the served version of a Delta table, and loads or creates its conversion.
 
+use crate::client::Defects;
 use crate::converted::{
     Contents, ConversionOptions, ConvertedTable, Earlier, FileNames, NameOfFile, list_files,
     publisher_of, write_iceberg_metadata,
 };
 use crate::delta::{
-    Conversion, DeltaTable, InMemory, NOT_NOW, Record, StoredConversion, StoredFolder, odd_folder,
-    refused, unreadable,
+    Audience, Conversion, DeltaTable, Generation, InMemory, NOT_NOW, Record, StoredConversion,
+    StoredFolder, refused,
 };
 use crate::endpoint::Endpoint;
 use crate::forms::{FileForms, SourceVersion};
@@ -15,6 +16,7 @@ use crate::replacements::Replacements;
 use lakeport_catalog::extension::{Error, Kind, Location};
 use lakeport_catalog::protocol::{if_readable, name_of};
 use lakeport_fair_queue::Party;
+use lakeport_gateway::entry_file_name;
 use lakeport_metadata::Freshness;
 use lakeport_object::{BucketHandle, ListObjects, ReadView};
 use lakeport_table_read::{
@@ -22,6 +24,7 @@ use lakeport_table_read::{
 };
 use lakeport_table_store::EngineTableStore;
 use lakeport_table_write::FileIo;
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -41,16 +44,40 @@ const FOOTER_AGE_MAX_MS: u64 = 2 * 3_600_000;
 
 const PAGE: u32 = 1_000;
 
-/// A shared Delta table at its latest or published version.
+/// A Delta table at its latest or published version.
 pub(crate) struct DeltaSource<'a> {
     table: DeltaTable,
     forms: &'a FileForms,
     pub(crate) latest: Arc<TableSnapshot>,
 }
 
-/// One version of a shared Delta table, with the files that one kind of client gets.
+/// The way in which a client gets the latest version of an unrestricted Delta table.
+pub(crate) enum DeltaForm {
+    /// Its own files or their replacements, in its partitions.
+    Converted(Converted),
+    /// Copies of all files, because the client would misread the stored ones for this reason.
+    Copies(String),
+}
+
+pub(crate) struct Converted {
+    pub(crate) version: u64,
+    /// The URL of its record.
+    pub(crate) url: String,
+    /// The identity of its record.
+    pub(crate) identity: String,
+    pub(crate) metadata: Value,
+}
+
+/// Returns the names of the top-level columns in the metadata of a converted or copied table.
+pub(crate) fn column_names(metadata: &Value) -> Vec<String> {
+    let fields = metadata["schemas"][0]["fields"].as_array().into_iter().flatten();
+    fields.filter_map(|field| field["name"].as_str().map(str::to_owned)).collect()
+}
+
+/// One version of a Delta table, with the files that one kind of client gets.
 pub(crate) struct DeltaVersion {
     table: DeltaTable,
+    defects: Defects,
     snapshot: Arc<TableSnapshot>,
     replacements: Arc<Replacements>,
     converted: ConvertedTable,
@@ -69,9 +96,9 @@ impl OpenedFiles for Contents {
     }
 }
 
-async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<ConvertedTable, Error> {
+/// Binds a conversion to the sealing key, on which the names of its files depend.
+async fn with_key(api: &Endpoint, converted: ConvertedTable) -> Result<ConvertedTable, Error> {
     let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-    let converted = ConvertedTable::of(snapshot).map_err(|error| unreadable(&error))?;
     // Manifests that came from another site depend on its sealing key, which may have the same ID
     // as this one's.
     if view.is_read_only() || view.site()?.epoch > 0 {
@@ -85,24 +112,28 @@ async fn converted(api: &Endpoint, snapshot: &TableSnapshot) -> Result<Converted
 }
 
 impl<'a> DeltaSource<'a> {
-    /// Opens the version of a shared table that recipients get.
+    /// Opens the version that the terms of `forms` publish.
     pub(crate) async fn open(
         api: &Endpoint,
         table: DeltaTable,
         forms: &'a FileForms,
     ) -> Result<Self, Error> {
         let shared = &forms.table;
+        let audience = table.audience;
         let versions = &api.pipeline.history.versions;
         let source = TableRef::of_shared(&table.bucket, &table.location, &shared.options);
-        let source = source.map_err(|error| unreadable(&error))?;
+        let source = source.map_err(|error| audience.unreadable(&error))?;
         let view = api.gateway.metadata().control(Freshness::Confirmed).await?;
-        let head = versions.head(&view, shared).await.map_err(|error| unreadable(&error))?;
+        let head =
+            versions.head(&view, shared).await.map_err(|error| audience.unreadable(&error))?;
         let source = head.as_ref().map_or(source.clone(), |head| head.locate_in_bucket(source));
         let found = head.as_ref().and_then(|head| head.snapshot_of(&source));
         let at = head.map_or(At::Latest, |head| At::Version(head.version));
         let latest = match found {
             Some(found) => found,
-            None => api.reader.open(&source, at).await.map_err(|error| unreadable(&error))?,
+            None => {
+                api.reader.open(&source, at).await.map_err(|error| audience.unreadable(&error))?
+            }
         };
         if shared
             .published
@@ -111,7 +142,11 @@ impl<'a> DeltaSource<'a> {
         {
             return Err(refused("it was replaced since its share was published"));
         }
-        versions.identities.check(shared, &latest).await.map_err(|error| unreadable(&error))?;
+        versions
+            .identities
+            .check(shared, &latest)
+            .await
+            .map_err(|error| audience.unreadable(&error))?;
         if latest.version < shared.start_version {
             return Err(refused(&format!(
                 "it is shared from version {}, and its latest version is {}",
@@ -119,6 +154,26 @@ impl<'a> DeltaSource<'a> {
             )));
         }
         Ok(Self { table, forms, latest })
+    }
+
+    /// Converts the latest version, unless this client needs copies of all its files.
+    pub(crate) async fn form(
+        &self,
+        api: &Arc<Endpoint>,
+        is_duckdb: bool,
+    ) -> Result<DeltaForm, Error> {
+        if let Err(TableError::Unsupported { what }) = ConvertedTable::of(&self.latest) {
+            return Ok(DeltaForm::Copies(what));
+        }
+        let version = self.latest.version;
+        let opened = self.version(api, version).await?;
+        let url = opened.file.url();
+        let record = opened.record(api).await?;
+        let identity = record.identity();
+        Ok(match record.metadata_for(&self.forms.table, is_duckdb) {
+            Ok(metadata) => DeltaForm::Converted(Converted { version, url, identity, metadata }),
+            Err(why) => DeltaForm::Copies(why),
+        })
     }
 
     pub(crate) async fn snapshot(
@@ -130,7 +185,7 @@ impl<'a> DeltaSource<'a> {
             return Ok(Arc::clone(&self.latest));
         }
         let opened = api.reader.open(&self.latest.table, At::Version(version)).await;
-        opened.map_err(|error| unreadable(&error))
+        opened.map_err(|error| self.table.audience.unreadable(&error))
     }
 
     /// Opens the latest or an earlier version, and makes the copies that it needs.
@@ -141,9 +196,11 @@ impl<'a> DeltaSource<'a> {
     ) -> Result<DeltaVersion, Error> {
         let location = self.table.converted_folder()?;
         let snapshot = self.snapshot(api, version).await?;
-        let converted = converted(api, &snapshot).await?;
+        let converted = ConvertedTable::of(&snapshot)
+            .map_err(|error| self.table.audience.unreadable(&error))?;
+        let converted = with_key(api, converted).await?;
         let replacements = self.forms.replacements(&SourceVersion::of_delta(&snapshot)).await;
-        let replacements = replacements.map_err(|error| unreadable(&error))?;
+        let replacements = replacements.map_err(|error| self.table.audience.unreadable(&error))?;
         let converted = converted.with_replacements(&replacements);
         let is_held_back = self.forms.table.is_held_back();
         let mut stored = converted.clone();
@@ -153,7 +210,8 @@ impl<'a> DeltaSource<'a> {
         let file = location.join(&format!("{}.json", stored.name()));
         Ok(DeltaVersion {
             table: self.table.clone(),
-            file: file.map_err(|_| odd_folder())?,
+            defects: self.forms.defects,
+            file: file.map_err(|_| self.table.audience.odd_folder())?,
             is_latest: version == self.latest.version,
             is_held_back,
             stored,
@@ -216,18 +274,28 @@ impl DeltaVersion {
         }
     }
 
+    /// Returns the location of the generated files of its conversion in memory, or else of its stored one.
+    fn generated_location(&self, is_in_memory: bool) -> Result<Location, Error> {
+        let version = is_in_memory.then(|| self.version());
+        self.table.generated_location(Generation { defects: self.defects, version })
+    }
+
     /// Returns the key of its conversion in memory.
-    fn cache_key(&self) -> String {
-        format!("{}/{}", self.location.url(), self.converted.clone().reproducible().name())
+    fn cache_key(&self) -> Result<String, Error> {
+        let name = self.converted.clone().reproducible().name();
+        Ok(format!("{}/{name}", self.generated_location(true)?.url()))
     }
 
     /// Returns the data files that a conversion of this version lists.
     async fn files(&self, api: &Endpoint) -> Result<Arc<Contents>, Error> {
-        let location = &self.location.url();
+        let location = &self.generated_location(true)?.url();
         let names =
             FileNames { name_of: &self.name_of(api), replacements: &self.replacements, location };
         let list = list_files(&api.reader, &self.snapshot, &self.converted, names);
-        api.converted.files(&self.cache_key(), list).await.map_err(|error| unreadable(&error))
+        api.converted
+            .files(&self.cache_key()?, list)
+            .await
+            .map_err(|error| self.table.audience.unreadable(&error))
     }
 
     /// Returns the stored record, if a client has loaded this version.
@@ -262,14 +330,9 @@ impl DeltaVersion {
         Ok(record.filter(|record| self.converted.follows(name) || record.table_uuid() == Some(id)))
     }
 
-    /// Returns the URL of the record, which identifies this version.
-    pub(crate) fn url(&self) -> String {
-        self.file.url()
-    }
-
     /// Returns this version's record. If none is stored, the version is converted and stored, or
     /// else converted in memory.
-    pub(crate) async fn record(self, api: &Arc<Endpoint>) -> Result<Record, Error> {
+    async fn record(self, api: &Arc<Endpoint>) -> Result<Record, Error> {
         let bucket = self.table.handle(&api.catalog).await?;
         if let Ok(Some(record)) = Record::read(&api.catalog, &bucket, &self.file).await {
             return Ok(record);
@@ -332,9 +395,10 @@ impl DeltaVersion {
         let commit = self.commit_key(version);
         let probed = store.read(&self.table.bucket, &commit, Some(0..1)).await;
         if let Err(error @ StoreError::Unavailable { .. }) = probed.map(drop) {
-            return Err(unreadable(&error.into()));
+            return Err(self.table.audience.unreadable(&error.into()));
         }
-        let key = self.cache_key();
+        let key = self.cache_key()?;
+        let generated = self.generated_location(true)?;
         let conversions = &api.generated.conversions;
         if conversions.get(&key).is_some_and(|old| old.has_expired()) {
             conversions.remove(&key);
@@ -345,6 +409,7 @@ impl DeltaVersion {
             let written = Arc::new(InMemory::default());
             let options = ConversionOptions {
                 location: self.location.url(),
+                generated_location: generated.url(),
                 id: Uuid::nil(),
                 earlier: Earlier::default(),
                 shares_manifests: false,
@@ -354,9 +419,9 @@ impl DeltaVersion {
             };
             let conversion =
                 match write_iceberg_metadata(&api.reader, &self.snapshot, table, options).await {
-                    Ok(files) => Conversion::of(files, &written, &self.location, version).await?,
+                    Ok(files) => Conversion::of(files, &written, &generated, version).await?,
                     Err(TableError::Unsupported { what }) => Conversion::refused(what),
-                    Err(error) => return Err(unreadable(&error)),
+                    Err(error) => return Err(self.table.audience.unreadable(&error)),
                 };
             Ok(Arc::new(conversion))
         };
@@ -370,7 +435,11 @@ impl DeltaVersion {
 
     fn name_of(&self, api: &Endpoint) -> NameOfFile {
         let bucket = self.table.bucket.clone();
-        let name_of = api.gateway.file_names().namer(&bucket, &self.table.location);
+        let folder = self.table.location.clone();
+        let name_of: NameOfFile = match self.table.audience {
+            Audience::Recipients => Arc::new(api.gateway.file_names().namer(&bucket, &folder)),
+            Audience::Users => Arc::new(move |key: &str| entry_file_name(&folder, key)),
+        };
         Arc::new(move |key: &str| Some(format!("s3://{bucket}/{}", name_of(key)?)))
     }
 
@@ -393,13 +462,14 @@ impl DeltaVersion {
         let commit = self.commit_key(self.version());
         let log = api.reader.table_store().with_view(self.snapshot.table.log_view);
         let of_log = log.encryption_of(&self.table.bucket, std::slice::from_ref(&commit)).await;
-        store.add_source(of_log.map_err(|error| unreadable(&error.into()))?);
+        store.add_source(of_log.map_err(|error| self.table.audience.unreadable(&error.into()))?);
         let commit = format!("s3://{}/{commit}", self.table.bucket);
         let earlier_list = base.as_ref().and_then(|base| base.record.manifest_list());
         let inherited = store.inherit(earlier_list.as_slice()).await;
-        inherited.map_err(|error| unreadable(&error.into()))?;
+        inherited.map_err(|error| self.table.audience.unreadable(&error.into()))?;
         let options = ConversionOptions {
             location: self.location.url(),
+            generated_location: self.generated_location(false)?.url(),
             id: api.catalog.new_uuid(),
             earlier,
             shares_manifests,
@@ -421,7 +491,7 @@ impl DeltaVersion {
                 if let Some(base) = &base {
                     api.converted.remove(&base.manifests);
                 }
-                return Err(unreadable(&error));
+                return Err(self.table.audience.unreadable(&error));
             }
         };
         // A cleanup that has missed the new list deletes the earlier record before any of its manifests.

@@ -66,6 +66,15 @@ pub(crate) fn unnamed(error: Error) -> Error {
     }
 }
 
+/// Translates the failure to generate a file for the S3 API.
+pub(crate) fn class_of(error: &Error) -> ErrorClass {
+    match error.kind {
+        Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
+        Kind::Forbidden => ErrorClass::Forbidden,
+        _ => ErrorClass::NotFound,
+    }
+}
+
 pub(crate) fn no_such_file() -> Error {
     Error::new(Kind::NoSuchFile, "the table has no such file")
 }

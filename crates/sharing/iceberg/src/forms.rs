@@ -93,11 +93,18 @@ impl FileForms {
 
     /// Resolves the table with the client's needs.
     pub(crate) async fn resolve(&self, view: &ControlView) -> Result<ResolvedTable, Error> {
-        let tables = &self.listings.pipeline.tables;
-        let nobody = Attributes::default();
-        let mut table = tables.resolve(view, self.share, self.table.clone(), &nobody).await?;
+        let mut table = self.resolve_for_copies(view).await?;
         table.rules.needs = self.defects.needs(&self.table);
         Ok(table)
+    }
+
+    /// Resolves the table without the client's needs, which copies of all its files meet anyway.
+    pub(crate) async fn resolve_for_copies(
+        &self,
+        view: &ControlView,
+    ) -> Result<ResolvedTable, Error> {
+        let tables = &self.listings.pipeline.tables;
+        tables.resolve(view, self.share, self.table.clone(), &Attributes::default()).await
     }
 
     /// Returns the replacements of a version. The first call makes the copies.

@@ -12,6 +12,7 @@
 //! | `forms`, `replacements`, `client` | asks the pipeline which files of an unrestricted table are replaced by a splice or a copy |
 //! | `current` | the manifests of an Iceberg table without its history |
 //! | `converted`, `delta`, `delta_version` | Iceberg metadata for a Delta table |
+//! | `entries` | the same for the catalog's own users |
 //! | `merging` | decides which generated manifests are merged |
 //! | `restricted` | the copies of a table with a column list, masks or filters, and of a Delta table that can't be converted |
 //! | `chain`, `streams` | the snapshots that streams follow |
@@ -26,6 +27,7 @@ mod current;
 mod delta;
 mod delta_version;
 mod endpoint;
+mod entries;
 mod errors;
 mod forms;
 mod generated;

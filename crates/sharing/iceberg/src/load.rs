@@ -1,9 +1,8 @@
 //! Loading the tables of a share.
 
 use crate::chain::SnapshotChain;
-use crate::converted::ConvertedTable;
 use crate::delta::{DeltaTable, refused};
-use crate::delta_version::DeltaSource;
+use crate::delta_version::{Converted, DeltaForm, DeltaSource, column_names};
 use crate::errors::{explain, unnamed};
 use crate::forms::FileForms;
 use crate::metadata_file::{MetadataFile, for_recipients};
@@ -13,17 +12,16 @@ use crate::{published, streams};
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use lakeport_catalog::extension::{Error, Kind, empty, file_of, json};
+use lakeport_catalog::extension::{Error, Kind, Warehouse, empty, file_of, json};
 use lakeport_catalog::protocol::{
     Access, TableResponse, again_if_gone, count_report, credentials_config,
     etag_suffix_with_credentials, renewal, table_response, tag, unchanged, wanted_snapshots,
 };
 use lakeport_diagnostics::clients::Quirk;
-use lakeport_gateway::audit;
+use lakeport_gateway::audit::{self, Columns};
 use lakeport_metadata::control::{ControlView, Rewrite, TableLocations};
 use lakeport_proto::control::EntryRow;
 use lakeport_table_read::{At, Error as TableError, IcebergState};
-use serde_json::Value;
 use std::sync::Arc;
 
 /// `GET …/tables/{table}`
@@ -48,6 +46,7 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
     let version = state.as_ref().map_or(row.delta_version, |state| state.version);
     audit::version(version);
+    audit_columns(req, &view, &found, warehouse, row, state.as_ref()).await;
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
     let id = found.table.id;
@@ -89,6 +88,28 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     req.api.catalog.respond_with_shared(key, Box::pin(render), respond).await
 }
 
+/// Names the columns of an unrestricted Iceberg table in the audit record. A failure to find them does not fail the request.
+async fn audit_columns(
+    req: &ShareRequest,
+    view: &ControlView,
+    found: &FoundTable,
+    warehouse: &Warehouse,
+    row: &EntryRow,
+    state: Option<&IcebergState>,
+) {
+    let Ok(latest) = Box::pin(published::table(&req.api, view, &found.table, warehouse, row)).await
+    else {
+        return;
+    };
+    let table = &latest.metadata;
+    let schema = state.map_or(Some(table.current_schema()), |state| table.schema(state.schema_id));
+    if let Some(schema) = schema {
+        let columns = schema.columns();
+        let top_level = columns.iter().filter(|column| column.parent.is_none());
+        audit::columns(Columns::visible(top_level.map(|column| column.name)));
+    }
+}
+
 fn chain_start(
     req: &ShareRequest,
     view: &ControlView,
@@ -127,10 +148,7 @@ async fn load_copies(
     audit::version(copies.version());
     let access =
         access(req, view, found, copies.pin(), TableLocations::single(copies.location())).await?;
-    // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
-    if req.client_has(Quirk::HasShortFileTimeout) && req.header("x-lakeport-load") != Some("lazy") {
-        copies.prepare_if_slow().await.map_err(explain)?;
-    }
+    copies.prepare_for(req).await.map_err(explain)?;
     let (file, json) = copies.metadata().await.map_err(explain)?;
     let chain = copies.chain(view, found.share).await.map_err(explain)?;
     let mut start = None;
@@ -141,48 +159,20 @@ async fn load_copies(
     }))
 }
 
-/// The way in which a client gets the latest version of an unrestricted Delta table.
-enum DeltaForm {
-    /// Its own files or their replacements, in its partitions.
-    Converted(Converted),
-    /// Copies of all files, because the client would misread the stored ones for this reason.
-    Copies(String),
-}
-
-struct Converted {
-    version: u64,
-    /// The URL of its record.
-    url: String,
-    /// The identity of its record.
-    identity: String,
-    metadata: Value,
-}
-
 async fn delta_form(
     req: &ShareRequest,
     forms: &FileForms,
     table: &DeltaTable,
 ) -> Result<DeltaForm, Error> {
-    let copies = |why: String| {
-        if Rewrite::of(&forms.table.options) == Rewrite::Never {
-            let refusal = TableError::CopyRefused { cause: "Iceberg clients would misread it" };
-            return Err(Error::invalid(format!("{refusal} ({why})")));
-        }
-        Ok(DeltaForm::Copies(why))
-    };
     let source = DeltaSource::open(&req.api, table.clone(), forms).await?;
-    if let Err(TableError::Unsupported { what }) = ConvertedTable::of(&source.latest) {
-        return copies(what);
+    let form = source.form(&req.api, req.client_has(Quirk::MisreadsDeltaFiles)).await?;
+    if let DeltaForm::Copies(why) = &form
+        && Rewrite::of(&forms.table.options) == Rewrite::Never
+    {
+        let refusal = TableError::CopyRefused { cause: "Iceberg clients would misread it" };
+        return Err(Error::invalid(format!("{refusal} ({why})")));
     }
-    let version = source.latest.version;
-    let opened = source.version(&req.api, version).await?;
-    let url = opened.url();
-    let record = opened.record(&req.api).await?;
-    let identity = record.identity();
-    match record.metadata_for(&forms.table, req.client_has(Quirk::MisreadsDeltaFiles)) {
-        Ok(metadata) => Ok(DeltaForm::Converted(Converted { version, url, identity, metadata })),
-        Err(why) => copies(why),
-    }
+    Ok(form)
 }
 
 /// Loads a Delta table. The `snapshots` parameter has no effect.
@@ -203,6 +193,7 @@ async fn load_delta(
     };
     let Converted { version, url, identity, metadata } = converted;
     audit::version(version);
+    audit::columns(Columns::visible(column_names(&metadata)));
     let is_duckdb = req.client_has(Quirk::MisreadsDeltaFiles);
     let id = found.table.id;
     let generation = found.table.generation;
@@ -235,14 +226,18 @@ pub(crate) async fn load_credentials(req: ShareRequest) -> Result<Response, Erro
     let (view, found) = req.table_to_read().await?;
     let pin = match &found.source {
         _ if found.table.is_filtered() => None,
-        Source::Iceberg { row, .. } => {
+        Source::Iceberg { warehouse, row } => {
             let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
+            audit_columns(&req, &view, &found, warehouse, row, state.as_ref()).await;
             Some(pin_of(&req.forms(&view, &found), row, state.as_ref()))
         }
         Source::Delta(table) => {
             let forms = req.forms(&view, &found);
             match Box::pin(delta_form(&req, &forms, table)).await? {
-                DeltaForm::Converted(converted) => Some(forms.defects.pin(converted.version)),
+                DeltaForm::Converted(converted) => {
+                    audit::columns(Columns::visible(column_names(&converted.metadata)));
+                    Some(forms.defects.pin(converted.version))
+                }
                 DeltaForm::Copies(_) => None,
             }
         }
@@ -307,5 +302,7 @@ async fn open_copies(
         At::Latest,
         None,
     );
-    copies.await.map_err(explain)
+    let copies = copies.await.map_err(explain)?;
+    copies.audit_columns().await.map_err(explain)?;
+    Ok(copies)
 }

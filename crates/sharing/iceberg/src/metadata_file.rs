@@ -6,7 +6,7 @@
 //! what the catalog has returned under the current terms of the share. Format:
 //! `docs/internals/formats/current-snapshots.md`.
 
-use crate::delta::{DeltaTable, Record};
+use crate::delta::{Audience, DeltaTable, Record};
 use crate::delta_version::DeltaSource;
 use crate::endpoint::Endpoint;
 use crate::errors::{explain, no_such_file};
@@ -18,7 +18,7 @@ use lakeport_catalog::extension::{Error, Loaded, Warehouse, file_of};
 use lakeport_diagnostics::clients::{Client, Quirk};
 use lakeport_gateway::{GENERATED_FOLDER, Grant, split_generated};
 use lakeport_iceberg_format::TableMetadata;
-use lakeport_metadata::control::{ControlView, TableSource};
+use lakeport_metadata::control::ControlView;
 use lakeport_table_read::At;
 use serde_json::Value;
 use std::sync::Arc;
@@ -59,9 +59,9 @@ impl MetadataFile<'_> {
     async fn generate(&self, view: &ControlView, name: &str) -> Result<String, Error> {
         let api = self.api;
         let shared = &self.forms.table;
-        if let TableSource::Delta { bucket, location } = &shared.source {
-            let table = DeltaTable { bucket: bucket.clone(), location: location.clone() };
-            return self.of_delta(&table, name).await;
+        if let Some(table) = DeltaTable::of(&shared.source, Audience::Recipients) {
+            let metadata = self.record(&table, name).await?.metadata_for(shared, false);
+            return Ok(metadata.map_err(|_| no_such_file())?.to_string());
         }
         let (warehouse, row) = view.entry_for_recipients(shared)?.ok_or_else(no_such_file)?;
         let warehouse = Warehouse::of(warehouse)?;
@@ -81,7 +81,8 @@ impl MetadataFile<'_> {
         for_recipients(api, view, self.forms, &warehouse, &loaded, false).await
     }
 
-    async fn of_delta(&self, table: &DeltaTable, name: &str) -> Result<String, Error> {
+    /// Finds the conversion of a Delta table whose metadata file has this name.
+    pub(crate) async fn record(&self, table: &DeltaTable, name: &str) -> Result<Record, Error> {
         let api = self.api;
         let source = DeltaSource::open(api, table.clone(), self.forms).await?;
         let version = source.version(api, self.version).await?;
@@ -92,14 +93,7 @@ impl MetadataFile<'_> {
             Some(record) => record,
             None => version.conversion(api).await?.record.clone(),
         };
-        if is_named(&record) {
-            Ok(record
-                .metadata_for(&self.forms.table, false)
-                .map_err(|_| no_such_file())?
-                .to_string())
-        } else {
-            Err(no_such_file())
-        }
+        Some(record).filter(is_named).ok_or_else(no_such_file)
     }
 }
 
@@ -112,7 +106,7 @@ pub(crate) async fn generate(
     key: &str,
 ) -> Result<Bytes, Error> {
     let (_, name) = split_generated(key).ok_or_else(no_such_file)?;
-    let (version, id) = parse(name).ok_or_else(no_such_file)?;
+    let (version, id) = parse_name(name).ok_or_else(no_such_file)?;
     let file = MetadataFile { api, forms, version };
     if id.as_u64_pair().0 != file.hash("") {
         return Err(no_such_file());
@@ -135,12 +129,13 @@ pub(crate) async fn generate(
 pub(crate) fn is_misread(forms: &FileForms, json: &[u8], user_agent: &str) -> bool {
     Client::of(user_agent).has(Quirk::IgnoresPartitionValues)
         && !forms.defects.ignores_partition_values
-        && matches!(forms.table.source, TableSource::Delta { .. })
+        && forms.table.source.is_delta()
         && serde_json::from_slice::<Value>(json)
             .is_ok_and(|table| table["partition-specs"][0]["fields"][0].is_object())
 }
 
-fn parse(name: &str) -> Option<(u64, Uuid)> {
+/// Returns the version and the id in the name of a metadata file.
+pub(crate) fn parse_name(name: &str) -> Option<(u64, Uuid)> {
     let (version, id) = name.strip_suffix(".metadata.json")?.split_once('-')?;
     version.parse().ok().zip(Uuid::parse_str(id).ok())
 }

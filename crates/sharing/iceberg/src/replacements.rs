@@ -24,6 +24,11 @@ pub(crate) fn replacement_name(key: &str) -> Option<&str> {
     split_generated(key)?.1.strip_prefix(FOLDER)
 }
 
+/// Returns the ETag in the name or the download path of a splice or a copy.
+pub(crate) fn etag_of(path: &str) -> Option<&str> {
+    Some(path.split('/').next()?.strip_suffix(".parquet")?.split_once('-')?.1)
+}
+
 /// Whether a download path is that of a splice, whose ETag ends in `-1`. That of a whole copy does not.
 fn is_splice(path: &str) -> bool {
     path.split('/').next().is_some_and(|name| name.ends_with("-1.parquet"))

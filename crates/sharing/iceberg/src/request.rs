@@ -1,13 +1,13 @@
 //! Looks up shares, schemas and tables on behalf of a recipient.
 
 use crate::client::Defects;
-use crate::delta::DeltaTable;
+use crate::delta::{Audience, DeltaTable};
 use crate::endpoint::Endpoint;
 use crate::forms::FileForms;
 use lakeport_catalog::extension::{CatalogRequest, Error, Kind, Warehouse, no_such_namespace};
 use lakeport_gateway::{Principal, RecipientInfo, Resource};
 use lakeport_metadata::control::{
-    ControlView, Schema, Share, SharedTable, TableLocations, TableSource, ViewState,
+    ControlView, Schema, Share, SharedTable, TableLocations, ViewState,
 };
 use lakeport_proto::control::EntryRow;
 use lakeport_sharing_history::has_own_snapshots;
@@ -137,17 +137,19 @@ impl ShareRequest {
             );
             return Err(Error::new(Kind::NoSuchTable, message));
         }
-        if let TableSource::Delta { bucket, location } = &table.source {
-            let source =
-                Source::Delta(DeltaTable { bucket: bucket.clone(), location: location.clone() });
-            return Ok(FoundTable { share, table, source });
-        }
-        let Some((warehouse, row)) = view.entry_for_recipients(&table)? else {
+        let removed = || {
             let message = format!(
                 "Table does not exist: {schema}.{name} was removed by its provider. Ask the provider to share it again"
             );
-            return Err(Error::new(Kind::NoSuchTable, message));
+            Error::new(Kind::NoSuchTable, message)
         };
+        if view.has_lost_entry(&table.source)? {
+            return Err(removed());
+        }
+        if let Some(delta) = DeltaTable::of(&table.source, Audience::Recipients) {
+            return Ok(FoundTable { share, table, source: Source::Delta(delta) });
+        }
+        let (warehouse, row) = view.entry_for_recipients(&table)?.ok_or_else(removed)?;
         Ok(FoundTable {
             share,
             source: Source::Iceberg { warehouse: Warehouse::of(warehouse)?, row: Box::new(row) },

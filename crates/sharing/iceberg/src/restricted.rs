@@ -13,8 +13,11 @@ use crate::endpoint::Endpoint;
 use crate::errors::is_transient;
 use crate::listings::{KEPT, Listing, Listings, SMALL_BYTES_MAX, check_size};
 use crate::names::{Load, Names};
+use crate::replacements::etag_of;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
+use lakeport_catalog::extension::CatalogRequest;
+use lakeport_diagnostics::clients::Quirk;
 use lakeport_fair_queue::Permit;
 use lakeport_gateway::{Attributes, GeneratedFile, Grant, is_generated_metadata};
 use lakeport_metadata::Freshness;
@@ -97,6 +100,10 @@ pub(crate) struct IcebergCopies {
 }
 
 impl IcebergCopies {
+    /// The ages of the listings in which a copy is searched whose entry the cache lacks. Its entry was not stored, so that a listing
+    /// has it, or was erased, so that a new listing writes it.
+    pub(crate) const AGES_OF_SEARCH: [Duration; 2] = [KEPT, Duration::ZERO];
+
     /// Opens a version of a restricted table for Iceberg clients. `appends` is that of the load whose file is requested, if any.
     pub(crate) fn open(
         api: &Endpoint,
@@ -141,6 +148,11 @@ impl IcebergCopies {
         })
     }
 
+    /// Gives its files other keys than those of a recipient.
+    pub(crate) fn with_names(self, names: Names) -> Self {
+        Self { names, ..self }
+    }
+
     /// Opens the recipient's chain of snapshots, up to this version.
     pub(crate) async fn chain(
         &self,
@@ -158,6 +170,11 @@ impl IcebergCopies {
         let source = Source::Copies { snapshot, names: self.names.clone(), load };
         let reader = Reader::find(view, share, self.recipient)?;
         SnapshotChain::new(&self.listings, view, reader, Arc::clone(&self.table), head, source)
+    }
+
+    /// Names its columns in the audit record of the current request.
+    pub(crate) async fn audit_columns(&self) -> Result<(), Error> {
+        self.source.view(None).await.map(|view| view.audit_columns())
     }
 
     /// The version of the source.
@@ -193,9 +210,19 @@ impl IcebergCopies {
         })
     }
 
+    /// Runs [`Self::prepare_if_slow`] if the sender of a load would not wait for the manifest list.
+    pub(crate) async fn prepare_for(&self, req: &CatalogRequest) -> Result<(), Error> {
+        // PyIceberg waits for a load, but only seconds for a file. Polars 1 fails on a vended `s3.request-timeout`.
+        let is_lazy = req.header("x-lakeport-load") == Some("lazy");
+        if req.client_has(Quirk::HasShortFileTimeout) && !is_lazy {
+            self.prepare_if_slow().await?;
+        }
+        Ok(())
+    }
+
     /// Makes the copies now, unless the manifest list will have them within a few seconds. Fails with
     /// [`Error::Deadline`] while that goes on.
-    pub(crate) fn prepare_if_slow(&self) -> BoxFuture<'_, Result<(), Error>> {
+    fn prepare_if_slow(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let view = self.source.view(None).await?;
             let source = self.pipeline.reader.totals(view.source()).await?;
@@ -318,7 +345,7 @@ impl IcebergCopies {
     }
 
     /// Generates the metadata file, the manifest list or a manifest.
-    async fn generated(&self, key: &str, name: &str) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn generated(&self, key: &str, name: &str) -> Result<Option<Bytes>, Error> {
         if is_generated_metadata(key) {
             let (uri, json) = self.metadata().await?;
             return Ok((uri == self.names.uri(&self.load, name)).then_some(json));
@@ -327,7 +354,7 @@ impl IcebergCopies {
     }
 
     /// Returns the path of a copy that this version lists, or its append in `chain`.
-    async fn path_of(
+    pub(crate) async fn path_of(
         &self,
         chain: Option<&SnapshotChain>,
         name: &str,
@@ -491,8 +518,7 @@ pub(crate) fn file<'a>(
             let chain = chain.ok_or_else(|| gone(key))?;
             return Ok(Some(GeneratedFile::Metadata(chain.file(name).await?)));
         }
-        let Some((_, etag)) = name.strip_suffix(".parquet").and_then(|name| name.split_once('-'))
-        else {
+        let Some(etag) = etag_of(name) else {
             let copies = open(version).await?;
             let mut found = copies.generated(key, name).await?;
             if let Some(json) = found.as_mut().filter(|_| is_generated_metadata(key))
@@ -523,8 +549,7 @@ pub(crate) fn file<'a>(
                 Box::pin(open(pinned).await?.version_with(api, view, grant.share_id, name)).await?;
             version = found.ok_or_else(|| gone(key))?;
         }
-        // Its entry was not stored, so that a listing has it, or was erased, so that a new listing writes it.
-        for age_max in [KEPT, Duration::ZERO] {
+        for age_max in IcebergCopies::AGES_OF_SEARCH {
             if let Err(Error::Store(StoreError::NotFound { .. })) = file {
                 let copies = open(version).await?;
                 let chain = copies.chain(view, grant.share_id).await?;

@@ -28,13 +28,15 @@ const SHARES: Mount = Mount {
 };
 
 /// Builds the routes of the catalog of shares, and registers it with the gateway as the judge of
-/// the credentials that it vends.
+/// the credentials that it vends, and with the owner's catalog as the converter of Delta tables.
 pub fn routes(catalog: &Arc<CatalogApi>, pipeline: Arc<Pipeline>) -> Router {
     let api = Arc::new(Endpoint::new(Arc::clone(catalog), pipeline));
     let session_files = Arc::downgrade(&api);
     api.gateway.set_current_files(session_files);
     let retained_files = Arc::downgrade(&api);
     catalog.release_on_purge(retained_files);
+    let converter = Arc::downgrade(&api);
+    catalog.convert_delta_with(converter);
     let mounts = refused(read(Mounts::new(catalog, SHARES), &api));
     missing(mounts).finish(catalog, Router::new())
 }

@@ -3,14 +3,14 @@
 use crate::chain::SnapshotChain;
 use crate::client::{pinned_snapshot, pinned_version};
 use crate::current::{ManifestCopies, ServedSnapshot, folder_of, refusing_list, schema_in, site};
-use crate::delta::{DeltaTable, generated_version, unreadable};
+use crate::delta::{Audience, DeltaTable, generated_version, unreadable};
 use crate::delta_version::DeltaSource;
 use crate::endpoint::Endpoint;
-use crate::errors::{explain, no_such_file};
+use crate::errors::{class_of, explain, no_such_file};
 use crate::forms::{FileForms, SourceVersion};
 use crate::opened::{Basis, Credentials, FileSets, OpenedFiles};
-use crate::replacements::{Replacements, replacement_name};
-use crate::{history_files, metadata_file, published, restricted, streams};
+use crate::replacements::{Replacements, etag_of, replacement_name};
+use crate::{entries, history_files, metadata_file, published, restricted, streams};
 use async_trait::async_trait;
 use bytes::Bytes;
 use lakeport_catalog::extension::{Error, Kind, Loaded, Location, Warehouse};
@@ -21,6 +21,7 @@ use lakeport_gateway::{
 use lakeport_iceberg_format::{Snapshot, TableMetadata};
 use lakeport_metadata::control::{ControlView, SharedTable, TableSource};
 use lakeport_object::BucketHandle;
+use lakeport_proto::control::EntryRow;
 use lakeport_sharing_history::{Reader, granted_at, has_snapshot_chain};
 use lakeport_sharing_pipeline::Granted;
 use lakeport_sharing_policy::delta_table_ref;
@@ -89,12 +90,7 @@ impl<'a> Session<'a> {
     }
 
     fn delta_table(&self) -> Option<DeltaTable> {
-        match &self.forms.table.source {
-            TableSource::Delta { bucket, location } => {
-                Some(DeltaTable { bucket: bucket.clone(), location: location.clone() })
-            }
-            TableSource::Uniform(_) => None,
-        }
+        DeltaTable::of(&self.forms.table.source, Audience::Recipients)
     }
 
     async fn iceberg_table(&self) -> Result<IcebergTable, Error> {
@@ -148,7 +144,7 @@ impl<'a> Session<'a> {
     async fn basis(&self) -> Option<Basis> {
         let shared = &self.forms.table;
         let mut log = Weak::new();
-        if let TableSource::Delta { bucket, location } = &shared.source {
+        if let TableSource::Delta { bucket, location, .. } = &shared.source {
             let live = delta_table_ref(bucket, location, &shared.options);
             log = Arc::downgrade(&self.api.reader.open(&live, At::Latest).await.ok()?);
         }
@@ -296,10 +292,7 @@ impl<'a> Session<'a> {
     /// Serves the splice or the copy with this name.
     async fn replacement(&self, name: &str) -> Result<GeneratedFile, Error> {
         let denied = || Error::new(Kind::Forbidden, "the file is not part of the shared table");
-        let (_, etag) = name
-            .strip_suffix(".parquet")
-            .and_then(|name| name.split_once('-'))
-            .ok_or_else(denied)?;
+        let etag = etag_of(name).ok_or_else(denied)?;
         let path = self.path_of(name, false).await?.ok_or_else(denied)?;
         let view = self.view;
         let share = self.grant.share_id;
@@ -362,14 +355,6 @@ impl<'a> Session<'a> {
     }
 }
 
-fn class_of(error: &Error) -> ErrorClass {
-    match error.kind {
-        Kind::NotNow | Kind::Internal => ErrorClass::Unavailable,
-        Kind::Forbidden => ErrorClass::Forbidden,
-        _ => ErrorClass::NotFound,
-    }
-}
-
 #[async_trait]
 impl CurrentFiles for Endpoint {
     async fn contains(
@@ -428,5 +413,16 @@ impl CurrentFiles for Endpoint {
         };
         let bytes = bytes.and_then(|bytes| self.generated.response(bytes));
         bytes.map(GeneratedFile::Metadata).map_err(|error| class_of(&error))
+    }
+
+    async fn generate_for_entry(
+        &self,
+        view: &ControlView,
+        warehouse: &str,
+        entry: &EntryRow,
+        key: &str,
+        user_agent: &str,
+    ) -> Result<GeneratedFile, ErrorClass> {
+        Box::pin(entries::generate(self, view, warehouse, entry, key, user_agent)).await
     }
 }

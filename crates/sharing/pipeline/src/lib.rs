@@ -8,6 +8,7 @@
 
 mod batch;
 mod cache_job;
+mod columns;
 mod downloads;
 mod estimate;
 mod granted;

@@ -220,7 +220,7 @@ impl SourceTable {
         let reader = &self.tables.resources.reader;
         let latest = self.snapshot();
         let table = &self.table;
-        if let TableSource::Delta { bucket, location } = &table.source {
+        if let TableSource::Delta { bucket, location, .. } = &table.source {
             let live = delta_table_ref(bucket, location, &table.options);
             let source = self.tables.versions.logs.delta_source(live, &table.rules, start).await?;
             return reader.commits_for(&source, start..=end, wanted, client).await;

@@ -59,7 +59,7 @@ impl Validator {
                     context.plan(&snapshot).await?;
                 }
                 snapshot
-            } else if let TableSource::Delta { bucket, location } = source {
+            } else if let TableSource::Delta { bucket, location, .. } = source {
                 reader.open(&delta_table_ref(bucket, location, options), At::Latest).await?
             } else {
                 let state = |found: CatalogTable<'_>| {

@@ -1,7 +1,9 @@
 //! The view of one request. [`TableView::list`] turns files of the source into the files that a recipient gets, for both protocols.
 
 use crate::batch::SourceBatch;
+use crate::columns;
 use futures::future::BoxFuture;
+use lakeport_gateway::audit;
 use lakeport_sharing_files::{Mapped, Mapping, Placeholder};
 use lakeport_sharing_history::{Label, Slots};
 use lakeport_sharing_policy::{binding, internal};
@@ -72,6 +74,14 @@ impl TableView {
 
     pub fn source(&self) -> &Arc<TableSnapshot> {
         &self.source
+    }
+
+    /// Names the visible, masked and withheld columns in the audit record of the current request.
+    pub fn audit_columns(&self) {
+        audit::columns(match &self.mapping {
+            Some(mapping) => columns::of_policy(&mapping.head),
+            None => columns::of_snapshot(&self.source),
+        });
     }
 
     pub(crate) fn has_commits(&self) -> bool {

@@ -122,7 +122,9 @@ fn shared_folders(view: &ControlView, bucket: &str) -> Result<HashMap<String, St
     let mut folders = HashMap::new();
     view.for_each_shared_table(|share, table| {
         let own = match &table.source {
-            TableSource::Delta { bucket, location } => Some((bucket.as_str(), location.as_str())),
+            TableSource::Delta { bucket, location, .. } => {
+                Some((bucket.as_str(), location.as_str()))
+            }
             _ => None,
         };
         let allowed = table.options.allowed_locations.iter().filter_map(|url| {

@@ -31,6 +31,7 @@ mod file_stream;
 mod footer;
 mod geospatial;
 mod handed_out;
+mod history;
 mod iceberg;
 mod index;
 mod kernel;
@@ -69,6 +70,7 @@ pub use error::Error;
 pub use features::Feature;
 pub use file_stream::FileStream;
 pub use geospatial::GeoType;
+pub use history::{CommitPage, CommitSummary, FileCount};
 pub use iceberg::placement::MisplacedFiles;
 pub use iceberg::{
     GatheredFor, IcebergState, IcebergUse, UndoContext, VectorObject, VirtualVector,

@@ -1,6 +1,8 @@
 //! What is known about one request, and whether it is recorded.
 
 use super::changes::{Changes, LockChange};
+use super::columns::Columns;
+use super::tables::TableRead;
 use crate::authn::principal::Principal;
 use crate::files::grant::Grant;
 use http::Method;
@@ -22,6 +24,7 @@ pub enum Api {
     Sharing,
     /// The Iceberg endpoint of shares.
     IcebergSharing,
+    /// The Iceberg REST catalog, and Unity Catalog's API.
     Catalog,
     /// The admin API, and the server's other own paths.
     Admin,
@@ -33,7 +36,7 @@ impl Api {
         match path.trim_start_matches(['/', '_']) {
             rest if rest.starts_with("delta") => Self::Sharing,
             rest if rest.starts_with("iceberg-sharing") => Self::IcebergSharing,
-            rest if rest.starts_with("iceberg") => Self::Catalog,
+            rest if rest.starts_with("iceberg") || rest.starts_with("unity") => Self::Catalog,
             _ => Self::Admin,
         }
     }
@@ -51,6 +54,8 @@ pub enum Kind {
     Metadata,
     /// A download of a shared file.
     Read,
+    /// A user's read of a table, or of an object that may belong to one.
+    Table,
     /// Any other request that was denied.
     Access,
     /// A change of an object's retention. Backup software makes millions, so they are queued like reads.
@@ -94,6 +99,8 @@ pub struct Event {
     pub principal: Option<String>,
     /// The access key that the request named, if it exists.
     pub access_key: Option<String>,
+    /// An access key that was found unusable, and why. A newer state may have admitted it afterwards.
+    pub refused_key: Option<(String, &'static str)>,
     pub recipient_id: Option<Uuid>,
     pub token_id: Option<Uuid>,
     /// The grant of a file URL or of table credentials.
@@ -103,6 +110,11 @@ pub struct Event {
     /// The share that a recipient's request was authorised for, or denied.
     pub share_id: Option<Uuid>,
     pub version: Option<u64>,
+    /// The bucket and key of the object that a user gets or copies.
+    pub object: Option<(String, String)>,
+    /// The table that a user reads.
+    pub table: Option<TableRead>,
+    pub columns: Option<Box<Columns>>,
     /// The last denial.
     pub denial: Option<Denial>,
     pub reason: Option<String>,
@@ -197,6 +209,17 @@ impl Event {
         }
     }
 
+    /// Whether a user was sent an object or a table. A client that gets 304 for a table goes on to read it.
+    fn is_users_read(&self) -> bool {
+        match self.status {
+            Some(200..300) => self.object.is_some() || self.table.is_some(),
+            Some(304) => self.table.is_some(),
+            // A copy may be completed after its client has left.
+            None => self.object.is_some() && self.method == Method::PUT,
+            Some(_) => false,
+        }
+    }
+
     /// Why the finished request is recorded; `None` if it is not.
     pub(super) fn kind(&self) -> Option<Kind> {
         let is_query = matches!(
@@ -217,6 +240,7 @@ impl Event {
             _ if self.is_change() => Some(Kind::Admin),
             _ if self.lock.is_some() => Some(Kind::Lock),
             _ if self.is_denied() || self.status == Some(429) => Some(Kind::Access),
+            _ if self.is_users_read() => Some(Kind::Table),
             Api::S3 | Api::Catalog | Api::Admin => None,
         }
     }

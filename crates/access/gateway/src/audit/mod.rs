@@ -7,11 +7,15 @@
 //! **Invariant:** an event holds no query string, no body and no header except `User-Agent`. Callers pass no secret.
 
 mod changes;
+mod columns;
 mod event;
+mod tables;
 mod trace;
 
 pub use changes::{Changes, LockChange, bucket_policy, changes, lock, part, retract_changes};
+pub use columns::{Columns, Exposure, all_columns_visible, columns};
 pub use event::{Api, Denial, Event, Kind};
+pub use tables::{Source, TableRead, Through, source_read, table_read};
 pub(crate) use trace::Trace;
 
 use crate::authn::principal::Principal;
@@ -41,6 +45,9 @@ pub trait AuditLog: Send + Sync + 'static {
     /// Queues a finished request. Never blocks.
     fn record(&self, kind: Kind, event: Event);
 
+    /// Whether [`Self::record`] would keep this event of [`Kind::Table`], which it does not for a repeat.
+    fn is_new_read(&self, event: &Event) -> bool;
+
     /// Stores that an admin change is about to be made, so that a crash can't hide it. Waits for a bounded time.
     fn begin_change(&self, event: Event) -> BoxFuture<'_, ()>;
 
@@ -56,6 +63,11 @@ pub fn login(action: &'static str) {
 /// Names who was authenticated. Routes and [`Gateway::authorize`] do this themselves.
 pub fn principal(principal: &Principal) {
     note(|event| event.set_principal(principal));
+}
+
+/// Names a user who signs in with the right secret, even if they are then refused.
+pub(crate) fn user(name: &str) {
+    note(|event| event.principal = Some(name.to_owned()));
 }
 
 /// Names the recipient whose credential was presented, even if it is then refused.
@@ -141,6 +153,11 @@ pub(crate) fn access_key(id: &str) {
     note(|event| event.access_key = Some(id.to_owned()));
 }
 
+/// An access key that exists, and is refused whatever its signature.
+pub(crate) fn refused_key(id: &str, why: &'static str) {
+    note(|event| event.refused_key = Some((id.to_owned(), why)));
+}
+
 /// An authentic grant. It may have been revoked.
 pub(crate) fn grant(grant: &Grant) {
     note(|event| event.grant = Some(*grant));
@@ -166,6 +183,17 @@ pub(crate) fn decision(
         }
         if let Resource::Share(id) = resource {
             event.share_id = Some(*id);
+        }
+        if let (
+            Ok(()),
+            Action::GetObject | Action::GetObjectVersion,
+            Resource::Object { bucket, key },
+        ) = (decision, action, resource)
+            && event.api == Api::S3
+            && event.method != http::Method::HEAD
+            && event.grant.is_none()
+        {
+            event.object = Some((bucket.clone(), key.clone()));
         }
         if let Err(denied) = decision
             && !denied.is_unavailable

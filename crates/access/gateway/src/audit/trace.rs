@@ -2,6 +2,7 @@
 
 use super::AuditLog;
 use super::event::{Api, Event, Kind};
+use super::tables::TableRead;
 use crate::gateway::Gateway;
 use crate::http::request::RequestInfo;
 use crate::http::share_metrics;
@@ -89,6 +90,14 @@ impl Trace {
         Some(Self::new(&self.log, event))
     }
 
+    /// Returns whether the read will be recorded.
+    pub(super) fn note_read(&self, read: TableRead) -> bool {
+        self.event.lock().as_mut().is_some_and(|event| {
+            event.table = Some(read);
+            self.log.is_new_read(event)
+        })
+    }
+
     pub(super) async fn end_part(&self, status: u16) {
         let Some(mut event) = self.event.lock().take() else {
             return;
@@ -122,11 +131,16 @@ impl Trace {
         } else {
             number(&response, "content-length").or(response.body().size_hint().exact())
         };
-        if kind == Kind::Admin {
+        // The record of a user's read stands for many requests, so its body is not followed.
+        if matches!(kind, Kind::Admin | Kind::Table) {
             event.bytes = length.unwrap_or(0);
             event.is_complete = true;
             event.latency = self.began.elapsed();
-            self.log.end_change(event).await;
+            if kind == Kind::Admin {
+                self.log.end_change(event).await;
+            } else {
+                self.log.record(kind, event);
+            }
             return response;
         }
         event.is_complete = length == Some(0);

@@ -4,7 +4,7 @@ use crate::authn::error::AuthError;
 use crate::authn::ldap::LdapIdentity;
 use crate::authn::principal::{Principal, ServiceAccount};
 use crate::authn::sessions::SessionId;
-use crate::authz::decision::Policies;
+use crate::authz::decision::{Policies, Revisions};
 use crate::gateway::Gateway;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
@@ -28,6 +28,8 @@ pub struct Credential {
     /// The secret to check signatures with.
     pub secret: Secret<String>,
     pub principal: Principal,
+    /// When the key or its user was last enabled; 0 if unknown. Earlier sessions have ended.
+    pub(crate) enabled_revision: u64,
 }
 
 /// Names the place of a sealed access-key secret.
@@ -101,17 +103,32 @@ impl Gateway {
                 is_equal.map(|()| credential.principal).map_err(|_| AuthError::UnknownKey)
             });
             match &checked {
-                Err(AuthError::UnknownKey) => self.issue_rate.refused(address),
+                Err(AuthError::UnknownKey) => {
+                    self.issue_rate.refused(address);
+                    self.note_refused_holder(access_key_id, secret).await;
+                }
                 _ => self.issue_rate.proven(address),
             }
             checked
         })
     }
 
+    /// Tells the audit log who signs in with the right secret of a key that is disabled or expired, or whose user is.
+    async fn note_refused_holder(&self, access_key_id: &str, secret: &str) -> Option<()> {
+        let view = self.metadata.control(Freshness::Confirmed).await.ok()?;
+        let key = view.access_key(access_key_id).ok()??;
+        let plain =
+            self.sealer.open(&access_key_purpose(access_key_id), &key.sealed_secret).ok()?;
+        verify_slices_are_equal(plain.expose(), secret.as_bytes()).ok()?;
+        crate::audit::user(key.user.as_deref()?);
+        Some(())
+    }
+
     pub(crate) fn root_credential(&self, access_key_id: &str) -> Option<Credential> {
         (access_key_id == self.root.access_key).then(|| Credential {
             secret: self.root.secret_key.clone(),
             principal: Principal::Root,
+            enabled_revision: 0,
         })
     }
 
@@ -121,14 +138,26 @@ impl Gateway {
         access_key_id: &str,
     ) -> Result<Option<Credential>, AuthError> {
         let now = view.now(self.clock.wall());
-        let Some(key) = view.access_key(access_key_id)?.filter(|key| key.is_valid(now)) else {
+        let Some(key) = view.access_key(access_key_id)? else {
             return Ok(None);
         };
+        if !key.is_valid(now) {
+            let why = if key.enabled {
+                "the access key has expired"
+            } else {
+                "the access key is disabled"
+            };
+            crate::audit::refused_key(access_key_id, why);
+            return Ok(None);
+        }
         // A key without a user is the root's, which comes from the environment or the bootstrap.
         let Some(user) = &key.user else {
             return Ok(None);
         };
-        let owner = match view.user(user)? {
+        let found = view.user(user)?;
+        let of_user = found.as_ref().map_or(0, |user| user.enabled_revision);
+        let enabled_revision = key.enabled_revision.max(of_user);
+        let owner = match found {
             Some(user) if self.admits_user(view, &user)? => Principal::User {
                 ldap: LdapIdentity::of(&user, None),
                 policies: self.policies_of(view, &user)?,
@@ -136,61 +165,80 @@ impl Gateway {
                 access_key: access_key_id.to_owned(),
             },
             None if user == AccessKey::ROOT => Principal::Root,
-            _ => return Ok(None),
+            Some(_) => {
+                crate::audit::refused_key(access_key_id, "the user is disabled");
+                return Ok(None);
+            }
+            None => return Ok(None),
         };
         let plain = self.sealer.open(&access_key_purpose(access_key_id), &key.sealed_secret)?;
         let secret = String::from_utf8(plain.expose().clone()).map_err(|_| crate::SealError)?;
-        let principal = self.through_key(owner, key);
-        Ok(Some(Credential { secret: Secret::new(secret), principal }))
+        let principal = through_key(owner, key, |document| self.parsed(document));
+        Ok(Some(Credential { secret: Secret::new(secret), principal, enabled_revision }))
     }
 
-    /// The principal of requests that `owner` makes with this key.
-    pub(crate) fn through_key(&self, owner: Principal, key: AccessKey) -> Principal {
-        if key.policy.is_none() && !owner.is_root() {
-            return owner;
-        }
-        let policy = key.policy.map(|document| {
-            self.parsed(&PolicyDocument {
-                name: access_key_purpose(&key.id),
-                document,
-                built_in: false,
-                created: key.created,
-                updated: key.created,
-                revision: key.revision,
-            })
-        });
-        Principal::ServiceAccount(ServiceAccount {
-            access_key: key.id,
-            owner: Arc::new(owner),
-            policy,
-        })
-    }
-
-    /// Policies of a user and of the enabled groups they are in, parsed.
+    /// The policies and grants of a user and of their enabled groups. `view` must not be that of a plan.
     pub(crate) fn policies_of(
         &self,
         view: &ControlView,
         user: &User,
     ) -> Result<Policies, AuthError> {
+        let revisions = Revisions::of(view);
+        let cached = self.user_policies.get(&user.name);
+        if let Some((_, policies)) = cached.filter(|(at, _)| *at == revisions) {
+            return Ok(policies);
+        }
         let documents = view.policies_of(user)?;
-        Ok(documents.iter().map(|document| self.parsed(document)).collect())
+        let mut policies: Vec<_> = documents.iter().map(|document| self.parsed(document)).collect();
+        for (grantee, grants) in view.table_grants_of(user)? {
+            policies.push(self.grant_policies.get(view, grantee, &grants)?);
+        }
+        let policies: Policies = policies.into_iter().collect();
+        self.user_policies.insert(user.name.clone(), (revisions, policies.clone()));
+        Ok(policies)
     }
 
-    /// A policy that can't be parsed denies everything: it is never skipped.
+    /// As [`parse_stored`], with a cache. The document must not come from the view of a plan.
     pub(crate) fn parsed(&self, document: &PolicyDocument) -> Arc<Policy> {
         let id = (document.name.clone(), document.revision);
         if let Some(policy) = self.parsed_policies.get(&id) {
             return policy;
         }
-        let parsed = Policy::parse(&document.document).unwrap_or_else(|error| {
-            let policy = document.name.as_str();
-            tracing::error!(policy, %error, "a stored policy can't be parsed; it is treated as denying everything");
-            Policy::parse(DENY_ALL).expect("a constant document")
-        });
-        let policy = Arc::new(parsed);
+        let policy = parse_stored(document);
         self.parsed_policies.insert(id, Arc::clone(&policy));
         policy
     }
+}
+
+/// The principal of requests that `owner` makes with this key.
+pub(crate) fn through_key(
+    owner: Principal,
+    key: AccessKey,
+    parse: impl FnOnce(&PolicyDocument) -> Arc<Policy>,
+) -> Principal {
+    if key.policy.is_none() && !owner.is_root() {
+        return owner;
+    }
+    let policy = key.policy.map(|document| {
+        parse(&PolicyDocument {
+            name: access_key_purpose(&key.id),
+            document,
+            built_in: false,
+            created: key.created,
+            updated: key.created,
+            revision: key.revision,
+        })
+    });
+    Principal::ServiceAccount(ServiceAccount { access_key: key.id, owner: Arc::new(owner), policy })
+}
+
+/// A policy that can't be parsed denies everything: it is never skipped.
+pub(crate) fn parse_stored(document: &PolicyDocument) -> Arc<Policy> {
+    Arc::new(Policy::parse(&document.document).unwrap_or_else(|error| {
+        let policy = document.name.as_str();
+        tracing::error!(policy, %error, "a stored policy can't be parsed; it is treated as denying everything");
+        Policy::parse(DENY_ALL).expect("a constant document")
+    }))
 }
 
 const DENY_ALL: &str =

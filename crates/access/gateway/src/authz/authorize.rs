@@ -69,6 +69,31 @@ impl Gateway {
         Ok(())
     }
 
+    /// As [`Self::authorize`], for a request that finds tables ([`Action::is_discovery`]). It is also allowed on the way
+    /// to a table or view that the principal may use, so its response must be filtered by [`crate::Usable`].
+    pub async fn authorize_discovery(
+        &self,
+        principal: &Principal,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> Result<(), Denied> {
+        let request = Request::new(principal, action, resource, context).checking(Check::Discover);
+        noted(self.decide(request).await, request)
+    }
+
+    /// As [`Self::authorize_discovery`], but a denial is neither logged nor counted.
+    pub async fn allows_discovery(
+        &self,
+        principal: &Principal,
+        action: Action,
+        resource: &Resource,
+        context: &Context,
+    ) -> Result<bool, Denied> {
+        let request = Request::new(principal, action, resource, context).checking(Check::Discover);
+        is_allowed(self.decide(request).await)
+    }
+
     /// As [`Self::authorize`], for what a response merely leaves out: a denial is neither logged
     /// nor counted. Fails only if the rules can't be read now.
     pub async fn allows(

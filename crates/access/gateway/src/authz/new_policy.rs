@@ -21,10 +21,14 @@ pub fn check_bucket_policy(
     bucket: &str,
     text: &str,
 ) -> Result<(), PolicyRefusal> {
-    let policy = BucketPolicy::parse_new(text, bucket)
-        .map_err(|error| PolicyRefusal::Malformed(error.to_string()))?;
+    let malformed = |error: lakeport_iam::Error| PolicyRefusal::Malformed(error.to_string());
+    let policy = BucketPolicy::parse(text, bucket).map_err(malformed)?;
     let access = view.bucket_access(bucket)?.unwrap_or_default();
     let stored = BucketPolicy::parse(&access.policy, bucket).ok();
+    // Scripts put their policies at each start, so one that was accepted once is accepted again.
+    if stored.as_ref() != Some(&policy) {
+        BucketPolicy::parse_new(text, bucket).map_err(malformed)?;
+    }
     for (principal, user) in policy.new_principals(stored.as_ref()) {
         let reason = match user {
             None => format!("belongs to another account; write arn:aws:iam::{ACCOUNT}:user/NAME"),

@@ -3,7 +3,8 @@
 use crate::authn::principal::Principal;
 use crate::http::request::Ingress;
 use lakeport_iam::{EXISTING_OBJECT_TAG, EvalContext, REQUEST_OBJECT_TAG};
-use lakeport_metadata::control::fold_name;
+use lakeport_metadata::control::{TableLocations, fold_name};
+use lakeport_proto::control::{EntryKind, EntryRow};
 use std::net::IpAddr;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -61,9 +62,37 @@ pub enum Resource {
         warehouse: String,
         uuid: Uuid,
     },
+    /// As [`Self::Tables`], for views.
+    Views(String),
 }
 
 impl Resource {
+    /// A table or view of the catalog, and `context` with its names.
+    pub fn of_entry(warehouse: &str, row: &EntryRow, context: &Context) -> (Self, Context) {
+        let warehouse = warehouse.to_owned();
+        let uuid = Uuid::from_slice(&row.uuid).unwrap_or_default();
+        let name = Some(row.name.clone());
+        let context = Context { namespace: Some(row.levels.clone()), ..context.clone() };
+        if row.kind() == EntryKind::EntryView {
+            (Self::View { warehouse, uuid }, Context { view_name: name, ..context })
+        } else {
+            (Self::Table { warehouse, uuid }, Context { table_name: name, ..context })
+        }
+    }
+
+    /// The files of a table: one resource for each location, the current one first.
+    pub fn of_files(locations: &TableLocations) -> Vec<Self> {
+        let bucket = locations.bucket();
+        let files = locations.iter().map(|(key, _)| {
+            if locations.is_file(key) {
+                Self::Object { bucket: bucket.to_owned(), key: key.to_owned() }
+            } else {
+                Self::folder(bucket, key)
+            }
+        });
+        files.collect()
+    }
+
     /// The folder at a key without a trailing slash; the whole bucket if it is empty.
     pub fn folder(bucket: &str, key: &str) -> Self {
         Self::Folder {
@@ -107,6 +136,7 @@ impl Resource {
                 format!("arn:aws:s3tables:::bucket/{warehouse}/table/{uuid}")
             }
             Self::Tables(warehouse) => format!("arn:aws:s3tables:::bucket/{warehouse}/table/*"),
+            Self::Views(warehouse) => format!("arn:aws:s3tables:::bucket/{warehouse}/view/*"),
             Self::View { warehouse, uuid } => {
                 format!("arn:aws:s3tables:::bucket/{warehouse}/view/{uuid}")
             }
@@ -133,6 +163,7 @@ impl Resource {
             | Self::NamedRecipient(_) => self.arn(),
             Self::Warehouse(warehouse)
             | Self::Tables(warehouse)
+            | Self::Views(warehouse)
             | Self::Table { warehouse, .. }
             | Self::View { warehouse, .. } => {
                 let warehouse = format!("arn:aws:s3tables:::bucket/{warehouse}");
@@ -154,6 +185,46 @@ pub struct RequestKeys {
     pub tags: Vec<(String, String)>,
     /// Whether it may set any tags, as a copy does that keeps those of its source.
     pub has_unknown_tags: bool,
+}
+
+/// The condition keys in which the requests of one identity for one object can differ.
+const CIRCUMSTANCES: [&str; 18] = [
+    "aws:SourceIp",
+    "aws:SecureTransport",
+    "aws:Referer",
+    "aws:UserAgent",
+    EXISTING_OBJECT_TAG,
+    REQUEST_OBJECT_TAG,
+    "s3:RequestObjectTagKeys",
+    "s3:object-lock-legal-hold",
+    "s3:object-lock-mode",
+    "s3:object-lock-remaining-retention-days",
+    "s3:object-lock-retain-until-date",
+    "s3:x-amz-acl",
+    "s3:x-amz-copy-source",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-server-side-encryption",
+    "s3:x-amz-server-side-encryption-aws-kms-key-id",
+    "s3:x-amz-server-side-encryption-customer-algorithm",
+    "s3:x-amz-storage-class",
+];
+/// The condition keys that tell the members of a group, or the users of an identity provider, apart.
+const OF_MEMBER: [&str; 3] = ["aws:username", "ldap:user", "ldap:username"];
+const OF_TOKEN: [&str; 2] = ["jwt:sub", "jwt:preferred_username"];
+
+/// How many requests a context stands for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Breadth {
+    #[default]
+    One,
+    /// One for each name that a table or view of the namespace may have. All must be allowed.
+    EveryName,
+    /// The same for all namespaces below that one.
+    EveryNamespaceBelow,
+    /// Requests from any address, with any headers, for objects with any tags. All must be allowed.
+    EveryRequest,
+    /// The same, of which one must be allowed, on one object of a folder. Only for reports: it must admit no request.
+    SomeRequest,
 }
 
 /// What conditions may ask about, as the server knows it. Only `request` is built from headers.
@@ -187,6 +258,7 @@ pub struct Context {
     pub request: Option<Arc<RequestKeys>>,
     /// The tags of the stored object. The gateway looks them up if a policy needs them.
     pub object_tags: Vec<(String, String)>,
+    pub breadth: Breadth,
 }
 
 impl Context {
@@ -258,13 +330,40 @@ impl Context {
                 eval.set(key, value);
             }
         }
+        self.widen(&mut eval, principal);
         eval
+    }
+
+    /// Leaves open the keys in which the requests of its breadth differ.
+    fn widen(&self, eval: &mut EvalContext, principal: &Principal) {
+        let open: &[&'static str] = match self.breadth {
+            Breadth::One => return,
+            Breadth::EveryName | Breadth::EveryNamespaceBelow => {
+                &["s3tables:tableName", "s3tables:viewName"]
+            }
+            Breadth::EveryRequest | Breadth::SomeRequest => &CIRCUMSTANCES,
+        };
+        // A simulated member of a group has no name, and a simulated token no subject.
+        let of_identity: &[&'static str] = match principal.web_identity() {
+            Some(identity) if identity.subject().is_empty() => &OF_TOKEN,
+            None if principal.name().is_empty() => &OF_MEMBER,
+            _ => &[],
+        };
+        for key in open.iter().chain(of_identity) {
+            eval.set_all(key, []).set_unknown(key);
+        }
+        if self.breadth == Breadth::SomeRequest {
+            eval.assume_best();
+        }
+        if let (Breadth::EveryNamespaceBelow, Some(levels)) = (self.breadth, &self.namespace) {
+            eval.set_prefix("s3tables:namespace", format!("{}.", namespace_text(levels)));
+        }
     }
 }
 
 /// A namespace as policies write it: its levels with dots between them. A dot in the name of a level is
 /// `%2E` and a per cent sign `%25`, so that no namespace passes for another.
-fn namespace_text(levels: &[String]) -> String {
+pub(super) fn namespace_text(levels: &[String]) -> String {
     let levels = levels.iter();
     let levels = levels.map(|level| level.replace('%', "%25").replace('.', "%2E"));
     levels.collect::<Vec<_>>().join(".")

@@ -121,13 +121,16 @@ impl Gateway {
         if !self.may_vend(context) {
             return Err(VendError::Insecure);
         }
-        if files.prefix.trim_matches('/').is_empty() || !files.prefix.ends_with('/') {
-            return Err(VendError::Unscopable);
-        }
         let folder =
             Resource::Object { bucket: files.bucket.to_owned(), key: files.prefix.to_owned() };
         let location = self.location_of(&folder, context).await?;
         let is_there = matches!(location, Location::Table(_));
+        // A Delta table can have its whole bucket.
+        let is_bucket = files.prefix.is_empty() && is_there;
+        if !is_bucket && (files.prefix.trim_matches('/').is_empty() || !files.prefix.ends_with('/'))
+        {
+            return Err(VendError::Unscopable);
+        }
         let called = location.called(context);
         let may = async |action, resource: &Resource, context: &Context| {
             let request = Request {
@@ -216,7 +219,7 @@ fn policy(files: TableFiles<'_>, actions: &[&str], list: bool) -> String {
 }
 
 /// A text as a pattern that only this text fits.
-fn literal(text: &str) -> String {
+pub(super) fn literal(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

@@ -28,6 +28,9 @@ use std::sync::Arc;
 /// tables leave hidden folders alone.
 pub const CONVERTED_FOLDER: &str = ".lakeport-shared";
 
+/// The same for the catalog's own users, in the folder of a Delta table of the catalog. Recipients can't read it.
+pub const ENTRY_FOLDER: &str = ".lakeport-catalog";
+
 /// Names the key that checks are made with.
 const PURPOSE: &str = "names of files in shared Delta tables";
 const FILES: &str = "files";
@@ -105,11 +108,11 @@ pub fn manifest_alias(uri: &str, snapshot_id: i64) -> String {
     format!("{stem}{ALIAS_MARK}{snapshot_id:016x}{MANIFEST_ENDING}")
 }
 
-/// Resolves a [`manifest_alias`] in a [`CONVERTED_FOLDER`] to the URI or key of the stored manifest.
+/// Resolves a [`manifest_alias`] in a [`CONVERTED_FOLDER`] or an [`ENTRY_FOLDER`] to the URI or key of the stored manifest.
 pub fn aliased_manifest(name: &str) -> Option<String> {
     let (stem, id) = name.strip_suffix(MANIFEST_ENDING)?.rsplit_once(ALIAS_MARK)?;
     let is_id = id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_converted = stem.rsplit('/').nth(2) == Some(CONVERTED_FOLDER);
+    let is_converted = matches!(stem.rsplit('/').nth(2), Some(CONVERTED_FOLDER | ENTRY_FOLDER));
     (is_id && is_converted).then(|| format!("{stem}{MANIFEST_ENDING}"))
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, SharedTable};
+use lakeport_proto::control::EntryRow;
 use lakeport_types::{ErrorClass, HasClass};
 use std::sync::Weak;
 
@@ -66,6 +67,17 @@ pub trait CurrentFiles: Send + Sync {
         view: &ControlView,
         grant: &Grant,
         table: &SharedTable,
+        key: &str,
+        user_agent: &str,
+    ) -> Result<GeneratedFile, ErrorClass>;
+
+    /// As [`Self::generate`], for a key in the [`crate::ENTRY_FOLDER`] of a Delta table of the catalog, and for a principal who
+    /// may read all of that table.
+    async fn generate_for_entry(
+        &self,
+        view: &ControlView,
+        warehouse: &str,
+        entry: &EntryRow,
         key: &str,
         user_agent: &str,
     ) -> Result<GeneratedFile, ErrorClass>;

@@ -53,7 +53,7 @@ impl Directory {
         let is_open =
             !is_gone && options.directory_access && table.shares_everything() && !options.rewrite;
         match &table.source {
-            TableSource::Delta { bucket, location } if is_open => {
+            TableSource::Delta { bucket, location, .. } if is_open => {
                 Some(Self::new(bucket, location, options.allowed_locations.clone()))
             }
             _ => None,

@@ -4,6 +4,7 @@ pub(crate) mod converted_files;
 pub(crate) mod current_files;
 pub(crate) mod data_files;
 pub(crate) mod directories;
+pub(crate) mod entry_files;
 pub(crate) mod file_url;
 pub(crate) mod grant;
 pub(crate) mod grant_rows;

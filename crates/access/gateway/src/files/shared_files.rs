@@ -150,7 +150,7 @@ fn is_file_of(
         // No object is read for such a key. The name of a copy is verified when it is served.
         return Ok(bucket == table.source.bucket() && split_generated(key).is_some());
     }
-    if let TableSource::Delta { bucket: own, location } = &table.source {
+    if let TableSource::Delta { bucket: own, location, .. } = &table.source {
         return Ok(own == bucket && is_visible(names, bucket, location, key));
     }
     let table = table_holding(view, table, bucket, key)?;

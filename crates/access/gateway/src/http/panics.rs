@@ -23,6 +23,7 @@ pub(crate) enum ErrorFormat {
     Iceberg {
         is_change: bool,
     },
+    Unity,
     Admin,
 }
 
@@ -35,6 +36,7 @@ impl ErrorFormat {
             Some(path) if path.starts_with("/_iceberg") => {
                 Self::Iceberg { is_change: !method.is_safe() }
             }
+            Some(path) if path.starts_with("/_unity") => Self::Unity,
             Some(path) if path.trim_start_matches(['/', '_']).starts_with("delta") => {
                 Self::DeltaSharing
             }
@@ -46,6 +48,7 @@ impl ErrorFormat {
         let code = match self {
             Self::Empty | Self::S3 => "InternalError",
             Self::DeltaSharing => "INTERNAL_ERROR",
+            Self::Unity => "INTERNAL",
             Self::Iceberg { is_change: true } => "CommitStateUnknownException",
             Self::Iceberg { is_change: false } => "InternalServerError",
             Self::Admin => "Internal",
@@ -57,7 +60,7 @@ impl ErrorFormat {
         crate::audit::reason(&message);
         let code = match self {
             Self::Empty | Self::S3 | Self::Admin => "AccessDenied",
-            Self::DeltaSharing => "PERMISSION_DENIED",
+            Self::DeltaSharing | Self::Unity => "PERMISSION_DENIED",
             Self::Iceberg { .. } => "ForbiddenException",
         };
         self.error(StatusCode::FORBIDDEN, code, message)
@@ -78,6 +81,7 @@ impl ErrorFormat {
             Self::Iceberg { .. } => {
                 json!({"error": {"message": message, "type": code, "code": status.as_u16()}})
             }
+            Self::Unity => json!({"error_code": code, "message": message}),
             Self::Admin => json!({"error": {"code": code, "message": message}}),
         };
         (status, axum::Json(body)).into_response()
@@ -135,6 +139,7 @@ mod tests {
         for (method, path, field, expected) in [
             (Method::POST, "/_delta-sharing/v1/shares", "/errorCode", "INTERNAL_ERROR"),
             (Method::GET, "/delta-sharing/shares", "/errorCode", "INTERNAL_ERROR"),
+            (Method::GET, "/_unity/api/2.1/unity-catalog/catalogs", "/error_code", "INTERNAL"),
             (Method::GET, "/_iceberg-sharing/v1/config", "/error/type", "InternalServerError"),
             (Method::POST, "/_iceberg/v1/w/transactions/commit", "/error/type", unknown),
             (Method::GET, "/_lakeport/admin/v1/info", "/error/code", "Internal"),

@@ -78,7 +78,7 @@ impl Caller {
         view: &lakeport_metadata::control::ControlView,
         other: &crate::Requester,
     ) -> Result<Self, AuthError> {
-        let (principal, _) = self.gateway.with_named_policies(view, other)?;
+        let principal = crate::Simulation::new(&self.gateway, view).simulate(other)?.principal;
         Ok(Self { principal, ..self.clone() })
     }
 

@@ -40,7 +40,9 @@ pub(crate) fn count(share: &Arc<str>, kind: Kind, event: &Event) {
         Kind::Query => "query",
         Kind::Metadata => "metadata",
         Kind::Read => "read",
-        Kind::Admin | Kind::Login | Kind::Access | Kind::Lock | Kind::Lifecycle => return,
+        Kind::Admin | Kind::Login | Kind::Table | Kind::Access | Kind::Lock | Kind::Lifecycle => {
+            return;
+        }
     };
     let outcome = match event.status {
         _ if event.is_denied() => "denied",

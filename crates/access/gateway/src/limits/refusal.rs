@@ -110,6 +110,7 @@ pub(crate) fn overloaded(format: ErrorFormat) -> Response<Body> {
         // Iceberg clients take a 503 for a commit whose outcome is unknown.
         ErrorFormat::Iceberg { is_change: true }
         | ErrorFormat::DeltaSharing
+        | ErrorFormat::Unity
         | ErrorFormat::Admin => StatusCode::TOO_MANY_REQUESTS,
         ErrorFormat::Iceberg { is_change: false } | ErrorFormat::S3 | ErrorFormat::Empty => {
             StatusCode::SERVICE_UNAVAILABLE
@@ -136,6 +137,7 @@ fn retry_later(
             };
             Some(json!({"error": {"message": message, "type": kind, "code": status.as_u16()}}))
         }
+        ErrorFormat::Unity => Some(json!({"error_code": "RESOURCE_EXHAUSTED", "message": message})),
         ErrorFormat::DeltaSharing | ErrorFormat::Admin => {
             Some(json!({"errorCode": "RESOURCE_EXHAUSTED", "message": message}))
         }

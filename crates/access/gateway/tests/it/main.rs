@@ -3,6 +3,7 @@
 
 mod catalog_proof;
 mod decision;
+mod grants;
 mod key_policies;
 mod oauth;
 mod provider;

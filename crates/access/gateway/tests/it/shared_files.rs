@@ -51,6 +51,17 @@ impl CurrentFiles for Snapshots {
     ) -> Result<GeneratedFile, ErrorClass> {
         Err(ErrorClass::NotFound)
     }
+
+    async fn generate_for_entry(
+        &self,
+        _: &ControlView,
+        _: &str,
+        _: &lakeport_proto::control::EntryRow,
+        _: &str,
+        _: &str,
+    ) -> Result<GeneratedFile, ErrorClass> {
+        Err(ErrorClass::NotFound)
+    }
 }
 
 fn id(number: u128) -> Bytes {
@@ -86,6 +97,7 @@ async fn lake() -> World {
     let delta = new_table::Source::Delta(DeltaSource {
         bucket: "lake".to_owned(),
         location: "delta".to_owned(),
+        entry: None,
     });
     world
         .propose(command::Kind::CreateShare(CreateShare {

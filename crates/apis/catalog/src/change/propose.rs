@@ -136,6 +136,10 @@ fn result_in(
             edit.add.iter().all(|added| has(&added.location)) && !edit.remove.iter().any(has)
         }),
         Some(Change::KmsKey(set)) => by_id(&set.uuid)?.filter(|row| row.kms_key == set.kms_key),
+        Some(Change::Properties(edit)) => by_id(&edit.uuid)?.filter(|row| {
+            edit.set.iter().all(|property| row.properties.contains(property))
+                && !row.properties.iter().any(|property| edit.unset.contains(&property.name))
+        }),
         // A removal counts as done no matter who removed the entry. The row has only the fields
         // that the command knows.
         Some(Change::Remove(remove)) => match by_id(&remove.uuid)? {

@@ -45,9 +45,11 @@ fn of_entry(why: &Refused, change: &EntryChange) -> Option<Error> {
         }
         Change::Recover(recover) => (name, recover.entry.as_ref()?.facts.as_ref()),
         Change::Swap(swap) => (name, swap.facts.as_ref()),
-        Change::Remove(_) | Change::Locations(_) | Change::KmsKey(_) | Change::Release(_) => {
-            (name, None)
-        }
+        Change::Remove(_)
+        | Change::Locations(_)
+        | Change::KmsKey(_)
+        | Change::Properties(_)
+        | Change::Release(_) => (name, None),
     };
     match why.reason() {
         Reason::NoSuchEntry => Some(name.is_missing()),

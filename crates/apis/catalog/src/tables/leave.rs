@@ -1,10 +1,10 @@
-//! Dropping and unregistering tables and views.
+//! Dropping and unregistering tables of both formats and views. Only an Iceberg table is purged here.
 
 use super::answer;
 use super::purge::{Kept, begin, begin_later, kept_before, prepare};
 use super::undrop;
 use super::validated::{change, file_of};
-use crate::api::Warehouse;
+use crate::api::{Warehouse, id_of};
 use crate::change::{Changed, OnceKey, Plan, Request};
 use crate::error::{Error, Kind, UNKNOWN};
 use crate::files::Loaded;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode};
 use lakeport_iam::Action as A;
 use lakeport_iceberg_format::TableMetadata;
-use lakeport_metadata::control::ControlView;
+use lakeport_metadata::control::{ControlView, entry_path};
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{EntryKind, EntryRow, RemoveEntry, UndropTerms};
 use std::sync::Arc;
@@ -78,6 +78,24 @@ pub(crate) async fn drop_table(req: CatalogRequest) -> Result<Response, Error> {
     Ok(response)
 }
 
+/// `POST …/tables/{table}/drop/dry-run`: whether the caller may drop the table. A client asks before it deletes the files of a
+/// Delta table.
+pub(crate) async fn check_drop(req: CatalogRequest) -> Result<Response, Error> {
+    let (view, warehouse, levels) = req.namespace().await?;
+    let name = Name::table(&levels, req.param("table"));
+    req.table(&view, &warehouse, &name, A::DeleteTable).await?;
+    Ok(answer::empty(StatusCode::NO_CONTENT))
+}
+
+/// Drops a Delta entry, and keeps its files. It can be undropped.
+pub async fn drop_entry(
+    req: &CatalogRequest,
+    warehouse: &Warehouse,
+    name: &Name<'_>,
+) -> Result<(), Error> {
+    Box::pin(leave(req, warehouse, Name::delta(name.levels, name.name), A::DeleteTable)).await
+}
+
 /// Removes a table or view from the catalog, and keeps its files.
 pub(crate) async fn leave(
     req: &CatalogRequest,
@@ -130,13 +148,43 @@ impl EntryDrop<'_> {
     }
 }
 
+impl EntryDrop<'_> {
+    /// Plans the drop of a Delta entry. A client that has deleted its files says so with `filesDeleted`.
+    async fn plan_delta(&self, view: &ControlView, row: EntryRow) -> Result<Plan<Files>, Error> {
+        let req = self.req;
+        if self.purge.is_some() {
+            return Err(Error::invalid(format!(
+                "{} is a Delta table, whose files the catalog does not delete: drop it without purge, or run `lakeport \
+                 table remove ALIAS/{} --purge`",
+                self.name,
+                entry_path(self.warehouse.name(), &row)
+            )));
+        }
+        let uuid = id_of("entry", &row.uuid)?;
+        if req.query("ifUuid").is_some_and(|wanted| wanted != uuid.to_string()) {
+            let message = "another table has taken the name, and was not dropped";
+            return Err(Error::new(Kind::CommitFailed, message));
+        }
+        let purge_key = if req.flag("filesDeleted")? { row.uuid.clone() } else { Bytes::new() };
+        let period_ms = undrop::prepare_drop(&req.api, view, self.warehouse).await?;
+        let terms = period_ms.map(|period_ms| UndropTerms { period_ms, purge_key });
+        let changes = removal(row, terms, false).changes;
+        Ok(Plan { files: Vec::new(), changes, validated: Files::Stay(None) })
+    }
+}
+
 #[async_trait]
 impl Request for EntryDrop<'_> {
     type Validated = Files;
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
-        let row = self.req.entry(view, self.warehouse, &self.name, self.action);
-        let row = row.await?;
+        let row = self.req.table(view, self.warehouse, &self.name, self.action).await?;
+        if row.kind() == EntryKind::EntryDelta {
+            return self.plan_delta(view, row).await;
+        }
+        if row.kind() != self.name.kind {
+            return Err(self.name.is_missing());
+        }
         // The command removes the table only while it has this row's metadata file.
         if self.req.query("ifMetadataLocation").is_some_and(|file| file != file_of(&row)) {
             return Err(Error::new(
@@ -203,11 +251,17 @@ pub(crate) async fn unregister_table(req: CatalogRequest) -> Result<Response, Er
         Changed::Before(rows) => {
             let unknown = || Error::new(Kind::Unknown, UNKNOWN);
             let row = rows.into_iter().next().ok_or_else(unknown)?;
-            let loaded = req.api.table(&warehouse, &row).await;
-            (row, loaded.map_err(|_| unknown())?)
+            let loaded = match row.kind() {
+                EntryKind::EntryDelta => None,
+                _ => Some(req.api.table(&warehouse, &row).await.map_err(|_| unknown())?),
+            };
+            (row, loaded)
         }
     };
-    Ok(answer::object(Some(file_of(&row)), &loaded.json, &[]))
+    Ok(match loaded {
+        Some(loaded) => answer::object(Some(file_of(&row)), &loaded.json, &[]),
+        None => answer::empty(StatusCode::NO_CONTENT),
+    })
 }
 
 struct Unregistration<'a> {
@@ -218,15 +272,19 @@ struct Unregistration<'a> {
 
 #[async_trait]
 impl Request for Unregistration<'_> {
-    type Validated = (EntryRow, Arc<Loaded<TableMetadata>>);
+    /// The table, and its metadata unless it is a Delta table.
+    type Validated = (EntryRow, Option<Arc<Loaded<TableMetadata>>>);
 
     /// The metadata is read first, so that a table whose file is lost stays in the catalog.
     async fn validate(&self, view: &ControlView) -> Result<Plan<Self::Validated>, Error> {
-        let row = self.req.entry(view, self.warehouse, &self.name, A::DeleteTable);
-        let row = row.await?;
+        let row = self.req.table(view, self.warehouse, &self.name, A::DeleteTable).await?;
+        if row.kind() == EntryKind::EntryDelta {
+            let changes = removal(row.clone(), None, false).changes;
+            return Ok(Plan { files: Vec::new(), changes, validated: (row, None) });
+        }
         let stays_published = outlives_drop(view, self.warehouse.name(), &row)?;
         let plan = removal(row, None, stays_published);
-        let loaded = self.req.api.table(self.warehouse, &plan.validated).await?;
+        let loaded = Some(self.req.api.table(self.warehouse, &plan.validated).await?);
         Ok(Plan { files: plan.files, changes: plan.changes, validated: (plan.validated, loaded) })
     }
 }

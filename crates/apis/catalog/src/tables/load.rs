@@ -2,7 +2,9 @@
 
 use super::answer::{self, TableResponse, tag};
 use super::validated::file_of;
-use crate::access::{Access, etag_suffix};
+use crate::access::{Access, etag_suffix, record_read};
+use crate::api::Warehouse;
+use crate::converted::ConvertedMetadata;
 use crate::error::Error;
 use crate::files::again_if_gone;
 use crate::page::Page;
@@ -11,8 +13,9 @@ use crate::rights::{Name, On};
 use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
+use lakeport_gateway::audit::{self, Columns, Through};
 use lakeport_iam::Action as A;
-use lakeport_metadata::control::TableLocations;
+use lakeport_metadata::control::{ControlView, TABLE_KINDS, TableLocations};
 use lakeport_proto::control::{EntryKind, EntryRow};
 use serde_json::json;
 
@@ -24,11 +27,15 @@ pub(crate) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
 async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
-    let row = req.entry(&view, &warehouse, &name, A::GetTable).await?;
+    let row = req.table(&view, &warehouse, &name, A::GetTable).await?;
     let snapshots = wanted_snapshots(req)?;
+    if row.kind() == EntryKind::EntryDelta {
+        return Box::pin(load_delta(req, &view, &warehouse, &row)).await;
+    }
     let file = file_of(&row);
     let tag = tag(file, snapshots, &etag_suffix(req));
     if let Some(answer) = unchanged(req, &tag) {
+        record_read(req, Through::Load, &warehouse, &row).await;
         return Ok(answer);
     }
     let render = async {
@@ -41,11 +48,39 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
         Ok((req.api.files.memory.run(bytes, choose).await?, ()))
     };
     let access = Access::to(req, &Name::of(&row), &TableLocations::of(&row)).await;
+    let through = access.through();
     let respond = |json: &Bytes, ()| {
         answer::table(&TableResponse { file: Some(file), json, access, tag: Some(tag) })
     };
     let key = format!("{} {snapshots} {file}", row.revision);
-    req.api.files.memory.respond_with_shared(key, Box::pin(render), respond).await
+    let response = req.api.files.memory.respond_with_shared(key, Box::pin(render), respond).await?;
+    record_read(req, through, &warehouse, &row).await;
+    Ok(response)
+}
+
+/// Loads the latest version of a Delta table, which is its only snapshot.
+async fn load_delta(
+    req: &CatalogRequest,
+    view: &ControlView,
+    warehouse: &Warehouse,
+    row: &EntryRow,
+) -> Result<Response, Error> {
+    let converted = req.api.delta_converter()?.convert(req, view, warehouse, row).await?;
+    let ConvertedMetadata { version, file, json, columns } = converted;
+    audit::version(version);
+    let record = |through| {
+        if audit::table_read(through, warehouse.name(), row) {
+            audit::columns(Columns::visible(columns));
+        }
+    };
+    let tag = tag(&file, "all", &etag_suffix(req));
+    if let Some(answer) = unchanged(req, &tag) {
+        record(Through::Load);
+        return Ok(answer);
+    }
+    let access = Access::to(req, &Name::of(row), &TableLocations::of(row)).await;
+    record(access.through());
+    Ok(answer::table(&TableResponse { file: Some(&file), json: &json, access, tag: Some(tag) }))
 }
 
 /// Parses the `snapshots` parameter: `all`, or `refs` for those that branches and tags point to.
@@ -92,26 +127,27 @@ pub(crate) async fn exists(
     let warehouse = req.warehouse(&view).await?;
     let levels = &req.levels(&view)?;
     let name = Name { kind, levels, name };
-    req.entry(&view, &warehouse, &name, action).await?;
+    req.table(&view, &warehouse, &name, action).await?;
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 
 /// `GET …/tables`
 pub(crate) async fn list_tables(req: CatalogRequest) -> Result<Response, Error> {
-    list(&req, EntryKind::EntryTable, A::ListTables).await
+    list(&req, &TABLE_KINDS, A::ListTables).await
 }
 
 pub(crate) async fn list(
     req: &CatalogRequest,
-    kind: EntryKind,
+    kinds: &'static [EntryKind],
     action: A,
 ) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
-    req.may(action, On::Namespace(warehouse.name(), &levels)).await?;
+    req.may_discover(action, On::Namespace(warehouse.name(), &levels)).await?;
+    let usable = req.usable(&view, &warehouse)?;
     if view.namespace(warehouse.id, &levels)?.is_none() {
         return Err(crate::names::no_such_namespace(&levels));
     }
-    let scope = format!("{kind:?} of {} {levels:?}", warehouse.id);
+    let scope = format!("{:?} of {} {levels:?}", kinds[0], warehouse.id);
     let page = Page::parse(req.query("pageToken"), req.query("pageSize"), scope)?;
     let identifier = |row: EntryRow| {
         let item = json!({"namespace": row.levels, "name": row.name});
@@ -120,7 +156,7 @@ pub(crate) async fn list(
     page.answer(
         "identifiers",
         Box::new(move |after, n_max| {
-            let rows = view.entries(warehouse.id, &levels, kind, after, n_max)?;
+            let rows = usable.entries(&levels, kinds, after, n_max)?;
             Ok(rows.into_iter().map(identifier).collect())
         }),
     )

@@ -46,6 +46,18 @@ async fn rename(req: &CatalogRequest, kind: EntryKind, action: A) -> Result<Resp
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 
+/// Renames a table of the kind that `from` has.
+pub async fn rename_entry(
+    req: &CatalogRequest,
+    warehouse: &Warehouse,
+    from: Name<'_>,
+    to: Name<'_>,
+) -> Result<(), Error> {
+    let renaming = Renaming { req, warehouse, from, to, action: A::RenameTable };
+    let principal = req.principal();
+    Box::pin(req.api.change(warehouse, &principal, req.once.as_ref(), &renaming)).await.map(drop)
+}
+
 struct Renaming<'a> {
     req: &'a CatalogRequest,
     warehouse: &'a Warehouse,
@@ -62,7 +74,7 @@ impl Request for Renaming<'_> {
         let req = self.req;
         let warehouse = self.warehouse;
         let to = &self.to;
-        let row = req.entry(view, warehouse, &self.from, self.action).await?;
+        let row = req.table(view, warehouse, &self.from, self.action).await?;
         // A caller who may rename only within one namespace must not move a table out of it.
         let on = On::Renamed(warehouse.name(), &row, to);
         req.may(self.action, on).await?;
@@ -76,11 +88,11 @@ impl Request for Renaming<'_> {
         let rename = RenameEntry {
             to_levels: to.levels.to_vec(),
             to_name: to.name.to_owned(),
-            uuid: row.uuid,
+            uuid: row.uuid.clone(),
         };
         Ok(Plan {
             files: Vec::new(),
-            changes: vec![change(&self.from, Change::Rename(rename))],
+            changes: vec![change(&Name::of(&row), Change::Rename(rename))],
             validated: (),
         })
     }

@@ -16,7 +16,7 @@ pub const REPORT_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) async fn report_metrics(req: CatalogRequest) -> Result<Response, Error> {
     let (view, warehouse, levels) = req.namespace().await?;
     let name = Name::table(&levels, req.param("table"));
-    req.entry(&view, &warehouse, &name, A::TableMetrics).await?;
+    req.table(&view, &warehouse, &name, A::TableMetrics).await?;
     count_report(&req)
 }
 

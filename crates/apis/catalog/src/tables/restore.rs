@@ -1,4 +1,4 @@
-//! Restores a table or view as of a time. The job that calls this has authorised its user, and copies the files.
+//! Restores the entry of a table or view as of a time. The job that calls this has authorised its user, and copies the files.
 
 use super::register::history;
 use super::validated::{change, facts, file_of, location_of, next_file, swap};
@@ -7,7 +7,7 @@ use crate::arrivals::Arrivals;
 use crate::change::{Plan, Request};
 use crate::error::{Error, Kind};
 use crate::files::{NewFile, Origin};
-use crate::location::{Location, key_in};
+use crate::location::key_in;
 use crate::rights::Name;
 use crate::table_files::{
     FileStatus, MANIFESTS_MAX, Target, on_own_thread, owned_locations, pick_entries,
@@ -17,12 +17,13 @@ use lakeport_iceberg_format::{
     CommitContext, Committed, Entry, MAIN, ManifestFile, TableMetadata, TableUpdate, commit,
     read_manifest_list,
 };
-use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::past_catalog::COMMITS_PER_ROW;
+use lakeport_metadata::control::{ControlView, entry_path};
 use lakeport_object::ListObjects;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
-    EntryChange, EntryKind, EntryRow, RecoverEntry, RemoveEntry, RenameEntry, UndropTerms,
+    ChangeProperties, EntryChange, EntryKind, EntryRow, RecoverEntry, RemoveEntry, RenameEntry,
+    UndropTerms,
 };
 use lakeport_table_read::TableReader;
 use lakeport_table_write::Conversions;
@@ -72,7 +73,7 @@ impl CatalogApi {
         warehouse: Warehouse,
     ) -> Result<Restoration<'a>, Failure> {
         let table = match past.kind() {
-            EntryKind::EntryView => None,
+            EntryKind::EntryView | EntryKind::EntryDelta => None,
             _ => Some(self.past_metadata(files, past, file_of(past), &[files.at_ms()]).await?),
         };
         Ok(Restoration { api: self, files, warehouse, past, table, allowed: Step::Replace })
@@ -177,9 +178,14 @@ impl Catalog for CatalogApi {
         Ok(())
     }
 
-    async fn plan(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<Step, Failure> {
+    async fn plan(
+        &self,
+        files: &dyn PastFiles,
+        warehouse: &str,
+        past: &EntryRow,
+    ) -> Result<Step, Failure> {
         let view = self.view().await?;
-        let Some(warehouse) = view.warehouse(location_of(past)?.bucket())? else {
+        let Some(warehouse) = view.warehouse(warehouse)? else {
             return Ok(Step::Recreate);
         };
         let restoration = self.restoration(files, past, Warehouse::of(warehouse)?).await?;
@@ -189,16 +195,18 @@ impl Catalog for CatalogApi {
     async fn restore(
         &self,
         files: &dyn PastFiles,
+        warehouse: &str,
         past: &EntryRow,
         step: Step,
         owner: &str,
     ) -> Result<(), Failure> {
         let view = self.view().await?;
-        let warehouse = Warehouse::find(&view, location_of(past)?.bucket())?;
+        let warehouse = Warehouse::find(&view, warehouse)?;
         let bucket = self.bucket(&warehouse).await?;
         let uuid = id_of("entry", &past.uuid)?;
         let purges = ListObjects::new(&bucket, format!("{}/", super::purge::RECORDS), 1);
-        let may_be_purged = view.entry_by_uuid(warehouse.id, uuid)?.is_none()
+        let may_be_purged = past.kind() != EntryKind::EntryDelta
+            && view.entry_by_uuid(warehouse.id, uuid)?.is_none()
             && !self.engine.list_objects(&purges).await?.objects.is_empty();
         drop(view);
         let request = self.restoration(files, past, warehouse.clone()).await?;
@@ -221,7 +229,7 @@ struct Restoration<'a> {
     files: &'a dyn PastFiles,
     warehouse: Warehouse,
     past: &'a EntryRow,
-    /// `None` for a view.
+    /// `None` for a view or a Delta table.
     table: Option<TableMetadata>,
     allowed: Step,
 }
@@ -247,7 +255,7 @@ impl Request for Restoration<'_> {
                 let undrop = UndropTerms { period_ms: UNDROP_MS, ..UndropTerms::default() };
                 let remove = RemoveEntry {
                     uuid: other.uuid.clone(),
-                    undrop: (other.kind() == EntryKind::EntryTable).then_some(undrop),
+                    undrop: (other.kind() != EntryKind::EntryView).then_some(undrop),
                     ..RemoveEntry::default()
                 };
                 (Step::Replace, vec![], Some(change(&Name::of(&other), Change::Remove(remove))))
@@ -258,8 +266,11 @@ impl Request for Restoration<'_> {
                 let rename = RenameEntry { to_levels, to_name, uuid: past.uuid.clone() };
                 (Step::RollBack, vec![], Some(change(&Name::of(&live), Change::Rename(rename))))
             }
+            (Some(live), Some(_)) if live.kind() == EntryKind::EntryDelta => {
+                self.roll_back_properties(&live)
+            }
             (Some(live), Some(_)) => self.roll_back(view, &live).await?,
-            (None, _) => self.recover().await?,
+            (None, _) => self.recover(view).await?,
         };
         if step > self.allowed {
             return Err(Error::new(Kind::CommitFailed, "it changed meanwhile; restore it again"));
@@ -270,11 +281,22 @@ impl Request for Restoration<'_> {
 
 impl Restoration<'_> {
     fn check_locations(&self, view: &ControlView, named: Option<&EntryRow>) -> Result<(), Error> {
-        for url in owned_locations(self.past)?.iter().map(Location::url) {
-            let mut there = view.entries_within(self.warehouse.id, &url, 2)?;
-            there.extend(view.entry_at(self.warehouse.id, &url)?);
-            if let Some(other) = there.iter().find(|other| Some(*other) != named) {
-                let other = Name::of(other);
+        for location in owned_locations(self.past)? {
+            let url = location.url();
+            let mut there = view.delta_entries_within(&url, 2)?;
+            there.extend(view.delta_entry_at(&url)?);
+            if let Some(holder) = view.warehouse(location.bucket())? {
+                let id = id_of("warehouse", &holder.warehouse_id)?;
+                let rows =
+                    view.entries_within(id, &url, 2)?.into_iter().chain(view.entry_at(id, &url)?);
+                there.extend(rows.map(|row| (holder.clone(), row)));
+            }
+            if let Some((holder, other)) = there.iter().find(|(_, other)| Some(other) != named) {
+                let other = if holder.name == self.warehouse.row.name {
+                    Name::of(other).to_string()
+                } else {
+                    entry_path(&holder.name, other)
+                };
                 let message = format!(
                     "{other} now lies at, in or around {url}; drop it first, without purge"
                 );
@@ -284,21 +306,36 @@ impl Restoration<'_> {
         Ok(())
     }
 
-    async fn recover(&self) -> Result<Next, Error> {
+    async fn recover(&self, view: &ControlView) -> Result<Next, Error> {
         let api = self.api;
         let past = self.past;
         let mut marks = Vec::new();
         let bucket = api.bucket(&self.warehouse).await?;
         let uuid = id_of("entry", &past.uuid)?;
-        for location in owned_locations(past)? {
+        let is_delta = past.kind() == EntryKind::EntryDelta;
+        for location in owned_locations(past)?.into_iter().filter(|_| !is_delta) {
             // Restored files have lost the order by which markers tell the files of other tables.
             if api.arrivals(&bucket, &location, uuid).await? != Arrivals::default() {
                 marks.push(api.arrival(&location, uuid)?);
             }
         }
         let history = self.table.iter().flat_map(|table| history(table, file_of(past))).collect();
-        let recover = RecoverEntry { entry: Some(past.clone()), history };
+        // The revisions of another store may be ahead, and no grant would apply until this one reaches them.
+        let created_revision = past.created_revision.min(view.revision());
+        let entry = Some(EntryRow { created_revision, ..past.clone() });
+        let recover = RecoverEntry { entry, history };
         Ok((Step::Recreate, marks, Some(change(&Name::of(past), Change::Recover(recover)))))
+    }
+
+    fn roll_back_properties(&self, live: &EntryRow) -> Next {
+        let set = self.past.properties.clone();
+        if live.properties == set {
+            return (Step::Nothing, vec![], None);
+        }
+        let names = live.properties.iter().map(|property| property.name.clone());
+        let unset = names.filter(|name| set.iter().all(|kept| kept.name != *name)).collect();
+        let properties = ChangeProperties { uuid: live.uuid.clone(), set, unset };
+        (Step::RollBack, vec![], Some(change(&Name::of(live), Change::Properties(properties))))
     }
 
     /// A new commit if the present metadata descends from the earlier one. Otherwise the pointer moves to the earlier file.

@@ -10,7 +10,7 @@ use lakeport_iceberg_format::TableMetadata;
 use lakeport_object::Exemption;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
-    CreateEntry, DeltaVersionRow, EntryChange, EntryFacts, EntryRow, SwapPointer,
+    CreateEntry, DeltaVersionRow, EntryChange, EntryFacts, EntryKind, EntryRow, SwapPointer,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,7 +103,11 @@ pub fn file_of(row: &EntryRow) -> &str {
 }
 
 pub fn location_of(row: &EntryRow) -> Result<Location, Error> {
-    Location::parse(row.facts.as_ref().map_or("", |f| &f.location))
+    let location = row.facts.as_ref().map_or("", |f| &f.location);
+    match row.kind() {
+        EntryKind::EntryDelta => Location::parse_delta(location),
+        _ => Location::parse(location),
+    }
 }
 
 impl crate::api::CatalogApi {

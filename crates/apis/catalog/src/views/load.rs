@@ -39,7 +39,7 @@ pub(crate) async fn view_exists(req: CatalogRequest) -> Result<Response, Error> 
 
 /// `GET …/views`
 pub(crate) async fn list_views(req: CatalogRequest) -> Result<Response, Error> {
-    list(&req, EntryKind::EntryView, A::ListViews).await
+    list(&req, &[EntryKind::EntryView], A::ListViews).await
 }
 
 /// `DELETE …/views/{view}`

@@ -49,6 +49,9 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
     }
     let warehouse = Warehouse::find(&view, name)?;
     super::check_revision(&req, &warehouse.row)?;
+    if !keeps_bucket {
+        check_no_foreign_table(&view, &warehouse)?;
+    }
     if force && !keeps_bucket {
         check_unlocked(&req.api.engine, &req.api.bucket(&warehouse).await?).await?;
     }
@@ -85,6 +88,22 @@ pub(crate) async fn delete_warehouse(req: CatalogRequest) -> Result<Response, Er
         delete_bucket(engine, &bucket.name).await?;
     }
     Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// Refuses to delete a bucket in which another warehouse has Delta tables, before anything is deleted.
+fn check_no_foreign_table(view: &ControlView, warehouse: &Warehouse) -> Result<(), Error> {
+    let name = warehouse.name();
+    // More than the warehouse has itself include one of another.
+    let n_max = usize::try_from(warehouse.row.n_entries).unwrap_or(usize::MAX).saturating_add(1);
+    let entries = view.delta_entries_within(&format!("s3://{name}"), n_max)?;
+    let Some((other, _)) = entries.iter().find(|(other, _)| other.name != name) else {
+        return Ok(());
+    };
+    let message = format!(
+        "Bucket {name} can't be deleted: it holds Delta tables of warehouse {}. Drop them first, or keep the bucket",
+        other.name
+    );
+    Err(Error::new(Kind::NotEmpty, message))
 }
 
 /// Releases the records of dropped tables, without `force` only those that are not within an undrop
@@ -171,7 +190,7 @@ async fn empty_namespace(
     warehouse: &Warehouse,
     levels: &[String],
 ) -> Result<(), Error> {
-    for kind in [EntryKind::EntryTable, EntryKind::EntryView] {
+    for kind in [EntryKind::EntryTable, EntryKind::EntryView, EntryKind::EntryDelta] {
         loop {
             let view = api.view().await?;
             let rows = view.entries(warehouse.id, levels, kind, None, ENTRY_REMOVALS_MAX)?;

@@ -14,6 +14,7 @@ use crate::request::CatalogRequest;
 use crate::rights::On;
 use crate::tables::answer::json;
 use axum::response::Response;
+use lakeport_gateway::Usable;
 use lakeport_proto::control::{Once, WarehouseRow};
 use lakeport_types::{ErrorClass, HasClass};
 use serde_json::{Value, json as object};
@@ -30,7 +31,9 @@ fn once(req: &CatalogRequest) -> Option<Once> {
 
 /// `GET /warehouses`
 pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Error> {
-    req.may(req.action, On::Warehouses).await?;
+    req.may_discover(req.action, On::Warehouses).await?;
+    let principal = req.caller.principal.clone();
+    let context = req.caller.context();
     let view = req.api.view().await?;
     let token = req.query("pageToken");
     let size = req.query("pageSize");
@@ -38,7 +41,7 @@ pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Err
     page.answer(
         "warehouses",
         Box::new(move |after, n_max| {
-            let rows = view.warehouses(after, n_max)?;
+            let rows = Usable::warehouses(&view, &principal, &context, after, n_max)?;
             let named = rows.into_iter().map(|row| (row.name.clone(), warehouse_json(&row)));
             Ok(named.collect())
         }),
@@ -48,7 +51,7 @@ pub(crate) async fn list_warehouses(req: CatalogRequest) -> Result<Response, Err
 /// `GET /warehouses/{warehouse}`
 pub(crate) async fn get_warehouse(req: CatalogRequest) -> Result<Response, Error> {
     let name = req.param("warehouse");
-    req.may(req.action, On::Warehouse(name)).await?;
+    req.may_discover(req.action, On::Warehouse(name)).await?;
     let view = req.api.view().await?;
     let row = Warehouse::find(&view, name)?.row;
     Ok(with_revision(&row, json(&warehouse_json(&row))))

@@ -4,6 +4,7 @@
 mod branches;
 mod commits;
 mod config;
+mod delta_entries;
 #[allow(dead_code, reason = "shared with the tests of maintenance")]
 mod engine;
 mod faults;

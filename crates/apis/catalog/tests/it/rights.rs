@@ -73,7 +73,8 @@ async fn one_table_of_many() {
         async move { ask(world, token, "GET", &path, &json!({})).await }
     };
     get("/mine").await.ok();
-    for no in ["/other", "/missing", ""] {
+    assert_eq!(get("").await.ok()["identifiers"], json!([{"namespace": ["n"], "name": "mine"}]));
+    for no in ["/other", "/missing"] {
         get(no).await.is(403, "ForbiddenException");
     }
     // They are named as they were asked for, by nothing that only one of them has.

@@ -3,11 +3,12 @@
 import { ApiError, admin, path, session, unlessDenied } from "../api.js";
 import { ABSENT, basisOf, change, merged } from "../changes.js";
 import { button, checkbox, checkboxes, confirm, copyable, form, input, show, textarea } from "../dialog.js";
-import { badge, card, empty, facts, go, h, heading, link, muted, notice, route, tabs, toast } from "../dom.js";
+import { badge, card, empty, facts, go, h, heading, joined, link, notice, route, tabs, toast } from "../dom.js";
 import { time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
-import { groups } from "./groups.js";
+import { grantsOf } from "./grants.js";
+import { groupPage, groups } from "./groups.js";
 import { expirySelect } from "./tokens.js";
 
 const NEW_POLICY = {
@@ -118,6 +119,27 @@ const rootKeys = async () => keysCard(undefined, await listKeys("root"));
 export const ownKeysPage = async () =>
   [heading("My access keys", { subtitle: session.user }), keysCard({ name: session.user }, await listKeys(session.user))];
 
+const groupLinks = ({ groups: names = [] }) => joined(names.map((name) => link(name, ["access", "groups", name])));
+
+/** The user's own policies and those of their groups. */
+async function policiesCard(user) {
+  const rows = user.policies.map((policy) => ({ policy }));
+  const hidden = [];
+  const read = (name) => may("admin:GetGroup") && unlessDenied(admin("GET", path`/user-groups/${name}`), null);
+  for (const [n, group] of (await Promise.all((user.groups ?? []).map(read))).entries()) {
+    if (group) rows.push(...group.policies.map((policy) => ({ policy, group })));
+    else hidden.push(user.groups[n]);
+  }
+  const through = ({ group }) => (group ? ["The group ", link(group.name, ["access", "groups", group.name]), " ", !group.enabled && badge("disabled: no effect", "warn")] : "Attached to the user");
+  return card("Policies", [
+    hidden.length > 0 && notice("warn", `The user may have more policies through ${hidden.join(", ")}, which you may not see.`),
+    grid("policies", [
+      { title: "Policy", value: ({ policy }) => policy },
+      { title: "Through", value: ({ group }) => group?.name ?? "", cell: through },
+    ], rows, { style: "compact", ifEmpty: !hidden.length && h("p.muted", null, "None are attached to the user or to their groups.") }),
+  ]);
+}
+
 async function userPage(name) {
   const [user, keys] = await Promise.all([admin("GET", path`/users/${name}`), unlessDenied(listKeys(name), null)]);
   const bareKeys = (user.accessKeys ?? []).map((accessKey) => ({ accessKey, enabled: !user.disabledKeys?.includes(accessKey) }));
@@ -131,7 +153,9 @@ async function userPage(name) {
       subtitle: user.description,
       buttons: [may("admin:CreateUser") && button("Edit", () => editUser(user)), may("admin:DeleteUser") && button("Delete", remove, { style: "danger" })],
     }),
-    card(null, facts([["Status", status(user)], ["Policies", user.policies.join(", ") || muted("None")], ["Created", time(user.createdAt)]])),
+    card(null, facts([["Status", status(user)], ["Groups", user.groups?.length ? groupLinks(user) : "None"], ["Created", time(user.createdAt)]])),
+    await policiesCard(user),
+    grantsOf("user", user),
     keysCard(user, keys ?? bareKeys, keys !== null),
   ];
 }
@@ -142,6 +166,7 @@ async function users() {
     { title: "Name", value: (user) => user.name, cell: (user) => link(user.name, ["access", "users", user.name]) },
     { title: "Status", cell: status },
     { title: "Policies", value: (user) => user.policies.join(", ") },
+    { title: "Groups", value: (user) => user.groups?.join(", "), cell: groupLinks },
     { title: "Keys", isNumber: true, value: (user) => user.accessKeys?.length ?? 0 },
     { title: "Description", value: (user) => user.description },
   ], (await admin("GET", "/users")).users, { ifEmpty: empty("No users yet", "Give each person and program a user, instead of the root credentials.", create()) }), create("primary"));
@@ -178,8 +203,8 @@ async function policies() {
   ], (await admin("GET", "/policies")).policies), may("admin:CreatePolicy") && button("Create policy", () => editPolicy(), { style: "primary" }));
 }
 
-export function accessPage([, name], query) {
-  if (name) return userPage(name);
+export function accessPage([kind, name], query) {
+  if (name) return kind === "groups" ? groupPage(name) : userPage(name);
   const pages = {
     Users: may("admin:ListUsers") && users,
     Groups: may("admin:ListGroups") && groups,

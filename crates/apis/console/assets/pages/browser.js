@@ -1,12 +1,13 @@
 // The tree of warehouses, namespaces, folders and tables, and the list of the tables below one of its nodes.
 
 import { admin } from "../api.js";
-import { forgetInventory, forgetSmallInventory, formatOf, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
+import { forgetInventory, forgetSmallInventory, formatOf, isNamed, keyOf, noTables, placeOf, routeOf, sourceOf, watchInventory } from "../catalog.js";
 import { button } from "../dialog.js";
-import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, route, svg } from "../dom.js";
+import { badge, card, fill, go, h, heading, joined, link, linkButton, muted, route, svg, tabs } from "../dom.js";
 import { bytes, count, time } from "../format.js";
 import { grid } from "../grid.js";
-import { mayOpen } from "../permissions.js";
+import { may, mayCreateTables, mayOpen } from "../permissions.js";
+import { namespaceGrants } from "./grants.js";
 import { restoreButton } from "./table-restore.js";
 
 /** Entries of one node in the tree. The list has all. */
@@ -115,7 +116,7 @@ function statisticsColumns() {
 }
 
 export async function folderPage(folder, query) {
-  const [uses, ifEmpty] = [await sharesByTable(), h("div")];
+  const [[uses, grants], ifEmpty] = [await Promise.all([sharesByTable(), namespaceGrants(folder)]), h("div")];
   forgetSmallInventory();
   const target = { bucket: folder[0], namespace: folder.slice(1).join(".") };
   let { search = "" } = query;
@@ -123,7 +124,7 @@ export async function folderPage(folder, query) {
   const onShow = (_, text) => text !== search && history.replaceState(null, "", route(folderRoute(folder), { search: (search = text) }));
   const view = grid("tables", [
     { title: "Name", value: (table) => `${table.name} ${placeOf(table)}`, cell: (table) => [h("a", { href: routeOf(table) }, table.name), h("small.below", null, placeOf(table))] },
-    { title: "Format", value: formatOf, cell: (table) => badge(formatOf(table), "info") },
+    { title: "Format", value: formatOf, cell: (table) => [badge(formatOf(table), "info"), !isNamed(table) && h("small.below", null, "not registered")] },
     ...statisticsColumns(),
     mayOpen("shares") && { title: "Shares", value: (table) => shareNames(uses.get(keyOf(table))).join(", "), cell: (table) => (uses.has(keyOf(table)) ? shareLinks(uses.get(keyOf(table))) : muted("–")) },
   ].filter(Boolean), [], { ifEmpty, search, onShow, style: "compact" });
@@ -131,6 +132,7 @@ export async function folderPage(folder, query) {
     fill(ifEmpty, noTables(found, target));
     view.setRows(found.tables.filter((table) => startsWith(table.folder, folder)));
   });
+  const list = card(null, [status, view]);
   const refresh = () => {
     forgetInventory();
     go();
@@ -138,9 +140,14 @@ export async function folderPage(folder, query) {
   return withTree(folder, [
     heading(folder.at(-1) || "Tables", {
       crumbs: folder.length > 0 && folderCrumbs(folder.slice(0, -1)),
-      subtitle: !folder.length && "Iceberg tables and views of the catalog, and Delta tables in buckets.",
-      buttons: [button("Refresh", refresh), linkButton("Dropped tables", ["tables", "dropped", ...folder.slice(0, 1)]), restoreButton("Restore a table", { bucket: folder[0] }), linkButton("Import a file", ["import"], target, "primary")],
+      subtitle: !folder.length && "The tables and views that you may use.",
+      buttons: [
+        button("Refresh", refresh),
+        may("s3tables:ListTables", "s3tables:DeleteTable", "s3:ListBucket") && linkButton("Dropped tables", ["tables", "dropped", ...folder.slice(0, 1)]),
+        restoreButton("Restore a table", { bucket: folder[0] }),
+        mayCreateTables() && linkButton("Import a file", ["import"], target, "primary"),
+      ],
     }),
-    card(null, [status, view]),
+    grants ? tabs({ Tables: () => list, Grants: () => grants }, folderRoute(folder), query) : list,
   ]);
 }

@@ -1,7 +1,7 @@
 // The tables that were dropped and can still be restored, and what a drop promises.
 
 import { admin, catalog, inParallel, listBuckets, path, unlessDenied } from "../api.js";
-import { allPages, deltaTable, forgetInventory, formatOf, icebergTable, isDelta, listWarehouses, placeOf, routeOf } from "../catalog.js";
+import { allPages, deltaTable, forgetInventory, formatOf, icebergTable, isDelta, isNamed, keyOf, listWarehouses, namedTable, placeOf, routeOf } from "../catalog.js";
 import { period, recoveryWindowOf } from "../consequences.js";
 import { button, fields, form, input, show } from "../dialog.js";
 import { badge, bullets, card, empty, go, h, heading, link, notice, toast } from "../dom.js";
@@ -10,7 +10,7 @@ import { actionColumn, grid } from "../grid.js";
 import { may } from "../permissions.js";
 
 /** @typedef {{ name: string, sourceType: string, bucket?: string, location?: string, warehouse?: string, namespace?: string }} Table */
-/** @typedef {{ table: Table, uuid: string, droppedMs: number, untilMs: number }} Dropped */
+/** @typedef {{ table: Table, uuid: string, droppedMs: number, untilMs: number, isPurged?: boolean }} Dropped */
 
 /** @type {Record<string, number>} */
 const UNIT_SECONDS = { s: 1, m: 60, h: 3600, d: 86_400, w: 604_800 };
@@ -27,11 +27,10 @@ async function undropSeconds() {
 }
 
 /**
- * Says until when a table can be restored if it is dropped now.
- * @param {Table} table
+ * Says until when a table of a bucket or warehouse can be restored if it is dropped now.
+ * @param {string} bucket
  */
-export async function undropNotice(table) {
-  const bucket = table.warehouse ?? table.bucket ?? "";
+export async function undropNotice(bucket) {
   const [recovery, least] = await Promise.all([recoveryWindowOf(bucket), undropSeconds()]);
   const seconds = Math.max(recovery?.seconds ?? 0, least ?? 0);
   if (seconds > 0) {
@@ -43,10 +42,10 @@ export async function undropNotice(table) {
 }
 
 /** @type {(warehouse: string) => Promise<Dropped[]>} */
-async function droppedIceberg(warehouse) {
+async function droppedEntries(warehouse) {
   const all = await allPages(path`/${warehouse}/dropped-tables`, "tables");
   return all.map((one) =>
-    ({ table: icebergTable(warehouse, one.namespace.join("."), one.name), uuid: one.uuid, droppedMs: one["dropped-ms"], untilMs: one["undrop-until-ms"] }));
+    ({ table: namedTable(warehouse, one), uuid: one.uuid, droppedMs: one["dropped-ms"], untilMs: one["undrop-until-ms"], isPurged: one.purge }));
 }
 
 /** @type {(bucket: string, warn: (reason: string) => void) => Promise<Dropped[]>} */
@@ -65,17 +64,34 @@ function openRestored(table, notes = []) {
   else show(`Restored ${table.name}`, bullets(notes)).addEventListener("close", () => go(routeOf(table)));
 }
 
+/**
+ * Brings back the files of a Delta table, and returns the server's notes.
+ * @param {Dropped} dropped
+ * @returns {Promise<string[]>}
+ */
+const restoreFolder = async ({ table, uuid }) => (await admin("POST", path`/dropped-tables/${table.bucket}/undrop`, { location: table.location, uuid })).notes;
+
+/**
+ * The catalog restores only the name of a Delta table. Files that were deleted with it are a drop of their own.
+ * @param {Dropped} dropped
+ */
+async function restoreFilesOf({ table, isPurged }) {
+  if (!isDelta(table) || !isPurged) return [];
+  const folder = (await droppedDelta(table.bucket ?? "", () => {})).find((one) => keyOf(one.table) === keyOf(table));
+  return folder ? restoreFolder(folder) : [`Only its name is restored: no dropped files that you may restore are recorded in ${table.bucket}.`];
+}
+
 /** @type {(dropped: Dropped) => Promise<void>} */
-async function restore({ table, uuid }) {
-  if (isDelta(table)) {
-    const { notes } = await admin("POST", path`/dropped-tables/${table.bucket}/undrop`, { location: table.location, uuid });
-    openRestored(table, notes);
+async function restore(dropped) {
+  const { table, uuid } = dropped;
+  if (!isNamed(table)) {
+    openRestored(table, await restoreFolder(dropped));
     return;
   }
   const url = path`/${table.warehouse}/dropped-tables/${uuid}/undrop`;
   try {
     await catalog("POST", url, {});
-    openRestored(table);
+    openRestored(table, await restoreFilesOf(dropped));
   } catch (error) {
     const { diagnostics = [] } = /** @type {{ diagnostics?: { code: string }[] }} */ (error);
     if (!diagnostics.some(({ code }) => code === "UndropNameUnavailable")) throw error;
@@ -85,7 +101,7 @@ async function restore({ table, uuid }) {
     ], "Restore", async (/** @type {FormData} */ data) => {
       const [namespace, name] = [String(data.get("namespace")), String(data.get("name"))];
       await catalog("POST", url, { destination: { namespace: namespace.split("."), name } });
-      openRestored(icebergTable(table.warehouse, namespace, name));
+      openRestored(icebergTable(table.warehouse, namespace, name), await restoreFilesOf(dropped));
     });
   }
 }
@@ -93,7 +109,7 @@ async function restore({ table, uuid }) {
 /** @param {Dropped} dropped */
 function restoreButton(dropped) {
   const options = { style: "", subject: placeOf(dropped.table) };
-  return may(isDelta(dropped.table) ? "s3:PutObject" : "s3tables:CreateTable") && button("Restore", () => restore(dropped), options);
+  return may(isNamed(dropped.table) ? "s3tables:CreateTable" : "s3:PutObject") && button("Restore", () => restore(dropped), options);
 }
 
 /**
@@ -102,9 +118,9 @@ function restoreButton(dropped) {
  */
 export async function droppedPage(only) {
   /** @type {{ name: string }[][]} */
-  const [warehouses, buckets] = await Promise.all([listWarehouses(), only ? [{ name: only }] : unlessDenied(listBuckets(), [])]);
+  const [warehouses, buckets] = await Promise.all([listWarehouses(), only ? [{ name: only }] : may("s3:ListAllMyBuckets") ? unlessDenied(listBuckets(), []) : []]);
   const listings = [
-    ...warehouses.filter(({ name }) => !only || name === only).map(({ name }) => ({ name, list: droppedIceberg })),
+    ...warehouses.filter(({ name }) => !only || name === only).map(({ name }) => ({ name, list: droppedEntries })),
     ...buckets.map(({ name }) => ({ name, list: droppedDelta })),
   ];
   /** @type {Dropped[][]} */
@@ -123,10 +139,12 @@ export async function droppedPage(only) {
     { title: "Can be restored until", value: (one) => one.untilMs, cell: (one) => time(one.untilMs) },
     actionColumn(restoreButton),
   ];
+  const purged = new Set(found.flat().filter(({ isPurged }) => isPurged).map(({ table }) => keyOf(table)));
+  const rows = found.flat().filter(({ table }) => isNamed(table) || !purged.has(keyOf(table)));
   const options = { style: "", ifEmpty: empty("No dropped tables", "A table is listed here until its recovery window ends. If its files or its bucket were deleted instead, use Restore a table.") };
   return [
     heading("Dropped tables", { crumbs: [link("Tables", ["tables"]), only && link(only, ["tables", "in", only])], subtitle: "A table comes back as it was just before it was dropped." }),
     warnings,
-    card(null, grid("dropped tables", columns, found.flat().sort((a, b) => b.droppedMs - a.droppedMs), options)),
+    card(null, grid("dropped tables", columns, rows.sort((a, b) => b.droppedMs - a.droppedMs), options)),
   ];
 }

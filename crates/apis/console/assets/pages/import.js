@@ -1,11 +1,11 @@
 // Makes a table of a file. The server keeps nothing between requests, so each check and the import itself upload it.
 
 import { ApiError, admin, catalog, listBuckets, path, s3, unlessDenied } from "../api.js";
-import { catalogPath, deltaTable, forgetInventory, icebergTable, isDelta, keyOf, listWarehouses, routeOf } from "../catalog.js";
+import { catalogPath, deltaTable, ensureNamespace, ensureWarehouse, findTable, forgetInventory, icebergTable, isDelta, isMissing, isNamed, keyOf, listWarehouses, routeOf, sourceOf } from "../catalog.js";
 import { ask, checkbox, fields, filePicker, input, select, suggesting, whileBusy } from "../dialog.js";
 import { actions, card, errorNotice, fill, h, heading, live, meter, muted, notice, toast } from "../dom.js";
 import { bytes, plural } from "../format.js";
-import { mayOpen } from "../permissions.js";
+import { may, mayCreateTables, mayOpen } from "../permissions.js";
 import { inClicks } from "../remedies.js";
 import { rowGrid } from "../rows.js";
 import { sendFile } from "../upload.js";
@@ -15,6 +15,7 @@ import { TYPES, consequenceNotices, finish, sharedNotice } from "./table-edits.j
 
 const BYTES_MAX = 1 << 30;
 const MODES = [["", "Create a table"], ["append", "Append rows"], ["overwrite", "Replace all rows"]];
+const FORMATS = [["iceberg", "Iceberg"], ["named-delta", "Delta"], ["delta", "Delta, in a folder without a name"]];
 const HEADERS = [["", "Detect"], ["header", "First row has names"], ["no-header", "First row is data"]];
 /** The options of `lakeport table import`, with their labels. */
 const TEXTS = [["delimiter", "Delimiter"], ["quote", "Quote"], ["escape", "Quote escape"], ["encoding", "Encoding"], ["decimal-separator", "Decimal separator"],
@@ -46,15 +47,16 @@ async function run(source, parameters, status, signal) {
 
 /** The columns of an existing table that can get another type. */
 async function simpleColumns(table) {
-  const { metadata, schemaString } = await (isDelta(table) ? admin("POST", "/tables/describe", table) : catalog("GET", catalogPath(table)));
+  const { metadata, schemaString } = await (isDelta(table) ? admin("POST", "/tables/describe", sourceOf(table)) : catalog("GET", catalogPath(table)));
   const schema = metadata ? metadata.schemas.find((one) => one["schema-id"] === metadata["current-schema-id"]) : JSON.parse(schemaString);
   return schema.fields.filter(({ type }) => typeof type === "string");
 }
 
 /** Asks before an import replaces the rows of a table, or converts those of one that is or may be shared. `plan` is the result of its check. True if it asked. */
 async function confirmShared(table, plan, isOverwrite) {
-  const shares = shareNames((await sharesByTable()).get(keyOf(table)));
-  if (plan.basedOn === "none" || (!isOverwrite && !shares.length && mayOpen("shares") && !plan.consequences?.length)) return false;
+  if (plan.basedOn === "none") return false;
+  const shares = shareNames((await sharesByTable()).get(keyOf(isNamed(table) ? await findTable(table) : table)));
+  if (!isOverwrite && !shares.length && mayOpen("shares") && !plan.consequences?.length) return false;
   await ask(isOverwrite ? `Replace all rows of ${table.name}?` : `Change column types of ${table.name}?`, [
     isOverwrite && h("p", null, `The table will have only the ${plural(plan.rows, "row")} of this file. Its present rows are lost once their version is expired or vacuumed; until the next write, Undo last import brings them back.`), plan.changes.map((text) => h("p", null, text)),
     sharedNotice(shares, "Recipients get the change as a new version, and the rules of each share are kept."), consequenceNotices(plan),
@@ -69,38 +71,30 @@ function checkNames({ bucket, warehouse, namespace, table }) {
   if (name) throw new ApiError(`the ${label} name "${name}" has a slash`, { remedy });
 }
 
-/** What the user may not see is taken to exist: the import then reports what is missing. */
 async function createParents({ bucket, warehouse, namespace }) {
-  const isMissing = (request) => unlessDenied(request, null).then(() => false, (error) => error.status === 404 || Promise.reject(error));
   // The refusal of a HEAD has no message.
   if (bucket) return await isMissing(s3("GET", `${path`/${bucket}`}?list-type=2&max-keys=0`)) && s3("PUT", path`/${bucket}`);
-  if (await isMissing(catalog("GET", path`/warehouses/${warehouse}`))) {
-    await catalog("POST", "/warehouses", { name: warehouse }).catch((error) =>
-      Promise.reject(error.status === 409 ? new ApiError(`${warehouse} is a plain bucket`, { remedy: "choose another warehouse, or the format Delta" }) : error));
-  }
-  const levels = [];
-  for (const level of namespace.split(".")) {
-    levels.push(level);
-    if (await isMissing(catalog("GET", path`/${warehouse}/namespaces/${levels.join("\x1f")}`))) await catalog("POST", path`/${warehouse}/namespaces`, { namespace: levels });
-  }
+  await ensureWarehouse(warehouse, "choose another warehouse, or Delta in a folder");
+  await ensureNamespace(warehouse, namespace);
 }
 
 export async function importPage(_, given) {
-  const [warehouses, buckets] = (await Promise.all([listWarehouses(), unlessDenied(listBuckets(), [])])).map((all) => all.map(({ name }) => name));
+  const [warehouses, buckets] = (await Promise.all([listWarehouses(), may("s3:ListAllMyBuckets") ? unlessDenied(listBuckets(), []) : []])).map((all) => all.map(({ name }) => name));
   const [status, problem, typeFields, types, leaving] = [h("div.stack.tight"), h("div.stack.tight"), fields(), new Map(), new AbortController()];
   const encodings = h("div.stack");
   let source, plan;
   const value = (name) => form.elements[name].value;
-  const target = () => (value("format") === "delta" ? deltaTable(value("bucket"), value("table")) : icebergTable(value("bucket"), value("namespace"), value("table")));
+  const target = () => (value("format") === "delta" ? deltaTable(value("bucket"), value("table"))
+    : { ...icebergTable(value("bucket"), value("namespace"), value("table")), ...(value("format") === "named-delta" && { sourceType: "delta" }) });
   const parameters = (isDry) => {
     const [data, { namespace }] = [new FormData(form), target()];
     if (!isDry || value("mode")) checkNames(target());
     const all = [
-      ["format", value("format")],
+      ["format", isDelta(target()) ? "delta" : "iceberg"],
       ...[isDry && "dry-run", value("mode"), value("first")].filter(Boolean).map((name) => [name, "on"]),
       ...[...TEXTS, ...SWITCHES].flatMap(([name]) => data.getAll(name).map((text) => [name, text])),
       ...[...types].map(([column, type]) => ["type", type && `${column}=${type}`]),
-      ["table", (!isDry || value("mode")) && [value("bucket"), namespace, value("table")].filter((part) => part != null).join("/")],
+      [isNamed(target()) ? "table" : "location", (!isDry || value("mode")) && [value("bucket"), namespace, value("table")].filter((part) => part != null).join("/")],
     ];
     return new URLSearchParams(all.filter(([, text]) => text));
   };
@@ -202,8 +196,8 @@ export async function importPage(_, given) {
         fields(select("Header", "first", HEADERS), TEXTS.map(([name, label, choices]) => (choices ? select(label, name, choices) : input(label, name, { placeholder: "Default" })))),
         fields(SWITCHES.map(([name, label]) => checkbox(label, name)))))]),
     card("Choose the table", [fields(
-      select("Action", "mode", MODES, { value: given.mode }),
-      select("Format", "format", [["iceberg", "Iceberg"], ["delta", "Delta"]], { value: given.format ?? (isPlainBucket ? "delta" : "iceberg") }),
+      select("Action", "mode", MODES.filter(([mode]) => mode || mayCreateTables()), { value: given.mode }),
+      select("Format", "format", FORMATS, { value: given.format ?? (isPlainBucket ? "delta" : "iceberg") }),
       suggesting("Warehouse or bucket", "bucket", [...new Set([...warehouses, ...buckets])], { required: true, value: given.bucket ?? warehouses[0] ?? "lake", hint: "Created if it is missing." }),
       input("Namespace", "namespace", { required: true, value: given.namespace ?? "default" }),
       input("Table", "table", { required: true, value: given.name })), problem, actions(submit)]));

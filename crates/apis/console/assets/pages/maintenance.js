@@ -1,15 +1,15 @@
-// The maintenance of a table. An Iceberg table has it in the catalog, and a Delta table as an option of a share.
+// The maintenance of a table. A table of the catalog has its own jobs. A Delta table can also have it as an option of a share.
 
 import { admin, catalog, path } from "../api.js";
-import { catalogPath, isDelta } from "../catalog.js";
+import { catalogPath, isDelta, isNamed } from "../catalog.js";
 import { basisOf, ensureUnchanged } from "../changes.js";
 import { ask, button, checkbox, confirm, form, input } from "../dialog.js";
 import { badge, card, empty, go, h, link, muted, notice, toast } from "../dom.js";
 import { bytes, plural, time } from "../format.js";
 import { actionColumn, grid } from "../grid.js";
-import { may, mayShare, sharing } from "../permissions.js";
+import { may, sharing } from "../permissions.js";
 import { shareNames } from "./browser.js";
-import { editOptions, shareTable } from "./share-tables.js";
+import { editOptions } from "./share-tables.js";
 import { sharedNotice } from "./table-edits.js";
 
 /** The title of each job, and what a run does. */
@@ -18,6 +18,7 @@ const JOBS = {
   icebergSnapshotManagement: ["Snapshot expiry", "Old snapshots are removed for good, and can no longer be read."],
   icebergUnreferencedFileRemoval: ["Unreferenced file removal", "Files that no snapshot uses are deleted for good."],
 };
+const DELTA_JOBS = { icebergCompaction: ["Compaction", "Small files are rewritten into larger ones, and the log gets a checkpoint. The rows stay the same."] };
 const SETTINGS = {
   interval: "Interval (minutes)",
   targetFileSizeMB: "Target file size (MB)",
@@ -38,10 +39,10 @@ const notes = ({ warningMessage, sinks = [] }) => [
   sinks.map(({ sink, keptUntilMs }) => h("small.below", null, `Keeps the position of ${sink}. Retention ends: `, time(keptUntilMs, ""))),
 ];
 
-async function icebergMaintenance(table, uses) {
+async function catalogMaintenance(table, uses, can) {
   const url = `/warehouses${catalogPath(table)}/maintenance`;
   const { configuration } = await catalog("GET", url);
-  const jobs = await Promise.all(Object.entries(JOBS).map(async ([name, [title, effect]]) => {
+  const jobs = await Promise.all(Object.entries(isDelta(table) ? DELTA_JOBS : JOBS).map(async ([name, [title, effect]]) => {
     const { status } = await catalog("GET", `${url}/${name}/status`);
     return { name, title, effect, isOn: configuration[name].status === "enabled", settings: configuration[name].settings[name], now: status[name], last: status[name].lastRun };
   }));
@@ -77,14 +78,14 @@ async function icebergMaintenance(table, uses) {
     { title: "Job", cell: (job) => [job.title, settingsText(job.settings).map((text) => h("small.below", null, text))] },
     { title: "Schedule", cell: (job) => (job.isOn ? badge("on", "good") : badge("off")) },
     { title: "Last run", cell: (job) => [lastRun(job), notes(job.now)] },
-    actionColumn((job) => may("s3tables:PutTableMaintenanceConfiguration") && [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
+    actionColumn((job) => can("s3tables:PutTableMaintenanceConfiguration") && [button("Configure", configure(job), { subject: job.title }), button("Run now", run(job), { subject: job.title })]),
   ], jobs));
 }
 
-async function deltaMaintenance(table, uses) {
+async function shareMaintenance(table, uses) {
   const target = `ALIAS/${table.bucket}/${table.location}`;
   const command = h("code", null, `lakeport table optimize ${/^[\w./-]+$/.test(target) ? target : `'${target.replaceAll("'", "'\\''")}'`}`);
-  if (!uses.length) return card(null, empty("Not scheduled", ["The store compacts and checkpoints a Delta table as an option of a share. To compact it once, run ", command, "."], mayShare() && button("Share the table", () => shareTable(table))));
+  if (!uses.length) return card(null, empty("Not scheduled", ["Register the table to compact and checkpoint it on a schedule. To compact it once, run ", command, "."]));
   const rows = await Promise.all(uses.map(async (use) => {
     const { tables } = await admin("GET", path`/shares/${use.share}/maintenance`);
     return { ...use, last: tables.find(({ schema, name }) => schema === use.schema && name === use.table.name) };
@@ -100,4 +101,9 @@ async function deltaMaintenance(table, uses) {
   ], rows));
 }
 
-export const maintenance = (table, uses) => (isDelta(table) ? deltaMaintenance(table, uses) : icebergMaintenance(table, uses));
+/** `can` tells the user's permissions on the table. */
+export function maintenance(table, uses, can) {
+  if (!isNamed(table)) return shareMaintenance(table, uses);
+  const scheduled = uses.filter((use) => use.table.options?.maintenance);
+  return Promise.all([catalogMaintenance(table, uses, can), scheduled.length > 0 && shareMaintenance(table, scheduled)]);
+}

@@ -1,9 +1,9 @@
 // Corrects and drops a table. Each request names the version that the page shows, and fails if the table has changed since.
 
 import { ApiError, json } from "../api.js";
-import { forgetInventory, formatOf, isDelta } from "../catalog.js";
+import { forgetInventory, formatOf, isDelta, isNamed } from "../catalog.js";
 import { ask, checkbox, fields, form, input, select, show, suggesting, textarea } from "../dialog.js";
-import { go, h, notice, route, toast } from "../dom.js";
+import { fill, go, h, notice, route, toast } from "../dom.js";
 import { localTime } from "../format.js";
 import { may, sharing } from "../permissions.js";
 import { inClicks } from "../remedies.js";
@@ -16,8 +16,9 @@ const LABELS = new Map([["type", "New type"], ["overwrite", "Replace all rows"],
 
 /** Runs `lakeport table COMMAND` on the server. `shown` is `{ table, version, columns, description, uses }`. */
 async function run(command, { table, version }, options) {
-  const place = isDelta(table) ? [table.bucket, table.location] : [table.warehouse, table.namespace, table.table];
-  const all = [["command", command], [isDelta(table) ? "location" : "table", place.filter(Boolean).join("/")], ["if-version", version], ...options];
+  const place = isNamed(table) ? [table.warehouse, table.namespace, table.table] : [table.bucket, table.location];
+  // A registered Delta table without a log has no version.
+  const all = [["command", command], [isNamed(table) ? "table" : "location", place.filter(Boolean).join("/")], ...(version ? [["if-version", version]] : []), ...options];
   const { error, ...result } = await json("POST", `/import?${new URLSearchParams(all)}`);
   if (!error) return result;
   const worded = (text) => inClicks(text, error.diagnostics, { labels: LABELS }).replace("“Replace all rows”", "“Append a file” and its action $&");
@@ -76,15 +77,25 @@ export function editDescriptions(shown) {
 
 export async function dropTable(shown) {
   const { table } = shown;
-  const purge = ["purge", "on"];
-  const [plan, undrop] = await Promise.all([run("remove", shown, [purge, ["dry-run", "on"]]), undropNotice(table)]);
+  const [purge, dryRun] = [["purge", "on"], ["dry-run", "on"]];
+  const isEntryOfFolder = isNamed(table) && isDelta(table);
+  // A Delta table's name can be removed even if its files can't be.
+  const withoutFiles = async (error) => (isEntryOfFolder ? { ...await run("remove", shown, [dryRun]), purgeRefusal: error.message } : Promise.reject(error));
+  const [plan, undrop, undropFiles] = await Promise.all([
+    run("remove", shown, [purge, dryRun]).catch(withoutFiles),
+    undropNotice(table.warehouse ?? table.bucket),
+    isEntryOfFolder && table.bucket !== table.warehouse && undropNotice(table.bucket),
+  ]);
+  const recovery = h("div.stack.tight", null, undrop);
+  const onchange = ({ target }) => undropFiles && fill(recovery, undrop, target.checked && [h("strong", null, `Its files in ${table.bucket}`), undropFiles]);
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
-    h("p", null, isDelta(table) ? "Its log and the data files of all its versions are deleted." : "It is removed from the catalog."),
-    undrop,
+    h("p", null, isNamed(table) ? "It is removed from the catalog, and grants on it end." : "Its log and the data files of all its versions are deleted."),
+    recovery,
     consequenceNotices(plan), warningNotices(plan),
-    !isDelta(table) && checkbox("Also delete its files", "purge", { hint: "Otherwise they stay in the warehouse and take space." }),
+    plan.purgeRefusal ? h("p.muted", null, `Its files stay, because they can't be deleted: ${plan.purgeRefusal}`)
+      : isNamed(table) && checkbox("Also delete its files", "purge", { onchange, hint: isDelta(table) ? "Otherwise they stay as a Delta table without a name." : "Otherwise they stay in the warehouse and take space." }),
   ], "Drop table", async (data) => {
-    const { filesKept, otherObjectsKept, undropUntil } = await run("remove", shown, [["yes", "on"], ...(isDelta(table) || data.has("purge") ? [purge] : [])]).finally(forgetInventory);
+    const { filesKept, otherObjectsKept, undropUntil } = await run("remove", shown, [["yes", "on"], ...(!isNamed(table) || data.has("purge") ? [purge] : [])]).finally(forgetInventory);
     toast(`Dropped ${table.name}.${undropUntil ? ` It can be restored until ${localTime(undropUntil)}.` : ""}${filesKept ? ` Its files stay: ${filesKept}.` : otherObjectsKept ? " Other objects in its folder are kept." : ""}`);
     go(route(["tables"]));
   }, { isDangerous: true });

@@ -1,21 +1,25 @@
-import { admin, catalog, inParallel, path, send } from "../api.js";
-import { catalogPath, deltaTable, formatOf, icebergTable, isDelta, keyOf, placeOf } from "../catalog.js";
+import { admin, catalog } from "../api.js";
+import { catalogPath, deltaTable, findTable, folderUrl, formatOf, icebergTable, isDelta, isNamed, keyOf, namedTableAt, segmentsOf, sourceOf, splitUrl } from "../catalog.js";
 import { button, copyable } from "../dialog.js";
-import { actions, badge, card, empty, facts, h, heading, later, linkButton, muted, notice, row, tabs } from "../dom.js";
+import { actions, badge, card, empty, facts, fill, h, heading, later, linkButton, muted, notice, route, row, tabs } from "../dom.js";
 import { bytes, count, plural, time } from "../format.js";
 import { grid } from "../grid.js";
-import { mayOpen, mayShare, permissionsOn } from "../permissions.js";
+import { may, mayOpen, mayShare, permissionsOn } from "../permissions.js";
 import { rowGrid, schemaGrid } from "../rows.js";
 import { inClicks } from "../remedies.js";
 import { folderCrumbs, folderPage, shareLinks, sharesByTable, withTree } from "./browser.js";
 import { droppedPage } from "./dropped.js";
 import { maintenance } from "./maintenance.js";
 import { shareTable } from "./share-tables.js";
+import { tableAccess } from "./table-access.js";
+import { connection } from "./table-connect.js";
 import { changeType, dropTable, editDescriptions, undoImport } from "./table-edits.js";
+import { registerTable, renameTable } from "./table-names.js";
+import { tableReads } from "./table-reads.js";
 import { restoreButton } from "./table-restore.js";
 
-/** Commits of a Delta table that the history shows. */
-const COMMITS = 25;
+/** Commits that the history loads at once. */
+const COMMITS = 50;
 
 const currentSchema = (metadata) => metadata.schemas?.find((one) => one["schema-id"] === metadata["current-schema-id"]) ?? metadata.schema;
 
@@ -24,40 +28,28 @@ function icebergSchema(metadata) {
   return schemaGrid(currentSchema(metadata).fields, (field) => spec?.fields.some((part) => part["source-id"] === field.id));
 }
 
-function icebergHistory(metadata) {
-  const number = (title, name, format = count) =>
-    ({ title, isNumber: true, value: (one) => Number(one.summary?.[name] ?? NaN), cell: (one) => (one.summary?.[name] ? format(Number(one.summary[name])) : muted("–")) });
-  const id = (one) => one["snapshot-id"];
-  return card(null, grid("snapshots", [
-    { title: "Snapshot", value: id, cell: (one) => row(h("code", null, id(one)), id(one) === metadata["current-snapshot-id"] && badge("current", "good")) },
-    { title: "Time", value: (one) => one["timestamp-ms"], cell: (one) => time(one["timestamp-ms"]) },
-    { title: "Operation", value: (one) => one.summary?.operation },
-    number("Rows added", "added-records"), number("Rows", "total-records"), number("Files", "total-data-files"), number("Size", "total-files-size", bytes),
-  ], (metadata.snapshots ?? []).toReversed(), { ifEmpty: empty("No snapshots", "Nothing was written to this table yet.") }));
-}
-
-/** Writers put `commitInfo` first, or in small commits last, so the beginning of each file is enough. */
-async function deltaHistory(table, latest) {
-  const commits = Array.from({ length: Math.min(COMMITS, latest + 1) }, (_, n) => ({ version: latest - n }));
-  await inParallel(commits, async (commit) => {
-    const key = `${table.location && `${table.location}/`}_delta_log/${String(commit.version).padStart(20, "0")}.json`;
-    const response = await send("GET", path`/s3/${table.bucket}/${key}`, { headers: { range: "bytes=0-262143" } })
-      .catch((error) => (error.status === 404 ? null : Promise.reject(error)));
-    commit.modified = response?.headers.get("last-modified");
-    const line = (await response?.text())?.split("\n").find((text) => /^\{\s*"commitInfo"/.test(text));
-    try {
-      commit.info = JSON.parse(line).commitInfo;
-    } catch {
-      // The commit has none, or it was cut off.
-    }
-  });
-  const when = (commit) => commit.info?.timestamp ?? Date.parse(commit.modified);
-  return card(null, [grid("versions", [
-    { title: "Version", value: (commit) => commit.version, cell: (commit) => row(commit.version, commit.version === latest && badge("current", "good")) },
-    { title: "Time", value: when, cell: (commit) => time(when(commit)) },
-    { title: "Operation", value: (commit) => commit.info?.operation },
-    { title: "Engine", value: (commit) => commit.info?.engineInfo ?? commit.info?.clientVersion },
-  ], commits.filter((commit) => commit.modified)), latest >= COMMITS && muted(`These are the latest ${COMMITS} versions.`)]);
+async function history(table) {
+  const commits = [];
+  const number = (title, name) => ({ title, isNumber: true, value: (commit) => commit[name], cell: (commit) => (commit[name] == null ? muted("–") : count(commit[name])) });
+  const version = (commit) => row(h("code", null, commit.version),
+    (isDelta(table) ? commit === commits[0] : commit.refs?.includes("main")) && badge("current", "good"),
+    commit.refs?.filter((name) => name !== "main").map((name) => badge(name, "info")),
+    commit.outsideMain && badge("not in main", "warn"));
+  const view = grid("commits", [
+    { title: isDelta(table) ? "Version" : "Snapshot", value: (commit) => commit.version, cell: version },
+    { title: "Time", value: (commit) => commit.committedAt, cell: (commit) => time(commit.committedAt, "–") },
+    { title: "Operation", value: (commit) => [commit.operation, commit.engine].join(" "), cell: (commit) => [commit.operation, commit.engine && h("small.below", null, commit.engine)] },
+    number("Rows added", "rowsAdded"), number("Rows removed", "rowsRemoved"),
+  ], commits, { style: "compact", ifEmpty: empty("No commits", "Nothing was written to this table yet.") });
+  const more = h("div");
+  const load = async (pageToken) => {
+    const page = await admin("POST", "/tables/history", { table: sourceOf(table), limit: COMMITS, pageToken });
+    commits.push(...page.commits);
+    view.setRows(commits);
+    fill(more, page.nextPageToken && row(`The newest ${plural(commits.length, "commit")} are loaded.`, button("Load older", () => load(page.nextPageToken)))).hidden = !page.nextPageToken;
+  };
+  await load();
+  return card(null, [view, more]);
 }
 
 function clients(description) {
@@ -74,10 +66,11 @@ function clients(description) {
 
 const properties = (all = {}) => card("Properties", Object.keys(all).length ? facts(Object.entries(all).sort()) : muted("None are set."));
 
-async function summary(table, uses) {
-  const [found] = (await admin("POST", "/tables/statistics", { tables: [table] })).tables;
+async function summary(table, uses, mayRead) {
+  const [found] = mayRead ? (await admin("POST", "/tables/statistics", { tables: [sourceOf(table)] })).tables : [{}];
   const parts = [
     badge(formatOf(table), "info"),
+    !isNamed(table) && badge("not registered"),
     found.rows != null && plural(found.rows, "row"),
     found.files != null && `${bytes(found.bytes)} in ${plural(found.files, "file")}`,
     found.updatedAt && ["Updated ", time(found.updatedAt)],
@@ -88,10 +81,11 @@ async function summary(table, uses) {
 
 async function viewPage(view, folder) {
   const { metadata } = await catalog("GET", catalogPath(view));
+  const can = await permissionsOn({ warehouse: view.warehouse, namespace: view.namespace, view: view.table, uuid: metadata["view-uuid"] });
   const version = metadata.versions.find((one) => one["version-id"] === metadata["current-version-id"]);
   return [
     heading(view.name, { crumbs: folderCrumbs(folder), subtitle: metadata.properties?.comment ?? "A view. It can be shared if it only selects, renames and filters columns of one table.",
-      buttons: mayShare() && button("Share", () => shareTable(view), { style: "primary" }) }),
+      buttons: [can("s3tables:RenameView") && button("Rename", () => renameTable(view)), mayShare() && button("Share", () => shareTable(view), { style: "primary" })] }),
     card("Definition", version.representations.map(({ dialect, sql }) => copyable(`SQL for ${dialect}`, sql))),
     icebergSchema({ ...metadata, "current-schema-id": version["schema-id"] }),
     properties(metadata.properties),
@@ -100,69 +94,97 @@ async function viewPage(view, folder) {
 
 /** What the page shows of a table. Its `version` has the parts that the server compares before a correction. */
 function stateOf(metadata, described) {
+  if (!metadata && !described) return { columns: [] };
   if (!metadata) return { version: `${described.version}:${described.id}`, columns: JSON.parse(described.schemaString).fields, description: described.description };
   const version = [metadata["current-snapshot-id"] ?? -1, metadata["table-uuid"], metadata["current-schema-id"], metadata["last-updated-ms"]].join(":");
   return { version, columns: currentSchema(metadata).fields, description: metadata.properties?.comment };
 }
 
-async function tablePage(table, folder, segments, query) {
-  const described = admin("POST", "/tables/describe", table);
-  // An Iceberg table that can't be shared as it is still has a schema and snapshots.
-  const [description, loaded, uses] = await Promise.all([
-    isDelta(table) ? described : described.catch(() => null),
+/** What the user may do with a table, through the catalog or with its files. */
+async function rightsTo(table, { bucket, location }) {
+  const [can, canFiles] = await Promise.all([
+    isNamed(table) ? permissionsOn({ warehouse: table.warehouse, namespace: table.namespace, table: table.table, uuid: table.uuid }) : () => false,
+    permissionsOn({ bucket, prefix: location && `${location}/` }),
+  ]);
+  return {
+    can,
+    mayRead: can("s3tables:GetTableData") || canFiles("s3:GetObject"),
+    mayWrite: isDelta(table) ? canFiles("s3:PutObject") : can("s3tables:UpdateTable"),
+    mayDrop: isNamed(table) ? can("s3tables:DeleteTable") : canFiles("s3:DeleteObject"),
+    mayRegister: !isNamed(table) && may("s3tables:RegisterTable") && canFiles("s3:PutObject") && canFiles("s3:DeleteObject"),
+    maySeeAccess: (isNamed(table) ? can : may)("s3tables:GetTablePolicy"),
+    maySeeMaintenance: isNamed(table) ? can("s3tables:GetTableMaintenanceConfiguration") && can("s3tables:GetTableMaintenanceJobStatus") : mayOpen("shares"),
+  };
+}
+
+async function tablePage(table, query) {
+  const url = table.url ?? folderUrl(table);
+  const files = splitUrl(url);
+  const folder = isNamed(table) ? [table.warehouse, ...table.namespace.split(".")] : [table.bucket, ...table.location.split("/").slice(0, -1)];
+  const [{ can, mayRead, mayWrite, mayDrop, mayRegister, maySeeAccess, maySeeMaintenance }, loaded, uses] = await Promise.all([
+    rightsTo(table, files),
     !isDelta(table) && catalog("GET", catalogPath(table)),
     sharesByTable().then((all) => all.get(keyOf(table))),
   ]);
-  const place = loaded ? loaded.metadata.location : placeOf(table);
-  const [bucket, ...levels] = place.replace(/^\w+:\/\/|\/$/g, "").split("/");
-  const target = { format: formatOf(table).toLowerCase(), bucket: folder[0], namespace: table.namespace, name: table.table ?? table.location, mode: "append" };
+  const described = (mayRead || isDelta(table)) && admin("POST", "/tables/describe", sourceOf(table));
+  // A table of the catalog keeps its page if it can't be shared as it is, or has no log yet.
+  const description = await (isNamed(table) ? Promise.resolve(described).catch(() => null) : described) || null;
   const shown = { table, uses: uses ?? [], ...stateOf(loaded.metadata, description) };
-  const can = await permissionsOn(loaded ? { warehouse: table.warehouse, namespace: table.namespace, table: table.table, uuid: loaded.metadata["table-uuid"] }
-    : { bucket, prefix: table.location && `${table.location}/` });
-  const [mayWrite, mayDrop] = loaded ? [can("s3tables:UpdateTable"), can("s3tables:DeleteTable")] : [can("s3:PutObject"), can("s3:DeleteObject")];
+  const mayEdit = mayWrite && Boolean(shown.version);
+  const append = isNamed(table) ? { format: isDelta(table) ? "named-delta" : "iceberg", bucket: table.warehouse, namespace: table.namespace, name: table.table }
+    : { format: "delta", bucket: table.bucket, name: table.location };
   const parts = {
-    Schema: () => [
-      mayWrite && actions(button("Edit descriptions", () => editDescriptions(shown)), button("Change a type", () => changeType(shown))),
-      loaded ? icebergSchema(loaded.metadata) : schemaGrid(shown.columns, (field) => description.partitionColumns.includes(field.name)),
+    Schema: async () => [
+      mayEdit && actions(button("Edit descriptions", () => editDescriptions(shown)), button("Change a type", () => changeType(shown))),
+      loaded ? icebergSchema(loaded.metadata) : await described.then(({ partitionColumns }) => schemaGrid(shown.columns, (field) => partitionColumns.includes(field.name))),
     ],
-    Preview: async () => card(null, rowGrid(await admin("POST", "/tables/preview", table), { exportAs: `${table.name}-preview.csv` })),
+    Preview: mayRead && (async () => card(null, rowGrid(await admin("POST", "/tables/preview", sourceOf(table)), { exportAs: `${table.name}-preview.csv` }))),
+    History: mayRead && (async () => [
+      actions(restoreButton("Restore", table), mayEdit && button("Undo last import", () => undoImport(shown))),
+      await history(table),
+    ]),
+    Connect: mayRead && isNamed(table) && (() => connection(table)),
+    Access: maySeeAccess && (() => tableAccess(table, can, mayRegister)),
+    Reads: mayOpen("audit") && (() => tableReads(table, shown.columns, query)),
     Details: () => [
-      card(null, facts([["Location", place], ["Version", description?.version], ["Format version", loaded.metadata?.["format-version"]], ["Features", description?.features.join(", ")]])),
-      properties(loaded ? loaded.metadata.properties : description.properties),
+      card(null, facts([["Location", url], ["ID", table.uuid], ["Version", description?.version], ["Format version", loaded.metadata?.["format-version"]], ["Features", description?.features.join(", ")]])),
+      properties(loaded ? loaded.metadata.properties : description?.properties),
     ],
-    Snapshots: async () => [
-      actions(restoreButton("Restore", table), mayWrite && button("Undo last import", () => undoImport(shown))),
-      loaded ? icebergHistory(loaded.metadata) : await deltaHistory(table, description.version),
-    ],
-    Clients: async () => clients(await described),
-    Maintenance: (loaded ? can("s3tables:GetTableMaintenanceConfiguration") && can("s3tables:GetTableMaintenanceJobStatus") : mayOpen("shares"))
-      && (() => maintenance(table, uses ?? [])),
+    Clients: mayRead && (mayShare() || mayOpen("shares")) && (async () => clients(await described)),
+    Maintenance: maySeeMaintenance && (() => maintenance(table, shown.uses, can)),
   };
-  return [
+  return withTree(folder, [
     heading(table.name, {
       crumbs: folderCrumbs(folder),
       subtitle: shown.description,
       buttons: [
         mayDrop && button("Drop", () => dropTable(shown), { style: "danger" }),
-        linkButton("Browse files", ["buckets", bucket], { prefix: levels.map((level) => `${level}/`).join("") }),
-        mayWrite && linkButton("Append a file", ["import"], target),
-        mayShare() && button("Share", () => shareTable(table), { style: "primary" }),
+        can("s3tables:RenameTable") && button("Rename", () => renameTable(table)),
+        mayRegister && button("Register", () => registerTable(table)),
+        linkButton("Browse files", ["buckets", files.bucket], { prefix: files.location && `${files.location}/` }),
+        mayEdit && linkButton("Append a file", ["import"], { ...append, mode: "append" }),
+        mayRead && mayShare() && button("Share", () => shareTable(table), { style: "primary" }),
       ],
     }),
-    later(() => summary(table, uses)),
-    tabs(parts, ["tables", ...segments], query),
-  ];
+    later(() => summary(table, uses, mayRead)),
+    tabs(parts, segmentsOf(table), query),
+  ]);
 }
 
-export async function tablesPage(segments, query) {
-  const [kind, ...names] = segments;
+export async function tablesPage([kind, ...names], query) {
   if (kind === "dropped") return droppedPage(names[0]);
   if (kind === "delta" && names.length) {
-    const [bucket, location = ""] = names;
-    const folder = [bucket, ...location.split("/").slice(0, -1)];
-    return withTree(folder, await tablePage(deltaTable(bucket, location), folder, segments, query));
+    const table = deltaTable(names[0], names[1] ?? "");
+    const named = await namedTableAt(table.bucket, table.location);
+    if (!named) return tablePage(table, query);
+    location.replace(route(segmentsOf(named), query));
+    return heading(named.name);
   }
   if (kind === "in" || names.length < 3) return folderPage(names, query);
-  const [table, folder] = [icebergTable(...names), [names[0], ...names[1].split(".")]];
-  return withTree(folder, await (kind === "view" ? viewPage({ ...table, isView: true }, folder) : tablePage(table, folder, segments, query)));
+  const given = icebergTable(...names);
+  if (kind === "view") {
+    const folder = [given.warehouse, ...given.namespace.split(".")];
+    return withTree(folder, await viewPage({ ...given, isView: true }, folder));
+  }
+  return tablePage(await findTable(given), query);
 }

@@ -44,8 +44,8 @@ fn invalid(message: String) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, "InvalidArgument", message, "")
 }
 
-/// The parameters are the options of `table import`, `table`, and `object` in place of a body. `command` chooses
-/// `update` or `remove` instead, which also take a `location` in place of `table`.
+/// The parameters are the options of `table import`, `table` or `location`, and `object` in place of a body. `command`
+/// chooses `update` or `remove` instead.
 pub(super) fn parse(query: &str) -> Result<Vec<String>, Refusal> {
     let mut words = vec!["import".to_owned()];
     let mut input = "-".to_owned();

@@ -240,7 +240,7 @@ impl CommitWrite {
         let table = &self.log.table;
         let mut is_shared = false;
         let read = view.for_each_shared_table(|_, shared| {
-            is_shared |= matches!(&shared.source, TableSource::Delta { bucket, location }
+            is_shared |= matches!(&shared.source, TableSource::Delta { bucket, location, .. }
                 if *bucket == table.bucket && *location == table.prefix);
         });
         read.map_err(|error| from_engine(Error::Internal { what: error.to_string() }))?;

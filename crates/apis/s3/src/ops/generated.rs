@@ -1,15 +1,20 @@
-//! GetObject and HeadObject of a shared table's files that are no objects: metadata, manifests and copies.
+//! GetObject and HeadObject of the files that are no objects: the metadata, manifests and copies of a shared table, and of a Delta
+//! table that the catalog serves as an Iceberg table.
 
 use crate::access::S3Caller;
 use crate::api::Operations;
 use crate::convert::body::Exclusive;
-use crate::convert::{etag, signed, timestamp};
+use crate::convert::{etag, names, signed, timestamp};
 use crate::error::from_engine;
+use futures::StreamExt;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use lakeport_checksum::s3::Md5;
-use lakeport_gateway::{GeneratedFile, Grant, Principal, split_generated};
-use lakeport_object::{Error, RangeSpec};
+use lakeport_gateway::{
+    EntryFile, GeneratedFile, Grant, Principal, split_entry_file, split_generated,
+};
+use lakeport_iam::Action;
+use lakeport_object::{Error, GetRequest};
 use lakeport_types::{ByteRange, ErrorClass, TimestampMs};
 use s3s::dto::{GetObjectOutput, HeadObjectOutput, StreamingBlob};
 use s3s::{S3Error, S3Result, s3_error};
@@ -18,25 +23,38 @@ use s3s::{S3Error, S3Result, s3_error};
 pub(super) struct Generated {
     file: GeneratedFile,
     range: ByteRange,
-    grant: Grant,
     head: HeadObjectOutput,
 }
 
-/// `None` unless a recipient asks for such a file.
+/// Returns `None` unless `key` is that of such a file. If it stands for an object, `request` gets that object's key.
 pub(super) async fn find(
     api: &Operations,
     s3_caller: &S3Caller,
     key: &str,
-    range: Option<RangeSpec>,
+    request: &mut GetRequest<'_>,
     headers: &HeaderMap,
 ) -> S3Result<Option<Generated>> {
-    let (Principal::TableReader(grant), Some(_)) = (&s3_caller.principal, split_generated(key))
-    else {
+    let agent = || headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or("");
+    let S3Caller { principal, context } = s3_caller;
+    let file = if let Principal::TableReader(grant) = principal {
+        if split_generated(key).is_none() {
+            return Ok(None);
+        }
+        api.gateway.generated_file(grant, key, agent()).await.map_err(refusal)?
+    } else if split_entry_file(key).is_some() && request.version_id.is_none() {
+        let bucket = request.bucket.name.as_str();
+        let found = api.gateway.entry_file(principal, context, bucket, key, agent()).await;
+        match found.map_err(refusal_for_users)? {
+            Some(EntryFile::Generated(file)) => file,
+            Some(EntryFile::Stored(key)) => {
+                request.key = names::key(&key)?;
+                return Ok(None);
+            }
+            None => return Ok(None),
+        }
+    } else {
         return Ok(None);
     };
-    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
-    let generated = api.gateway.generated_file(grant, key, agent.unwrap_or_default()).await;
-    let file = generated.map_err(refusal)?;
     let (size, tag) = match &file {
         GeneratedFile::Metadata(bytes) => (bytes.len() as u64, etag(&Md5::digest(bytes).to_hex())),
         GeneratedFile::Copy { file, etag: tag } => (file.size(), etag(tag)),
@@ -49,13 +67,22 @@ pub(super) async fn find(
         last_modified: Some(timestamp(TimestampMs(0))),
         ..HeadObjectOutput::default()
     };
-    let range = range.map(|range| range.resolve(size)).transpose().map_err(from_engine)?;
+    let range = request.range.map(|range| range.resolve(size)).transpose().map_err(from_engine)?;
     head.content_range =
         range.map(|range| format!("bytes {}-{}/{size}", range.start, range.end - 1));
     let range = range.unwrap_or(ByteRange::all(size));
     head.content_length = Some(signed(range.len()));
-    let grant = Grant { client: s3_caller.context.source_ip, ..*grant };
-    Ok(Some(Generated { file, range, grant, head }))
+    Ok(Some(Generated { file, range, head }))
+}
+
+fn refusal_for_users(class: ErrorClass) -> S3Error {
+    if class == ErrorClass::Forbidden {
+        return s3_error!(
+            AccessDenied,
+            "Reading a Delta table as an Iceberg table needs permission to read all its files."
+        );
+    }
+    refusal(class)
 }
 
 fn refusal(class: ErrorClass) -> S3Error {
@@ -65,16 +92,14 @@ fn refusal(class: ErrorClass) -> S3Error {
         }
         ErrorClass::NotFound => s3_error!(
             NoSuchKey,
-            "This file of the shared table can no longer be generated. Load the table again."
+            "This file of the table can no longer be generated. Load the table again."
         ),
         ErrorClass::InvalidInput => s3_error!(
             InvalidRequest,
             "Clients built on iceberg-rust, such as DataFusion, would read the partition columns of this Delta table as \
-             nulls. Use Delta Sharing, or another Iceberg client such as PyIceberg, DuckDB or ClickHouse."
+             nulls. Use a Delta client, or another Iceberg client such as PyIceberg, DuckDB or ClickHouse."
         ),
-        _ => from_engine(Error::Unavailable {
-            what: "the shared table can't be read now".to_owned(),
-        }),
+        _ => from_engine(Error::Unavailable { what: "the table can't be read now".to_owned() }),
     }
 }
 
@@ -83,8 +108,12 @@ impl Generated {
         self.head
     }
 
-    pub(super) async fn into_get(self, api: &Operations) -> S3Result<GetObjectOutput> {
-        let Self { file, range, grant, head } = self;
+    pub(super) async fn into_get(
+        self,
+        api: &Operations,
+        s3_caller: &S3Caller,
+    ) -> S3Result<GetObjectOutput> {
+        let Self { file, range, head } = self;
         metrics::counter!("lakeport_s3_bytes_total", "direction" => "out").increment(range.len());
         let body = match file {
             GeneratedFile::Metadata(bytes) => {
@@ -99,9 +128,16 @@ impl Generated {
                     class => refusal(class),
                 })?;
                 let (bucket, key) = file.source();
-                StreamingBlob::wrap(Exclusive::new(
-                    api.gateway.watch_shared_file(body, grant, bucket, key),
-                ))
+                StreamingBlob::wrap(Exclusive::new(match &s3_caller.principal {
+                    Principal::TableReader(grant) => {
+                        let grant = Grant { client: s3_caller.context.source_ip, ..*grant };
+                        api.gateway.watch_shared_file(body, grant, bucket, key).left_stream()
+                    }
+                    _ => {
+                        let allowed = s3_caller.allowed(Action::GetObject, bucket, key);
+                        api.gateway.watch_request(body, allowed).right_stream()
+                    }
+                }))
             }
         };
         Ok(GetObjectOutput {

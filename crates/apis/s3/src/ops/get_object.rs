@@ -101,11 +101,11 @@ pub(crate) async fn get(
     let s3_caller = S3Caller::of(&req)?;
     let input = req.input;
     let bucket = handle(api, &input.bucket).await?;
-    let request = request!(api, &s3_caller, &bucket, input, &req.headers);
+    let mut request = request!(api, &s3_caller, &bucket, input, &req.headers);
     if let Some(file) =
-        generated::find(api, &s3_caller, &input.key, request.range, &req.headers).await?
+        generated::find(api, &s3_caller, &input.key, &mut request, &req.headers).await?
     {
-        return Ok(S3Response::new(Box::pin(file.into_get(api)).await?));
+        return Ok(S3Response::new(Box::pin(file.into_get(api, &s3_caller)).await?));
     }
     let answer = match request.range.and_then(|_| joined(&req.headers, http::header::IF_RANGE)) {
         Some(validator) => Box::pin(get_if_range(api, &s3_caller, request, &validator)).await,
@@ -240,9 +240,9 @@ pub(crate) async fn head(
     let s3_caller = S3Caller::of(&req)?;
     let input = req.input;
     let bucket = handle(api, &input.bucket).await?;
-    let request = request!(api, &s3_caller, &bucket, input, &req.headers);
+    let mut request = request!(api, &s3_caller, &bucket, input, &req.headers);
     if let Some(file) =
-        generated::find(api, &s3_caller, &input.key, request.range, &req.headers).await?
+        generated::find(api, &s3_caller, &input.key, &mut request, &req.headers).await?
     {
         return Ok(S3Response::new(file.into_head()));
     }

@@ -46,7 +46,7 @@ impl Tables {
     fn read(view: &ControlView) -> Result<Self, ReadError> {
         let mut buckets: HashMap<String, HashMap<String, SharedAs>> = HashMap::new();
         view.for_each_shared_table(|share, table| {
-            let TableSource::Delta { bucket, location } = &table.source else {
+            let TableSource::Delta { bucket, location, .. } = &table.source else {
                 return;
             };
             if table.options.delete_protection {

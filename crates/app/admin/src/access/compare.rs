@@ -77,6 +77,7 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
         (Object::Recipient, Some(old)) => (format!("recipient {name}"), wider_recipient(old, new)),
         (Object::Share, Some(old)) => (holder, wider_terms(old, new)),
         (Object::Grant, None) => (holder, vec![format!("can now read share {name}")]),
+        (Object::TableGrant, _) => return wider_grant(name, old, new),
         (Object::Token, _) => {
             let end = new.expires_at.as_ref();
             let until = end
@@ -94,6 +95,20 @@ fn widenings(share: &str, old: Option<&Access>, item: &Item) -> Vec<String> {
     };
     let about = |line: String| format!("{subject}: {line}");
     lines.into_iter().map(about).collect()
+}
+
+fn wider_grant(path: &str, old: Option<&Access>, new: &Access) -> Vec<String> {
+    let Some(grant) = new.table_grant.as_ref().filter(|_| !new.closed) else {
+        return Vec::new();
+    };
+    let held = old.filter(|old| !old.closed).and_then(|old| old.table_grant.as_ref());
+    let holder = match (&grant.user, &grant.group) {
+        (Some(user), _) => format!("user {user}"),
+        (None, group) => format!("group {}", group.as_deref().unwrap_or_default()),
+    };
+    let verbs = if grant.write { "read and write" } else { "read" };
+    let is_wider = held.map(|held| held.write) < Some(grant.write);
+    Vec::from_iter(is_wider.then(|| format!("{holder}: can now {verbs} {path}")))
 }
 
 /// Whether a change would have given recipients more of a table's earlier rows. History and publications don't count,

@@ -6,13 +6,14 @@ use crate::error::AdminError;
 use crate::json::print_time;
 use crate::recipients::access::granted_shares;
 use crate::shares::source::source_location;
-use lakeport_admin_api::{Access, AccessObject as Object, RecipientSpec, digest_of};
+use crate::table_access::words::grant_view;
+use lakeport_admin_api::{Access, AccessObject as Object, GrantedAccess, RecipientSpec, digest_of};
 use lakeport_audit::Source;
 use lakeport_metadata::control::{
-    AccessKey, ControlView, LDAP_CONFIG, Properties, Publishing, Restrictions, SchemaSource,
-    SharedTable, Token, Volume, fold_name, ldap_name,
+    AccessKey, ControlView, Grantee, LDAP_CONFIG, Properties, Publishing, Restrictions,
+    SchemaSource, SharedTable, TableGrant, Token, Volume, fold_name, ldap_name,
 };
-use lakeport_proto::control::{IssueToken, command::Kind};
+use lakeport_proto::control::{IssueToken, change_table_grants, command::Kind};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -58,6 +59,10 @@ impl Scope {
             Kind::DeleteUser(c) => Self::User(c.name.clone()),
             Kind::PutGroup(c) => Self::Group(c.group.as_ref()?.name.clone()),
             Kind::DeleteGroup(c) => Self::Group(c.name.clone()),
+            Kind::ChangeTableGrants(c) => match c.grantee.clone()? {
+                change_table_grants::Grantee::User(name) => Self::User(name),
+                change_table_grants::Grantee::Group(name) => Self::Group(name),
+            },
             Kind::PutAccessKey(c) => Self::AccessKey(c.key.as_ref()?.access_key_id.clone()),
             Kind::DeleteAccessKey(c) => Self::AccessKey(c.access_key_id.clone()),
             Kind::SetKeyStatus(c) => Self::AccessKey(c.access_key_id.clone()),
@@ -131,6 +136,7 @@ pub(super) fn table_access(view: &ControlView, table: &SharedTable) -> Result<Ac
         bucket_id: bucket.map(|bucket| bucket.bucket_id),
         closed: source.location.is_none()
             || view.lost_bucket(table)?.is_some()
+            || view.has_lost_entry(&table.source)?
             || view.view_state(table)?.is_closed(),
         // The description of its share has the publishing mode.
         publish: None,
@@ -306,6 +312,44 @@ impl Description {
         self.add(Object::AccessKey, None, &key.id, access);
     }
 
+    /// Also adds those without effect, which a restore of their table would revive.
+    fn add_table_grants(
+        &mut self,
+        view: &ControlView,
+        grantee: &Grantee,
+        grants: &[TableGrant],
+    ) -> Result<(), AdminError> {
+        let (user, group) = match grantee {
+            Grantee::User(name) => (Some(name.clone()), None),
+            Grantee::Group(name) => (None, Some(name.clone())),
+        };
+        for grant in grants {
+            let shown = grant_view(view, grantee, grant)?;
+            let target = shown.target;
+            let granted = GrantedAccess {
+                user: user.clone(),
+                group: group.clone(),
+                warehouse: grant.warehouse.clone(),
+                namespace: grant.namespace.clone(),
+                table_id: target.id.clone(),
+                write: grant.write,
+            };
+            let identity = format!("{:?} {:?}", granted.namespace, granted.table_id);
+            let key = [Object::TableGrant.to_string(), grant.warehouse.clone(), identity];
+            let access = Access {
+                source: Some(target.path.clone()),
+                source_id: target.id.clone(),
+                closed: shown.target_kind == lakeport_admin_api::TargetKind::Dropped,
+                table_grant: Some(granted),
+                ..Access::default()
+            };
+            let item =
+                Item { object: Object::TableGrant, name: target.path, id: target.id, access };
+            self.items.insert(key, item);
+        }
+        Ok(())
+    }
+
     fn add_identity(&mut self, view: &ControlView, scope: &Scope) -> Result<(), AdminError> {
         let holder =
             |enabled, policies| Access { enabled: Some(enabled), policies, ..Access::default() };
@@ -314,14 +358,26 @@ impl Description {
                 for key in view.access_keys_of(name)? {
                     self.add_key(key);
                 }
-                let access = view.user(name)?.map(|user| Access {
+                let user = view.user(name)?;
+                if let Some(user) = &user {
+                    self.add_table_grants(view, &Grantee::User(name.clone()), &user.table_grants)?;
+                }
+                let access = user.map(|user| Access {
                     groups: user.groups.clone(),
                     ..holder(user.is_active(), user.policies)
                 });
                 (Object::User, name, access)
             }
             Scope::Group(name) => {
-                let access = view.group(name)?.map(|g| holder(g.enabled, g.policies));
+                let group = view.group(name)?;
+                if let Some(group) = &group {
+                    self.add_table_grants(
+                        view,
+                        &Grantee::Group(name.clone()),
+                        &group.table_grants,
+                    )?;
+                }
+                let access = group.map(|g| holder(g.enabled, g.policies));
                 (Object::Group, name, access)
             }
             Scope::Policy(name) => {

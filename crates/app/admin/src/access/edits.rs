@@ -13,7 +13,7 @@ use lakeport_admin_api::AccessObject;
 use lakeport_gateway::{Caller, Resource};
 use lakeport_iam::Action;
 use lakeport_metadata::control::edits::{EDIT_BYTES_MAX, Edits, Object};
-use lakeport_metadata::control::{ControlView, Share};
+use lakeport_metadata::control::{ControlView, Share, TableGrant};
 use lakeport_proto::control::{EditRow, command::Kind};
 use lakeport_replication::Replication;
 use lakeport_types::TimestampMs;
@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Fields whose values are not told. A reader of a recipient may not be allowed to see all its shares.
-const UNTOLD: [&str; 10] = [
+const UNTOLD: [&str; 11] = [
+    "tableGrants",
     "rowFilter",
     "partitionFilter",
     "properties",
@@ -245,9 +246,9 @@ pub(crate) fn configuration(view: &ControlView, object: &Object) -> Result<Value
         Object::Token(id) => view.token(*id)?.map(|t| json!({ "description": t.description, "limits": format!("{:?}", t.limits) })),
         Object::User(name) => view.user(name)?.map(|u| json!({
                 "description": u.description, "enabled": u.enabled, "policies": u.policies,
-                "groups": u.groups,
+                "groups": u.groups, "tableGrants": grant_digest(&u.table_grants),
             })),
-        Object::Group(name) => view.group(name)?.map(|g| json!({ "description": g.description, "enabled": g.enabled, "policies": g.policies })),
+        Object::Group(name) => view.group(name)?.map(|g| json!({ "description": g.description, "enabled": g.enabled, "policies": g.policies, "tableGrants": grant_digest(&g.table_grants) })),
         Object::AccessKey(id) => view.access_key(id)?.map(|k| json!({
                 "description": k.description, "enabled": k.enabled, "policy": k.policy,
                 "expiresAt": k.expires.map(print_time),
@@ -265,6 +266,11 @@ pub(crate) fn configuration(view: &ControlView, object: &Object) -> Result<Value
         Object::Secret(name) => view.sealed_secret(name)?.map(|row| json!({ "document": row.revision })),
     };
     Ok(found.unwrap_or_default())
+}
+
+/// Differs whenever the grants do, since each has the revision that made it.
+fn grant_digest(grants: &[TableGrant]) -> Vec<u64> {
+    grants.iter().map(|grant| grant.revision).collect()
 }
 
 fn of_share(view: &ControlView, share: &Share) -> Result<Value, AdminError> {

@@ -3,13 +3,14 @@
 use super::edits::{Subject, configuration, differences, without};
 use super::{Difference, Scope, compare};
 use crate::error::AdminError;
-use lakeport_admin_api::{AccessChange, AccessObject};
+use crate::table_access::words::{grant_views, target_text};
+use lakeport_admin_api::{AccessChange, AccessObject, GrantLevel};
 use lakeport_iam::statements::Statements;
-use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::edits::Object;
+use lakeport_metadata::control::{ControlView, Grantee};
 use lakeport_settings::changes::{deletion, effective_value, in_words};
 use lakeport_types::parse_duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Prefixes of the names of the settings that give nobody access. Any other may, including one that is added later.
 const OPERATIONAL: &str = "admission. audit. change_log. clock. encryption. feature_level. garbage. heal. lifecycle. multipart. \
@@ -130,6 +131,7 @@ impl Effect {
         let [old, new] = views.map(|view| configuration(view, object));
         let [old, new] = [old?, new?].map(|all| without(all, &["description"]));
         let mut was = statements(views[0], object)?;
+        let mut held = grants(views[0], object)?;
         // The members of a disabled group stay active, and lose its denials too.
         if matches!(object, Object::User(_) | Object::AccessKey(_) | Object::IdentityProvider(_)) {
             if new["enabled"] != true {
@@ -140,6 +142,7 @@ impl Effect {
             if old["enabled"] == false {
                 self.widens.push("is enabled".to_owned());
                 was = Statements::default();
+                held.clear();
             }
         }
         match object {
@@ -159,10 +162,50 @@ impl Effect {
                 self.widens.extend(difference.widens);
                 self.narrows.extend(difference.narrows);
                 self.principals = difference.principals;
+                self.add_grants(&held, &grants(views[1], object)?);
             }
         }
         Ok(())
     }
+
+    fn add_grants(&mut self, old: &Grants, new: &Grants) {
+        for (target, write) in new.iter().filter(|(target, write)| old.get(*target) < Some(*write))
+        {
+            let verbs = if *write { "read and write" } else { "read" };
+            self.widens.push(format!("can now {verbs} {target}"));
+        }
+        for (target, write) in old.iter().filter(|(target, write)| new.get(*target) < Some(*write))
+        {
+            let verbs = match (new.contains_key(target), *write) {
+                (true, _) => "write",
+                (false, true) => "read and write",
+                (false, false) => "read",
+            };
+            self.narrows.push(format!("loses the grant to {verbs} {target}"));
+        }
+    }
+}
+
+/// Granted tables and namespaces in words, and whether each may be written.
+type Grants = BTreeMap<String, bool>;
+
+/// The grants that count for a user, or for the members of a group.
+fn grants(view: &ControlView, object: &Object) -> Result<Grants, AdminError> {
+    let held = match object {
+        Object::User(name) => {
+            view.user(name)?.map(|user| view.table_grants_of(&user)).transpose()?
+        }
+        Object::Group(name) => {
+            let group = view.group(name)?.filter(|group| group.enabled);
+            group.map(|group| vec![(Grantee::Group(group.name), group.table_grants)])
+        }
+        _ => None,
+    };
+    let mut all = Grants::new();
+    for grant in grant_views(view, &held.unwrap_or_default())? {
+        *all.entry(target_text(&grant)).or_default() |= grant.access == GrantLevel::Write;
+    }
+    Ok(all)
 }
 
 fn scope_of(object: &Object) -> Option<Scope> {

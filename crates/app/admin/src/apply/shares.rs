@@ -315,7 +315,7 @@ impl SchemaPlan<'_, '_> {
                     "{name} was dropped from the catalog: to share a new table of that name, apply once without it"
                 )));
             }
-            let terms = Terms::new(&wanted.options, false, wanted.delta.is_some())?;
+            let terms = Terms::new(&wanted.options, false, old.source.is_delta())?;
             let mut change = terms.change_from(&declared);
             if wanted.options.start_version == Some(StartVersion::Current) {
                 change.start_version =

@@ -17,7 +17,7 @@ use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{
     ControlView, Group, User, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
-use lakeport_proto::control::{LdapGroup, PutGroup, command};
+use lakeport_proto::control::{GroupRow, LdapGroup, PutGroup, command};
 use std::collections::BTreeSet;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -201,28 +201,26 @@ pub(crate) async fn change_policies(
 async fn resolve_group(
     admin: &Admin,
     view: &ControlView,
-    change: &api::LdapPolicyChange,
+    dn: &str,
+    is_adding: bool,
 ) -> Result<(String, Option<LdapGroup>), AdminError> {
     let unknown = || {
-        AdminError::no_such("NoSuchGroup", "directory group", &change.group)
+        AdminError::no_such("NoSuchGroup", "directory group", dn)
             .with_remedy("pass the full DN of a group below group_search_base_dn; an organisational unit is no group")
     };
-    let name = name_of(&change.group).ok_or_else(unknown)?;
+    let name = name_of(dn).ok_or_else(unknown)?;
     let all = view.ldap_groups()?;
     let first = all.iter().find(|group| group.name == name);
     let present = all.iter().find(|group| {
-        !group.is_missing()
-            && !group.policies.is_empty()
-            && group.dn().as_deref() == Some(bare(&name))
+        !group.is_missing() && group.has_permissions() && group.dn().as_deref() == Some(bare(&name))
     });
     // `ldap:DN` is a stored name, and a DN alone means the group that has it now.
-    let known =
-        if ldap_dn(&change.group).is_some() { first.or(present) } else { present.or(first) };
+    let known = if ldap_dn(dn).is_some() { first.or(present) } else { present.or(first) };
     let known = known.map(|group| (group.name.clone(), None));
-    if let Some(known) = known.clone().filter(|_| change.attach.is_empty()) {
+    if let Some(known) = known.clone().filter(|_| !is_adding) {
         return Ok(known);
     }
-    let entry = match admin.gateway.find_ldap_group(view, bare(&change.group)).await {
+    let entry = match admin.gateway.find_ldap_group(view, bare(dn)).await {
         Ok(Some(entry)) => entry,
         Ok(None) => return known.ok_or_else(unknown),
         Err(error) => return known.ok_or_else(|| error.into()),
@@ -239,12 +237,34 @@ async fn resolve_group(
     Ok((name, Some(entry)))
 }
 
+/// The stored name of a group that is to get or lose a grant. One that is to get it is stored with its entry.
+pub(crate) async fn group_for_grant(
+    admin: &Admin,
+    dn: &str,
+    is_granting: bool,
+) -> Result<String, AdminError> {
+    let attempt = || async move {
+        let view = admin.control(Freshness::Linearizable).await?;
+        let (name, entry) = resolve_group(admin, &view, dn, is_granting).await?;
+        let stored = view.group(&name)?;
+        if is_granting && entry.is_some() && entry != stored.as_ref().and_then(|g| g.ldap.clone()) {
+            let based_on = basis(stored.as_ref().map_or(0, |group| group.revision));
+            let group = Some(GroupRow { ldap: entry, ..user_groups::row_of(&name, stored) });
+            let put = PutGroup { group, based_on, expected_members: None };
+            propose(admin, command::Kind::PutGroup(put), &name).await?;
+        }
+        Ok(name)
+    };
+    Box::pin(retry_if_stale(ATTEMPTS, attempt)).await
+}
+
 async fn change_group(
     admin: &Admin,
     change: &api::LdapPolicyChange,
 ) -> Result<api::LdapPolicies, AdminError> {
     let view = admin.control(Freshness::Linearizable).await?;
-    let (name, entry) = resolve_group(admin, &view, change).await?;
+    let (name, entry) =
+        resolve_group(admin, &view, &change.group, !change.attach.is_empty()).await?;
     let stored = view.group(&name)?;
     let entry =
         entry.filter(|entry| stored.as_ref().and_then(|group| group.ldap.as_ref()) != Some(entry));
@@ -267,7 +287,7 @@ async fn change_group(
         )
         .await?;
     }
-    // Membership is recorded only for groups that have policies.
+    // Membership is recorded only for groups that have permissions.
     if (before.is_empty() || is_bound) && !policies.is_empty() {
         admin.sync_ldap().await;
     }

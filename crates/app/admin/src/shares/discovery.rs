@@ -22,19 +22,19 @@ use lakeport_jobs::{Failure, JobSet};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::limits::{COMMAND_BYTES_MAX, TABLES_PER_SHARE_MAX};
 use lakeport_metadata::control::{
-    ControlView, SchemaSource, Share, SharedTable, TableSource, basis_revision, check_shared_name,
-    fold_name,
+    CatalogName, ControlView, Publishing, SchemaSource, Share, SharedTable, TableSource,
+    basis_revision, check_shared_name, fold_name,
 };
 use lakeport_object::{BucketHandle, Engine, ListObjects, ObjectsPage};
 use lakeport_proto::control::{
-    AlterTable, NewTable, Reason, TableOptions, UpdateShare, command, outcome,
+    AlterTable, EntryRow, NewTable, Reason, TableOptions, UpdateShare, command, outcome,
 };
 use lakeport_restrictions::{bound_table, own};
 use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
 use lakeport_sharing_pipeline::Pipeline;
 use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::lineage;
-use lakeport_sharing_policy::access::sources::{CANDIDATES_MAX, entries};
+use lakeport_sharing_policy::access::sources::{CANDIDATES_MAX, covers_bucket, entries};
 use lakeport_sharing_policy::access::withheld::{Candidate, Rows, Withheld};
 use lakeport_table_read::Error as TableError;
 use lakeport_types::{BucketName, ErrorClass, HasClass};
@@ -63,6 +63,8 @@ const PAGES_MAX: usize = 100;
 const REMOVALS_MAX: usize = 128;
 const NO_LOG: &str =
     "it has no _delta_log folder: if tables are nested in it, share it as a prefix of its own";
+const OTHER_BUCKET: &str = "its files are outside the warehouse's bucket, and the namespace was not shared with permission to \
+    read other buckets: add it by name, or have somebody who may read them pass `--reattach 'SCHEMA/*'` to `lakeport share update`";
 
 /// Who makes these changes, in the audit log. No user can have this name.
 const AUDIT_PRINCIPAL: &str = "lakeport:discovery";
@@ -73,7 +75,7 @@ pub struct ShareDiscovery {
     sharing: Arc<Pipeline>,
     engine: Engine,
     audit: Arc<dyn AuditLog>,
-    pub(super) metadata: MetadataReader,
+    pub(crate) metadata: MetadataReader,
 }
 
 /// Tables of a source by name, or why they can't be shared.
@@ -334,6 +336,11 @@ impl ShareDiscovery {
         table: TableSource,
         former: &BTreeMap<String, String>,
     ) -> Result<NewTable, AdminError> {
+        if table.is_delta() && matches!(round.share.publishing, Publishing::Reference(_)) {
+            return Err(AdminError::invalid(
+                "the share follows a branch or tag, and a Delta table has none: put it into another share",
+            ));
+        }
         let predecessor = round.predecessor(name);
         let mut terms = Terms::default();
         if predecessor.is_none()
@@ -363,7 +370,7 @@ impl ShareDiscovery {
         let sharing = &self.sharing;
         let options = &mut terms.options;
         // Only its log tells that a Delta table is a copy of a restricted one.
-        if is_delta(round.source) && round.withheld.has_ids() {
+        if table.table.is_delta() && round.withheld.has_ids() {
             let found = sharing.validator.identify(&table.table, options).await;
             let (id, _) = found.map_err(|error| table.unreadable(&error))?;
             if let Some(reason) =
@@ -392,7 +399,7 @@ impl ShareDiscovery {
         if id.is_some_and(|id| lineage::had_other_holder(&round.former, name, &id)) {
             options.lineage.get_or_insert_default().is_successor = true;
         }
-        terms.validate(is_delta(round.source))?;
+        terms.validate(table.table.is_delta())?;
         Ok(NewTable {
             discovered: true,
             ..table.into_row(Uuid::from_bytes(self.gateway.random().uuid_bytes()), &terms)
@@ -455,7 +462,7 @@ impl ShareDiscovery {
             return Ok([("*".to_owned(), Err(reason.to_owned()))].into());
         }
         if !is_delta(source) {
-            return iceberg_tables(view, source);
+            return catalog_tables(view, source);
         }
         let bucket = self.bucket(&source.bucket).await?;
         let prefix = key_prefix(source);
@@ -466,7 +473,7 @@ impl ShareDiscovery {
             }
             let location = format!("{prefix}{name}");
             let table = if self.has_log(&bucket, &format!("{location}/")).await? {
-                Ok(TableSource::Delta { bucket: source.bucket.clone(), location })
+                Ok(TableSource::at(&source.bucket, &location))
             } else {
                 Err(NO_LOG.to_owned())
             };
@@ -486,13 +493,15 @@ impl ShareDiscovery {
             return Ok(None);
         }
         if !is_delta(source) {
-            let table = lineage::named(&source.bucket, &source.namespace, name);
-            return Ok(view.shared_entry(&table)?.map(|_| TableSource::Uniform(table)));
+            let warehouse = &source.bucket;
+            let namespace = &source.namespace;
+            let entry = view.table_named(CatalogName { warehouse, namespace, table: name })?;
+            return Ok(entry.and_then(|entry| candidate(source, &entry).ok()));
         }
         let location = format!("{}{name}", key_prefix(source));
         let bucket = self.bucket(&source.bucket).await?;
         let is_table = !is_hidden(name) && self.has_log(&bucket, &format!("{location}/")).await?;
-        Ok(is_table.then(|| TableSource::Delta { bucket: source.bucket.clone(), location }))
+        Ok(is_table.then(|| TableSource::at(&source.bucket, &location)))
     }
 
     /// Refuses a prefix that is a table itself: its folders are partitions.
@@ -579,17 +588,19 @@ fn traces_of(table: &SharedTable) -> Vec<String> {
     [lineage::name_holder(table)].into_iter().chain(lineage::to_remember(table)).collect()
 }
 
-fn iceberg_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {
+/// Returns a table of a namespace as its share would have it, or why it can't be shared.
+fn candidate(source: &SchemaSource, entry: &EntryRow) -> Result<TableSource, String> {
+    let table = TableSource::of_entry(&source.bucket, entry);
+    if covers_bucket(source, &table) { Ok(table) } else { Err(OTHER_BUCKET.to_owned()) }
+}
+
+fn catalog_tables(view: &ControlView, source: &SchemaSource) -> Result<Candidates, AdminError> {
     let entries = entries(view, source)?;
     if entries.len() > CANDIDATES_MAX {
         return Err(too_large(source));
     }
     let included = entries.into_iter().filter(|entry| !is_excluded(source, &entry.name));
-    let tables = included.map(|entry| {
-        let table = lineage::named(&source.bucket, &entry.levels, &entry.name);
-        (entry.name, Ok(TableSource::Uniform(table)))
-    });
-    Ok(tables.collect())
+    Ok(included.map(|entry| (entry.name.clone(), candidate(source, &entry))).collect())
 }
 
 /// All schemas that have a source. Those in `known` keep their schedule.

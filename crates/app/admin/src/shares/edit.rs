@@ -23,7 +23,7 @@ use crate::router::Admin;
 use crate::share_access::{
     may_list, may_read_allowed, may_read_folder, may_read_successors, may_read_table, may_write,
 };
-use crate::table_check::{Source, new_row, requested};
+use crate::table_check::{Source, new_row, requested, with_format};
 use lakeport_admin_api::{TableCheckView, TableOptionsView, TableRef};
 use lakeport_diagnostics::{Advice, Code, Warning};
 use lakeport_gateway::Caller;
@@ -231,17 +231,17 @@ impl<'a> Edit<'a> {
         check_name(schema)?;
         check_name(name)?;
         let full_name = format!("{schema}.{name}");
-        let mut table = requested(table)?;
+        let mut table = with_format(self.view, requested(table)?)?;
         let about = |error: AdminError| error.about(&format!("table '{schema}.{name}'"));
         let mut terms = refuse_empty(options)
-            .and_then(|()| Terms::new(options, default_history, is_delta(&table)))
+            .and_then(|()| Terms::new(options, default_history, table.is_delta()))
             .map_err(about)?;
         let Resolution { is_whole_view, consequence } =
             Box::pin(self.admin.resolve_view(self.caller, self.view, &mut table, &mut terms))
                 .await?;
         self.consequences.extend(consequence);
         let mut terms = self
-            .with_rule(&Terms::default(), terms, &OwnOptions::default(), is_delta(&table))
+            .with_rule(&Terms::default(), terms, &OwnOptions::default(), table.is_delta())
             .map_err(about)?;
         let source = Source::find(self.view, schema, name, table)?;
         self.authorize(&full_name, &source.table, &Terms::default(), &terms).await?;
@@ -415,7 +415,7 @@ impl<'a> Edit<'a> {
         ));
         let base = base_of(table, self.source_of(&table.schema)?.as_ref());
         let mut new =
-            self.changed_terms(&name, &old, change, addressed, &base, is_delta(&table.source))?;
+            self.changed_terms(&name, &old, change, addressed, &base, table.source.is_delta())?;
         let is_by_rule = !sets_filters(change)
             && Restrictions::of(&new.options).filters != Restrictions::of(&old.options).filters;
         // A rule opens a closed table no more readily than the options of a source do.
@@ -428,7 +428,7 @@ impl<'a> Edit<'a> {
             self.renamed(table.source.clone())?
         };
         self.authorize(&name, &followed, &old, &new).await?;
-        if old.options.by_name && !new.options.by_name && is_delta(&table.source) {
+        if old.options.by_name && !new.options.by_name && table.source.is_delta() {
             Box::pin(self.bind_to_table(table, &mut new.options)).await?;
         }
         let adds_location = new
@@ -476,8 +476,8 @@ impl<'a> Edit<'a> {
     ) -> Result<(), AdminError> {
         may_read_table(self.caller, self.view, name, table).await?;
         may_read_allowed(self.caller, name, &new.options).await?;
-        may_read_successors(self.caller, table, &new.options).await?;
-        if let TableSource::Delta { bucket, location } = table {
+        may_read_successors(self.caller, self.view, table, &new.options).await?;
+        if let TableSource::Delta { bucket, location, .. } = table {
             may_write(self.caller, bucket, location, &old.options, &new.options).await?;
         }
         Ok(())
@@ -719,15 +719,11 @@ fn mark_if_successor(old: &SharedTable, source: &TableSource, terms: &mut Terms)
     let was_successor = old.options.lineage.as_ref().is_some_and(|l| l.is_successor);
     let is_other = match lineage::own_id(old) {
         Some(id) => Some(id) != lineage::known_id(source, &terms.options),
-        None => old.source != *source,
+        None => !lineage::is_same_table(&old.source, source),
     };
     if (is_other || was_successor) && old.history && terms.history {
         terms.options.lineage.get_or_insert_default().is_successor = true;
     }
-}
-
-fn is_delta(table: &TableSource) -> bool {
-    matches!(table, TableSource::Delta { .. })
 }
 
 fn check_name(name: &str) -> Result<(), AdminError> {

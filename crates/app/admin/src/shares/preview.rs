@@ -45,6 +45,13 @@ pub(super) async fn preview(
     if let Some(bucket) = view.lost_bucket(&table)? {
         return Err(AdminError::invalid(super::view::lost_bucket_message(&bucket, &schema, &name)));
     }
+    if view.has_lost_entry(&table.source)? {
+        let message =
+            format!("table '{full_name}' was dropped from the catalog, so recipients get nothing");
+        return Err(
+            AdminError::invalid(message).with_remedy("bring it back with `lakeport table undrop`")
+        );
+    }
     if let Some(why) = report::closure(&view, &table)? {
         return Err(AdminError::invalid(why));
     }
@@ -52,6 +59,7 @@ pub(super) async fn preview(
         return Err(AdminError::unavailable("the view's new definition has not been read yet"));
     }
     let attributes = attributes_of(&caller, &view, &share, request).await?;
+    audit::source_read(audit::Through::Preview, &view, &table.source);
     let read = async {
         let table = admin.sharing.tables.resolve(&view, share.id, table, &attributes).await?;
         admin.sharing.previews.preview_as(&table, n_rows).await

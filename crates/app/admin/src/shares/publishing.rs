@@ -139,7 +139,7 @@ impl Admin {
                     ))
                     .with_code(Code::TableBlocksPublishing { schema, table: name })
             };
-            if view.lost_bucket(&table)?.is_some() {
+            if view.lost_bucket(&table)?.is_some() || view.has_lost_entry(&table.source)? {
                 continue;
             }
             let identities = &self.sharing.history.versions.identities;

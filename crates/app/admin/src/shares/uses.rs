@@ -38,7 +38,7 @@ impl Selection {
             locations.iter().any(|(key, _)| self.overlaps(locations.bucket(), key))
         };
         let in_own_location = match &table.source {
-            TableSource::Delta { bucket, location } => self.overlaps(bucket, location),
+            TableSource::Delta { bucket, location, .. } => self.overlaps(bucket, location),
             TableSource::Uniform(_) => view
                 .entry_for_recipients(table)?
                 .is_some_and(|(_, entry)| overlaps_any(TableLocations::of(&entry))),

@@ -6,8 +6,8 @@ use super::{rule, source};
 use crate::error::AdminError;
 use crate::json::print_time;
 use lakeport_admin_api::{
-    CopyProgressView, SchemaView, ShareView, SkippedTableView, TableRef, TableView, ViewDefinition,
-    VolumeView,
+    CopyProgressView, DeltaLocation, SchemaView, ShareView, SkippedTableView, TableRef, TableView,
+    ViewDefinition, VolumeView,
 };
 use lakeport_diagnostics::{Code, Diagnostic};
 use lakeport_metadata::control::{ControlView, Schema, Share, SharedTable, TableSource};
@@ -109,8 +109,25 @@ fn schema_view(
 
 pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<TableView, AdminError> {
     let mut removed = false;
+    let mut delta = None;
     let source = match table.source.clone() {
-        TableSource::Delta { bucket, location } => TableRef::Delta { bucket, location },
+        TableSource::Delta { bucket, location, entry: None } => {
+            TableRef::Delta { bucket, location }
+        }
+        TableSource::Delta { bucket, location, entry: Some(mut entry) } => {
+            match view.entry_behind(&table.source)? {
+                Some(_) if table.options.by_name => {}
+                Some((_, row)) => (entry.namespace, entry.table) = (row.levels, row.name),
+                None => removed = true,
+            }
+            delta = Some(Box::new(DeltaLocation { bucket, location }));
+            TableRef::Uniform {
+                warehouse: entry.warehouse,
+                namespace: entry.namespace.join("."),
+                table: entry.table,
+                leave_out_columns: false,
+            }
+        }
         TableSource::Uniform(mut source) => {
             match view.entry_for_recipients(table)? {
                 Some(_) if table.options.by_name => {}
@@ -141,6 +158,7 @@ pub(crate) fn table_view(view: &ControlView, table: &SharedTable) -> Result<Tabl
             .as_ref()
             .map(|shared| Box::new(ViewDefinition { version, ..report::definition(shared) })),
         id: table.id.to_string(),
+        delta,
         removed,
         options: Terms::of_table(table).view(),
         discovered: table.discovered,

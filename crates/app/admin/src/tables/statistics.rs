@@ -1,40 +1,66 @@
 //! The rows, size and last commit of tables, from their metadata.
 
-use super::readable;
+use super::{commit_time, readable};
 use crate::error::AdminError;
-use crate::json::{Body, print_time};
+use crate::json::Body;
 use crate::router::Admin;
+use crate::table_check::Source;
 use axum::Json;
 use axum::extract::State;
 use futures::{FutureExt, StreamExt, stream};
-use lakeport_admin_api::{StatisticsList, StatisticsQuery, TableStatistics, TableView};
+use lakeport_admin_api::{StatisticsList, StatisticsQuery, TableRef, TableStatistics, TableView};
 use lakeport_gateway::Caller;
+use lakeport_metadata::Freshness;
+use lakeport_metadata::control::ControlView;
 use lakeport_table_read::Error;
-use lakeport_types::TimestampMs;
 use std::time::Duration;
 
 const TABLES_MAX: usize = 50;
-const TABLES_AT_ONCE: usize = 5;
+pub(super) const TABLES_AT_ONCE: usize = 5;
 /// All tables of a request then take less than the minute that load balancers wait.
-const TIME_PER_TABLE: Duration = Duration::from_secs(5);
+pub(super) const TIME_PER_TABLE: Duration = Duration::from_secs(5);
 
 pub(super) async fn list(
     State(admin): State<Admin>,
     caller: Caller,
     body: Body<StatisticsQuery>,
 ) -> Result<Json<StatisticsList>, AdminError> {
-    let tables = body.parse()?.tables;
+    let mut tables = body.parse()?.tables;
     if tables.len() > TABLES_MAX {
         return Err(AdminError::invalid(format!("a request has at most {TABLES_MAX} tables")));
     }
-    let all: Vec<_> = tables.iter().map(|table| of_table(&admin, &caller, table).boxed()).collect();
+    for table in &mut tables {
+        // Counting needs no column, so types that Delta lacks are no obstacle.
+        if let TableRef::Uniform { leave_out_columns, .. } = &mut table.source {
+            *leave_out_columns = true;
+        }
+    }
+    let view = admin.control(Freshness::Linearizable).await?;
+    let all: Vec<_> =
+        tables.iter().map(|table| of_request(&admin, &caller, &view, table).boxed()).collect();
     Ok(Json(StatisticsList { tables: stream::iter(all).buffered(TABLES_AT_ONCE).collect().await }))
 }
 
-async fn of_table(admin: &Admin, caller: &Caller, table: &TableView) -> TableStatistics {
+async fn of_request(
+    admin: &Admin,
+    caller: &Caller,
+    view: &ControlView,
+    table: &TableView,
+) -> TableStatistics {
+    match readable(admin, caller, view, table).await {
+        Ok((source, _)) => of_source(admin, &source).await,
+        Err(error) => failed(&error),
+    }
+}
+
+pub(super) fn failed(error: &AdminError) -> TableStatistics {
+    TableStatistics { error: Some(error.body().message.clone()), ..TableStatistics::default() }
+}
+
+pub(super) async fn of_source(admin: &Admin, source: &Source) -> TableStatistics {
     let mut found = TableStatistics::default();
     if let Ok(Err(error)) =
-        tokio::time::timeout(TIME_PER_TABLE, fill(admin, caller, table, &mut found)).await
+        tokio::time::timeout(TIME_PER_TABLE, fill(admin, source, &mut found)).await
     {
         found.error = Some(error.body().message.clone());
     }
@@ -43,14 +69,11 @@ async fn of_table(admin: &Admin, caller: &Caller, table: &TableView) -> TableSta
 
 async fn fill(
     admin: &Admin,
-    caller: &Caller,
-    table: &TableView,
+    source: &Source,
     found: &mut TableStatistics,
 ) -> Result<(), AdminError> {
-    let (source, _) = readable(admin, caller, table).await?;
     let snapshot = source.snapshot(&admin.tables).await?;
-    found.updated_at =
-        snapshot.timestamp.and_then(|ms| Some(print_time(TimestampMs(ms.try_into().ok()?))));
+    found.updated_at = snapshot.timestamp.and_then(commit_time);
     let unreadable = |error: Error| source.unreadable(&error);
     let mut files = admin.tables.files(&snapshot).await.map_err(unreadable)?;
     let mut n_rows = Some(0_u64);

@@ -264,6 +264,8 @@ fn audit() -> Vec<(&'static str, &'static str, String, Value)> {
         ("GET", "/audit", Value::Null),
         ("DELETE", "/audit/webhook", Value::Null),
         ("POST", "/audit/search", json!({"events": ["admin"], "since": "7d", "limit": 5})),
+        ("POST", "/audit/readers", json!({"source": "s3://lake/orders", "column": "id"})),
+        ("POST", "/audit/export", json!({"text": "webhook"})),
         ("POST", "/share-activity", json!({"table": "orders", "interval": "1h"})),
     ];
     let request =
@@ -286,6 +288,7 @@ async fn tables(world: &World) -> Vec<(&'static str, &'static str, String, Value
         ("/tables/preview", orders("t")),
         ("/tables/inventory", json!({"bucket": "lake"})),
         ("/tables/statistics", json!({"tables": [orders("t")]})),
+        ("/tables/history", json!({"table": orders("t"), "limit": 1})),
     ];
     let request = |(path, body): (&'static str, _)| ("POST", path, path.to_owned(), body);
     world.done("root", "POST", "/recipients", &json!({"name": "viewer"})).await;
@@ -318,6 +321,7 @@ async fn bodies_are_as_the_document_says() {
         .chain(crate::shares::requests())
         .chain(crate::doctor::requests(&world, &issuer).await)
         .chain(tables(&world).await)
+        .chain(crate::table_access::requests(&world).await)
         .chain(membership())
         .chain(audit())
         .chain(events())

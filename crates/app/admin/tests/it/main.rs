@@ -14,4 +14,5 @@ mod rights;
 mod shares;
 mod signing_key;
 mod stopping;
+mod table_access;
 mod world;

@@ -45,6 +45,7 @@ enum Verb {
     Delete(NameArgs),
     #[command(before_help = "Examples:
   lakeport admin policy explain here/alice s3:GetObject sales/2026/orders.csv
+  lakeport admin policy explain here/alice s3tables:GetTableData lake/tpch/orders
   lakeport admin policy explain here/anonymous s3:ListBucket sales --context s3:prefix=public/
   lakeport admin policy explain here/alice admin:CreateUser")]
     /// Say whether a request would be allowed, and by which statements
@@ -59,7 +60,7 @@ struct ExplainArgs {
     user: String,
     /// Action, such as s3:GetObject
     action: String,
-    /// BUCKET, BUCKET/KEY or an ARN (default: the store)
+    /// BUCKET[/KEY], WAREHOUSE[/NAMESPACE[/TABLE]], an s3:// URL or an ARN (default: the store)
     resource: Option<String>,
     /// Condition key of the request (repeatable). Address, TLS and time default to those of this command
     #[arg(long, value_name = "KEY=VALUE")]

@@ -57,7 +57,7 @@ struct RunArgs {
     /// BUCKET, BUCKET/PREFIX/ or BUCKET/KEY
     #[arg(value_name = "PATH")]
     key_or_prefix: String,
-    /// A table in that warehouse or bucket: NAMESPACE/TABLE for Iceberg, or its folder for Delta
+    /// A table in that warehouse or bucket: its NAMESPACE/TABLE of that time, or a Delta table's folder
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
     /// A time such as 2026-01-31T09:00:00Z, a duration before now such as 10m, or `latest` for what a replica has now

@@ -2,6 +2,7 @@
 
 use super::{deleted, list_text, yes_no};
 use crate::api::Basis;
+use crate::table_access::grants_text;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -40,7 +41,7 @@ enum Verb {
     /// Change the given fields and keep the others
     Update(ChangeArgs),
     #[command(before_help = "Examples:\n  lakeport admin user delete here/alice")]
-    /// Delete a user and their access keys
+    /// Delete a user with their access keys and grants
     #[command(visible_aliases = ["rm", "remove"])]
     Delete(NameArgs),
 }
@@ -151,6 +152,7 @@ fn user_text(user: &User) -> String {
         format!("Enabled: {}", enabled_text(user)),
         format!("Policies: {}", list_text(&user.policies)),
         format!("Groups: {}", list_text(&user.groups)),
+        grants_text(&user.table_grants, &api::IdentityKind::User),
         format!("Access keys: {}", list_text(&user.access_keys)),
         format!("Description: {}", user.description),
         format!("Created: {}", user.created_at),

@@ -2,6 +2,7 @@
 
 use super::{deleted, list_text, yes_no};
 use crate::api::{Api, Basis};
+use crate::table_access::grants_text;
 use crate::target::AliasArg;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
@@ -70,10 +71,10 @@ struct ChangeArgs {
     /// Free-text description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Apply the group's policies to its members
+    /// Apply the group's policies and grants to its members
     #[arg(long)]
     enable: bool,
-    /// Stop applying the group's policies, including their denials
+    /// Stop applying the group's grants and policies, including their denials
     #[arg(long, conflicts_with = "enable")]
     disable: bool,
 }
@@ -107,6 +108,7 @@ pub(super) async fn run(args: GroupArgs, context: &Context) -> Result<(), Client
                     format!("Group: {}", group.name),
                     format!("Enabled: {}", yes_no(group.enabled)),
                     format!("Policies: {}", list_text(&group.policies)),
+                    grants_text(&group.table_grants, &api::IdentityKind::Group),
                     format!("Members: {}", list_text(&group.members)),
                     format!("Description: {}", group.description),
                     format!("Updated: {}", group.updated_at),

@@ -3,23 +3,25 @@
 use super::Catalog;
 use super::names::{Entry, Namespace, parse, parse_entry, parse_levels};
 use super::namespace::format_levels;
+use super::register::url_of;
 use super::shared::shares_of;
 use crate::admin::{items, text};
 use crate::api::Api;
 use crate::confirm::confirm;
-use crate::table_path::{delta_at, is_location, is_not_in_catalog};
+use crate::table_path::{delta_at, is_empty, is_location, is_not_in_catalog, split_url};
 use crate::target::check_word;
 use crate::{Advice, ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api as api;
-use lakeport_diagnostics::Code;
-use lakeport_table_read::TableSnapshot;
+use lakeport_diagnostics::{Code, shell_word};
+use lakeport_table_read::{TableRef, TableSnapshot};
 use reqwest::Method;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const DROPPED: &str = "dropped-tables";
+const CLOCKS_APART_MS: i64 = 500;
 const HEADINGS: [&str; 6] = ["NAMESPACE", "NAME", "UUID", "DROPPED", "UNDROP UNTIL", "THEN"];
 
 #[derive(Args)]
@@ -36,10 +38,10 @@ const HEADINGS: [&str; 6] = ["NAMESPACE", "NAME", "UUID", "DROPPED", "UNDROP UNT
 pub(crate) struct UndropArgs {
     #[command(flatten)]
     table: Selection,
-    /// Give an Iceberg table this name
+    /// Give the table this name
     #[arg(long, value_name = "NAME")]
     to_name: Option<String>,
-    /// Put an Iceberg table into this namespace of the same warehouse
+    /// Put the table into this namespace of the same warehouse
     #[arg(long, value_name = "NAMESPACE")]
     to_namespace: Option<String>,
 }
@@ -158,7 +160,7 @@ pub(crate) async fn record_delta_drop(
     }
 }
 
-/// Lists the dropped Iceberg tables of a warehouse or namespace.
+/// Lists the dropped tables of a warehouse or namespace.
 async fn dropped(catalog: &Catalog, within: &Namespace) -> Result<Vec<Value>, ClientError> {
     let joined = catalog.joined(&within.warehouse, &within.levels).await?;
     let mut tables = Vec::new();
@@ -211,14 +213,78 @@ impl Folder {
         let as_json = |table: api::DroppedDeltaTable| {
             json!({
                 "format": "delta", "uuid": table.uuid, "namespace": [], "name": table.location, "version": table.version,
+                "location": url_of(&TableRef::new(&table.bucket, &table.location)),
                 "dropped-ms": table.dropped_ms, "undrop-until-ms": table.undrop_until_ms, "purge": true,
             })
         };
         Ok(tables.map(as_json).collect())
     }
 
+    /// The folder of a dropped Delta entry whose files were deleted with it.
+    fn of_purged(alias: &str, table: &Value) -> Option<Self> {
+        let url = table["location"].as_str().filter(|_| table["format"] == "delta");
+        let (bucket, location) = split_url(url?)?;
+        (table["purge"] == true).then(|| Self {
+            alias: alias.to_owned(),
+            bucket: bucket.to_owned(),
+            location: location.to_owned(),
+        })
+    }
+
+    /// Finds the record of the files that were deleted just before an entry was dropped.
+    async fn files_of(
+        &self,
+        entry: &Value,
+        context: &Context,
+    ) -> Result<Option<Value>, ClientError> {
+        let drops = self.dropped(context).await?.into_iter();
+        let own = drops.filter(|files| is_drop_of(files, entry));
+        Ok(own.max_by_key(|files| files["dropped-ms"].as_i64()))
+    }
+
     fn name_of(&self, table: &Value) -> api::DroppedDeltaName {
         api::DroppedDeltaName { location: self.location.clone(), uuid: text(table, "uuid") }
+    }
+
+    /// Returns the record of a purged entry's files, or `None` if the folder has a log again. Fails if it has neither.
+    async fn lost_files(
+        &self,
+        entry: &Value,
+        context: &Context,
+    ) -> Result<Option<Value>, ClientError> {
+        let folder = TableRef::new(&self.bucket, &self.location);
+        let files = self.files_of(entry, context).await?;
+        if files.is_some() || !is_empty(&self.alias, &folder, "_delta_log/", context).await? {
+            return Ok(files);
+        }
+        let message = format!(
+            "the files of the table were deleted, and the recovery window of bucket {} does not have them",
+            self.bucket
+        );
+        Err(ClientError::refused(404, "NoSuchTable", &message)
+            .with_remedy("take it off the list with `lakeport table dropped release`"))
+    }
+
+    async fn release(&self, files: &Value, context: &Context) -> Result<(), ClientError> {
+        let client = context.api(&self.alias)?;
+        client.call(&api::RELEASE_DELTA_DROP, [&self.bucket], &self.name_of(files)).await.map(drop)
+    }
+
+    async fn release_files_of(&self, entry: &Value, context: &Context) -> Result<(), ClientError> {
+        match self.files_of(entry, context).await? {
+            Some(files) => self.release(&files, context).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Restores the files of a purged entry, and returns the store's notes.
+    async fn restore(&self, entry: &Value, context: &Context) -> Result<Vec<String>, ClientError> {
+        let Some(files) = self.lost_files(entry, context).await? else {
+            return Ok(Vec::new());
+        };
+        let client = context.api(&self.alias)?;
+        let name = self.name_of(&files);
+        Ok(client.call(&api::UNDROP_DELTA_TABLE, [&self.bucket], &name).await?.notes)
     }
 
     fn rendered(&self) -> String {
@@ -226,15 +292,32 @@ impl Folder {
     }
 }
 
-/// Joins what a path has of both formats, the latest first. A path may mean nothing for one of them, and the user may be
-/// allowed to list only one.
+/// Whether a dropped folder may have been purged with a dropped entry. The two records have different clocks.
+fn is_drop_of(files: &Value, entry: &Value) -> bool {
+    let ms = |table: &Value| table["dropped-ms"].as_i64().unwrap_or_default();
+    entry["purge"] == true
+        && entry["location"] == files["location"]
+        && ms(files) <= ms(entry) + CLOCKS_APART_MS
+}
+
+/// Joins what a path has in the catalog and as a folder, the latest first. A path may mean nothing for one of them, and the
+/// user may be allowed to list only one.
 fn both(
-    iceberg: Result<Vec<Value>, ClientError>,
-    delta: Result<Vec<Value>, ClientError>,
+    entries: Result<Vec<Value>, ClientError>,
+    folders: Result<Vec<Value>, ClientError>,
 ) -> Result<Vec<Value>, ClientError> {
     let is_denied = |error: &ClientError| matches!(error, ClientError::Refused { status: 403, .. });
-    let mut tables = match (iceberg, delta) {
-        (Ok(iceberg), Ok(delta)) => [iceberg, delta].concat(),
+    let mut tables = match (entries, folders) {
+        (Ok(entries), Ok(mut folders)) => {
+            // A purged Delta entry stands for its files.
+            folders.sort_by_key(|files| files["dropped-ms"].as_i64());
+            for entry in &entries {
+                if let Some(at) = folders.iter().rposition(|files| is_drop_of(files, entry)) {
+                    folders.remove(at);
+                }
+            }
+            [entries, folders].concat()
+        }
         // A node of the previous release knows no dropped Delta tables.
         (Ok(tables), Err(ClientError::Foreign { status: 404, .. })) => tables,
         (Ok(tables), Err(error)) if is_not_in_catalog(&error) || is_denied(&error) => tables,
@@ -250,15 +333,15 @@ fn both(
 }
 
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
-    let iceberg = async {
+    let entries = async {
         if is_location(&args.words) {
             return Ok(Vec::new());
         }
         let within = parse(&args.words, "table dropped list ALIAS/WAREHOUSE[/NAMESPACE]")?;
         dropped(&context.catalog(&within.alias)?, &within).await
     };
-    let delta = async { Folder::parse(&args.words)?.dropped(context).await };
-    let tables = both(iceberg.await, delta.await)?;
+    let folders = async { Folder::parse(&args.words)?.dropped(context).await };
+    let tables = both(entries.await, folders.await)?;
     context.out.list("DroppedTable", &tables, &HEADINGS, cells)
 }
 
@@ -295,7 +378,7 @@ impl Selection {
             });
             tables
         };
-        let iceberg = async {
+        let entries = async {
             if is_location(&self.words) {
                 return Ok(Vec::new());
             }
@@ -303,11 +386,11 @@ impl Selection {
             let catalog = context.catalog(&entry.namespace.alias)?;
             Ok(named(dropped(&catalog, &entry.namespace).await?, &entry.name))
         };
-        let delta = async {
+        let folders = async {
             let folder = Folder::parse(&self.words)?;
             Ok(named(folder.dropped(context).await?, &folder.location))
         };
-        let mut found = both(iceberg.await, delta.await)?;
+        let mut found = both(entries.await, folders.await)?;
         let folder = Folder::parse(&self.words);
         let place = folder.as_ref().map(|own| format!("{}/{}", own.alias, own.bucket));
         let place = place.unwrap_or_else(|_| "ALIAS/WAREHOUSE".to_owned());
@@ -322,13 +405,13 @@ impl Selection {
             let remedy = format!(
                 "{see}. A table is listed within its bucket's recovery window or iceberg.undrop_period. For one that was \
                  deleted otherwise, or that a replica has, run `lakeport admin restore run {place} --table TABLE --at TIME`. \
-                 If an Iceberg table's files remain, use `lakeport table register`"
+                 If a table's files remain, use `lakeport table register`"
             );
             return Err(
                 ClientError::refused(404, "NoSuchTableException", &message).with_remedy(&remedy)
             );
         };
-        let place = if table["format"] == "delta" {
+        let place = if items(&table, "namespace").is_empty() {
             Place::Folder(folder?)
         } else {
             Place::Catalog(parse_entry(&self.words, form)?)
@@ -341,10 +424,10 @@ pub(crate) async fn undrop(args: &UndropArgs, context: &Context) -> Result<(), C
     let form = "table undrop ALIAS/WAREHOUSE/NAMESPACE/TABLE";
     let Found { place, table } = args.table.find(form, context).await?;
     match place {
-        Place::Catalog(name) => undrop_iceberg(args, name, &table, context).await,
+        Place::Catalog(name) => Box::pin(undrop_entry(args, name, &table, context)).await,
         Place::Folder(_) if args.to_name.is_some() || args.to_namespace.is_some() => {
             Err(ClientError::usage(
-                "a Delta table returns to its own folder",
+                "a Delta table without a name in the catalog returns to its own folder",
                 "leave out --to-name and --to-namespace",
             ))
         }
@@ -369,7 +452,7 @@ async fn undrop_delta(
     Ok(())
 }
 
-async fn undrop_iceberg(
+async fn undrop_entry(
     args: &UndropArgs,
     mut to: Entry,
     table: &Value,
@@ -382,6 +465,14 @@ async fn undrop_iceberg(
     }
     if let Some(namespace) = &args.to_namespace {
         to.namespace.levels = parse_levels(&namespace.split('/').collect::<Vec<_>>())?;
+    }
+    let purged = Folder::of_purged(&to.namespace.alias, table);
+    if let Some(folder) = &purged {
+        // A user with only a grant can see the folder only once the entry is back.
+        match folder.lost_files(table, context).await {
+            Err(ClientError::Refused { status: 403, .. }) => {}
+            found => drop(found?),
+        }
     }
     let uuid = text(table, "uuid");
     let path = [to.namespace.warehouse.as_str(), DROPPED, &uuid, "undrop"];
@@ -403,10 +494,20 @@ async fn undrop_iceberg(
             error
         }
     })?;
+    let mut notes = Vec::new();
+    if let Some(folder) = &purged {
+        notes = folder.restore(table, context).await.inspect_err(|_| {
+            let url = shell_word(&text(table, "location"));
+            context.out.note(&format!(
+                "The table has its name again, but not its files: run `lakeport table undrop {url}`."
+            ));
+        })?;
+    }
     let mut object = to.identifier();
     object["uuid"] = uuid.into();
     let message = format!("Table '{}' undropped.", to.rendered());
     context.out.done("TableUndropped", &object, &message)?;
+    notes.iter().for_each(|note| context.out.note(note));
     if let Ok(Some(shares)) = shares_of(&to, context).await {
         context.out.note(&format!("Recipients can read it again: {shares}"));
     }
@@ -428,12 +529,16 @@ async fn release(args: &ReleaseArgs, context: &Context) -> Result<(), ClientErro
             let Namespace { alias, warehouse, .. } = &name.namespace;
             let path = [warehouse.as_str(), DROPPED, &text(&table, "uuid")];
             context.catalog(alias)?.change(Method::DELETE, &path, &[], &()).await?;
+            if let Some(folder) = Folder::of_purged(alias, &table)
+                && let Err(error) = folder.release_files_of(&table, context).await
+            {
+                let left =
+                    format!("{} can still be undropped as a folder: {error}", folder.rendered());
+                context.out.warn(Advice::FilesLeft, left);
+            }
         }
         Place::Folder(folder) => {
-            let client = context.api(&folder.alias)?;
-            client
-                .call(&api::RELEASE_DELTA_DROP, [&folder.bucket], &folder.name_of(&table))
-                .await?;
+            folder.release(&table, context).await?;
         }
     }
     let files = if table["purge"] == true { "are deleted" } else { "stay" };

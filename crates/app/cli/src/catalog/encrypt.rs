@@ -2,7 +2,7 @@
 
 use super::EntryRoute;
 use super::names::parse;
-use crate::table_path::{iceberg_table, is_location};
+use crate::table_path::{catalog_table, is_location};
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
@@ -86,7 +86,7 @@ pub(crate) async fn run(args: EncryptArgs, context: &Context) -> Result<(), Clie
         catalog = context.catalog(&parsed.alias)?;
         (vec!["warehouses", parsed.warehouse.as_str()], format!("Warehouse '{}'", parsed.warehouse))
     } else {
-        table = iceberg_table(&target.words, &form, context).await?;
+        table = catalog_table(&target.words, &form, context).await?;
         (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
         (route.path().to_vec(), format!("Table '{}'", table.rendered()))
     };

@@ -4,7 +4,7 @@ use super::EntryRoute;
 use super::names::Entry;
 use super::shared::{shares_of, unknown_shares};
 use crate::admin::{items, text};
-use crate::table_path::iceberg_table;
+use crate::table_path::catalog_table;
 use crate::{ClientError, Context};
 use clap::{Args, Subcommand};
 use lakeport_admin_api::Plan;
@@ -69,7 +69,7 @@ impl EditArgs {
             format!("table location {verb} ALIAS/WAREHOUSE/NAMESPACE/TABLE s3://WAREHOUSE/FOLDER");
         match &self.words[..] {
             [table @ .., location] if location.contains("://") => {
-                Ok((iceberg_table(table, &form, context).await?, location))
+                Ok((catalog_table(table, &form, context).await?, location))
             }
             _ => Err(ClientError::wrong_form("the last argument must be an s3:// location", &form)),
         }
@@ -104,7 +104,7 @@ async fn add(args: &EditArgs, context: &Context) -> Result<(), ClientError> {
 
 async fn list(args: &ListArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table location list ALIAS/WAREHOUSE/NAMESPACE/TABLE";
-    let table = iceberg_table(&args.words, form, context).await?;
+    let table = catalog_table(&args.words, form, context).await?;
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
     let all = catalog.get(&path(&route), &[]).await?;
     context.out.result("TableLocations", &all, || lines(&all))

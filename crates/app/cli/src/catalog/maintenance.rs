@@ -10,7 +10,7 @@ use super::maintenance_status::status;
 use super::names::parse_warehouse;
 use super::{Catalog, EntryRoute};
 use crate::admin::text;
-use crate::table_path::{existing_delta, iceberg_table, is_not_in_catalog};
+use crate::table_path::{catalog_table, explain_unregistered};
 use crate::{ClientError, Context};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
@@ -20,27 +20,9 @@ const EITHER: &str = "ALIAS/WAREHOUSE or ALIAS/WAREHOUSE/NAMESPACE/TABLE";
 pub(crate) async fn run(args: MaintenanceArgs, context: &Context) -> Result<(), ClientError> {
     let words = args.verb.words().to_vec();
     match (Box::pin(run_verb(args.verb, context)).await, &words[..]) {
-        (Err(error), [path]) if is_not_in_catalog(&error) => {
-            Err(Box::pin(explain_delta(error, path, context)).await)
-        }
+        (Err(error), [path]) => Err(explain_unregistered(error, path, context).await),
         (result, _) => result,
     }
-}
-
-/// Rewords the error if the path is that of a Delta table. Its code stays the same.
-async fn explain_delta(mut error: ClientError, path: &str, context: &Context) -> ClientError {
-    if let ClientError::Usage { message, remedy } | ClientError::Refused { message, remedy, .. } =
-        &mut error
-        && existing_delta(path, context).await.is_some()
-    {
-        let word = lakeport_diagnostics::shell_word(path);
-        *message = format!("'{path}' is a Delta table, and this command is for Iceberg tables");
-        *remedy = format!(
-            "run `lakeport table optimize {word}` or `lakeport table vacuum {word}`; `lakeport share maintenance \
-             ALIAS/SHARE` shows the scheduled runs of a shared table"
-        );
-    }
-    error
 }
 
 async fn run_verb(verb: Verb, context: &Context) -> Result<(), ClientError> {
@@ -94,7 +76,7 @@ impl Subject {
         form: &str,
         context: &Context,
     ) -> Result<Self, ClientError> {
-        let table = iceberg_table(words, form, context).await?;
+        let table = catalog_table(words, form, context).await?;
         let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
         let mut path = vec!["warehouses".to_owned()];
         path.extend(route.path().map(str::to_owned));
@@ -191,7 +173,9 @@ async fn info(args: &LookArgs, context: &Context) -> Result<(), ClientError> {
     let jobs = args.jobs();
     let subject = Subject::of(&args.words, context).await?;
     let configuration = subject.configuration().await?;
-    let rows: Vec<Value> = jobs.into_iter().map(|job| row(job, &configuration[job])).collect();
+    // A Delta table has only compaction.
+    let jobs = jobs.into_iter().filter(|job| !configuration[*job].is_null());
+    let rows: Vec<Value> = jobs.map(|job| row(job, &configuration[job])).collect();
     let headings = ["TYPE", "STATUS", "SETTINGS"];
     context.out.list("Maintenance", &rows, &headings, cells)
 }

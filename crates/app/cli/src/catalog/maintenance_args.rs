@@ -9,10 +9,11 @@ use serde_json::{Map, Value};
     before_help = "Examples:
   lakeport table maintenance info here/lake/tpch/orders
   lakeport table maintenance set here/lake --type icebergSnapshotManagement --max-age-hours 72
-  lakeport table maintenance set here/lake --type icebergCompaction
+  lakeport table maintenance set here/lake --type compaction --interval 1h
   lakeport table maintenance status here/lake/tpch/orders",
     after_help = "All jobs are disabled by default, because expired snapshots and deleted files cannot be restored.
-Warehouse settings apply to the tables that have no settings of their own."
+Warehouse settings apply to the tables that have no settings of their own.
+A Delta table has only compaction, which also writes a checkpoint; `lakeport table vacuum` deletes its old files."
 )]
 pub(crate) struct MaintenanceArgs {
     #[command(subcommand)]
@@ -65,7 +66,7 @@ pub(super) enum Verb {
 /// A maintenance job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Job {
-    /// Compact small files and apply deletes
+    /// Compact small files and apply deletes, in tables of both formats (short: compaction)
     #[value(name = "icebergCompaction", alias = "compaction")]
     Compaction,
     /// Expire old snapshots
@@ -139,24 +140,49 @@ pub(super) struct UpdateArgs {
 
 #[derive(Args, Default)]
 pub(super) struct NumberArgs {
-    /// Keep snapshots up to this age
-    #[arg(long, value_name = "HOURS")]
+    /// Keep snapshots up to this age, such as 3d; a plain number means hours
+    #[arg(long, visible_alias = "max-age", value_name = "DURATION", value_parser = hours)]
     max_age_hours: Option<u64>,
     /// Minimum number of snapshots to keep, regardless of age
     #[arg(long, value_name = "N")]
     min_snapshots: Option<u64>,
-    /// Mark files that have been unreferenced for this long
-    #[arg(long, value_name = "DAYS")]
+    /// Mark files that have been unreferenced for this long; a plain number means days
+    #[arg(long, value_name = "DURATION", value_parser = days)]
     unreferenced_days: Option<u64>,
-    /// Delete marked files after this long
-    #[arg(long, value_name = "DAYS")]
+    /// Delete marked files after this long; a plain number means days
+    #[arg(long, value_name = "DURATION", value_parser = days)]
     noncurrent_days: Option<u64>,
     /// Target size of compacted files
     #[arg(long, value_name = "MB")]
     target_file_size_mb: Option<u64>,
-    /// Time between runs
-    #[arg(long, value_name = "MINUTES")]
+    /// Time between runs, such as 1h; a plain number means minutes
+    #[arg(long, value_name = "DURATION", value_parser = minutes)]
     interval: Option<u64>,
+}
+
+fn minutes(text: &str) -> Result<u64, String> {
+    whole_units(text, 60, "minutes")
+}
+
+fn hours(text: &str) -> Result<u64, String> {
+    whole_units(text, 3_600, "hours")
+}
+
+fn days(text: &str) -> Result<u64, String> {
+    whole_units(text, 86_400, "days")
+}
+
+/// Reads a duration or a plain number, in the unit that the catalog stores.
+fn whole_units(text: &str, unit_secs: u64, units: &str) -> Result<u64, String> {
+    if let Ok(number) = text.parse() {
+        return Ok(number);
+    }
+    let secs = lakeport_types::parse_duration(text).map_err(|error| error.to_string())?.as_secs();
+    if secs.is_multiple_of(unit_secs) {
+        Ok(secs / unit_secs)
+    } else {
+        Err(format!("it must be a whole number of {units}"))
+    }
 }
 
 impl Job {
@@ -219,6 +245,13 @@ mod tests {
             NumberArgs { max_age_hours: Some(72), interval: Some(5), ..NumberArgs::default() };
         let expected = json!({ "maxSnapshotAgeHours": 72, "interval": 5 });
         assert_eq!(Value::Object(numbers.given()), expected);
+    }
+
+    #[test]
+    fn durations_and_plain_numbers() {
+        assert_eq!(["90", "1h30m", "1d"].map(minutes), [Ok(90), Ok(90), Ok(1_440)]);
+        assert_eq!((hours("3d"), days("2w")), (Ok(72), Ok(14)));
+        assert!(minutes("90s").is_err() && days("36h").is_err() && hours("soon").is_err());
     }
 
     #[test]

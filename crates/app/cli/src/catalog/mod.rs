@@ -14,9 +14,11 @@ mod maintenance_status;
 pub(crate) mod migrate;
 mod names;
 pub(crate) mod namespace;
+pub(crate) mod register;
+mod remove_delta;
 pub(crate) mod shared;
 pub(crate) mod table;
-mod table_text;
+pub(crate) mod table_text;
 pub(crate) mod view;
 pub(crate) mod warehouse;
 

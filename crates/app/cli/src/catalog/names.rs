@@ -16,7 +16,7 @@ pub(crate) struct Namespace {
 }
 
 /// A table or view.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) namespace: Namespace,
     pub(crate) name: String,
@@ -33,6 +33,12 @@ impl Entry {
     /// As people write it.
     pub(crate) fn rendered(&self) -> String {
         format!("{}.{}", self.namespace.rendered(), self.name)
+    }
+
+    /// The path that commands take.
+    pub(crate) fn path(&self) -> String {
+        let Namespace { alias, warehouse, .. } = &self.namespace;
+        format!("{alias}/{warehouse}/{}/{}", self.namespace.rendered(), self.name)
     }
 
     /// As the catalog wants it in requests.

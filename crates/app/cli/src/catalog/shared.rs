@@ -3,6 +3,7 @@
 use super::names::Entry;
 use crate::confirm::confirm;
 use crate::output::escaped;
+use crate::table_path::{by_name, view_of};
 use crate::{Advice, ChangeOptions, ClientError, Context};
 use lakeport_admin_api::{
     GET_SHARE, LIST_SHARED_USES, LIST_SHARES, ObjectSelection, ShareList, ShareView, TableRef,
@@ -31,7 +32,9 @@ pub(super) async fn shares_of(
     context: &Context,
 ) -> Result<Option<String>, ClientError> {
     let list = all_shares(&table.namespace.alias, context).await?;
-    Ok(list_matches(&list, |shared| is_same(shared, table)))
+    let found = by_name(table.clone(), context).await;
+    let view = found.map_or_else(|_| view_of(table).1, |table| table.view);
+    Ok(list_matches(&list, |shared| is_same(shared, &view.source)))
 }
 
 /// Names the shares of a warehouse's tables. `with_bucket` includes the Delta tables in its bucket.
@@ -110,14 +113,14 @@ impl Uses {
         let shares = all_shares(alias, context).await.map(|list| list.shares);
         let unknown = shares.as_ref().err().map(unknown_shares);
         let shares = shares.unwrap_or_default();
-        let is_meant = |shared: &TableView| {
-            let mut own = shared.base_table();
-            if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
-                *leave_out_columns = false;
-            }
-            !shared.removed && own == *source
-        };
-        Self { alias: alias.to_owned(), all: matches(&shares, is_meant), unknown }
+        let all = matches(&shares, |shared| is_same(shared, source));
+        Self { alias: alias.to_owned(), all, unknown }
+    }
+
+    /// Removes and names the shares that have a Delta table by its location, and so don't need its entry.
+    pub(crate) fn take_by_location(&mut self) -> Option<String> {
+        let by_location = |one: &mut Use| matches!(one.table.source, TableRef::Delta { .. });
+        listed(self.all.extract_if(.., by_location).collect::<Vec<_>>().iter())
     }
 
     /// The names of the shares.
@@ -260,7 +263,7 @@ fn matches(shares: &[ShareView], is_meant: impl Fn(&TableView) -> bool) -> Vec<U
                 share: share.name.clone(),
                 label: format!("{} (as {}.{})", share.name, schema.name, table.name),
                 table: table.clone(),
-                is_retained: matches!(table.source, TableRef::Delta { .. })
+                is_retained: table.is_delta()
                     && share.publish.as_deref().is_some_and(|mode| mode != "immediate"),
             }));
         }
@@ -287,19 +290,20 @@ fn abridged(mut names: Vec<&str>) -> Option<String> {
 }
 
 /// Whether it is this very table that is shared: the store says what that is called now.
-fn is_same(shared: &TableView, table: &Entry) -> bool {
-    let TableRef::Uniform { warehouse, namespace, table: name, .. } = &shared.base_table() else {
-        return false;
-    };
-    let wanted = &table.namespace;
-    !shared.removed
-        && (warehouse, name) == (&wanted.warehouse, &table.name)
-        && *namespace == wanted.rendered()
+fn is_same(shared: &TableView, source: &TableRef) -> bool {
+    let mut own = shared.base_table();
+    if let TableRef::Uniform { leave_out_columns, .. } = &mut own {
+        *leave_out_columns = false;
+    }
+    !shared.removed && own == *source
 }
 
 fn is_in(shared: &TableView, name: &str, with_bucket: bool) -> bool {
     match &shared.source {
-        TableRef::Uniform { warehouse, .. } => !shared.removed && warehouse == name,
+        TableRef::Uniform { warehouse, .. } => {
+            let is_in_bucket = shared.delta.as_ref().is_some_and(|delta| delta.bucket == name);
+            !shared.removed && (warehouse == name || with_bucket && is_in_bucket)
+        }
         TableRef::Delta { bucket, .. } => with_bucket && bucket == name,
         TableRef::Other(_) => false,
     }
@@ -326,7 +330,7 @@ mod tests {
         let check = |shares: Vec<Value>, expected: Option<&str>| {
             let list = serde_json::from_value(json!({ "shares": shares })).unwrap();
             let words = ["here/lake/eu.tpch/orders".to_owned()];
-            let requested = parse_entry(&words, "").unwrap();
+            let requested = view_of(&parse_entry(&words, "").unwrap()).1.source;
             let found = list_matches(&list, |shared| is_same(shared, &requested));
             assert_eq!(found.as_deref(), expected);
         };

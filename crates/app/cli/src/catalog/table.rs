@@ -1,18 +1,19 @@
-//! `lakeport table create|list|show|rename|register|remove`: tables of the catalog.
+//! `lakeport table create|rename|register|remove`: tables of the catalog.
 
 use super::names::{Entry, parse_entry, parse_levels, parse_namespace};
 use super::namespace::format_levels;
 pub(crate) use super::shared::Uses;
 use super::shared::shares_of;
-use super::table_text::table_text;
-use super::{Catalog, or_existing, parse_properties};
+use super::{Catalog, or_existing, parse_properties, register, remove_delta};
 use crate::admin::{items, text};
+use crate::table_access::plan_rename;
 use crate::table_browse::TableArg;
-use crate::table_path::{existing_delta, iceberg_table, view_of};
+use crate::table_path::{
+    catalog_table, delta_entry, explain_unregistered, unregistered_delta, view_of,
+};
 use crate::target::check_word;
 use crate::{Advice, ClientError, Context};
-use clap::Args;
-use lakeport_admin_api::TableRef;
+use clap::{ArgGroup, Args};
 use lakeport_table_import::{check_version, iceberg_version};
 use reqwest::Method;
 use serde::Serialize;
@@ -65,17 +66,33 @@ pub(crate) struct RenameArgs {
 
 #[derive(Args)]
 #[command(
-    override_usage = "lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://... [--ignore-existing]",
+    override_usage = "lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --location s3://... [--dry-run]
+       lakeport table register ALIAS/WAREHOUSE/NAMESPACE --prefix s3://... [--dry-run]
+       lakeport table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://... [--ignore-existing]",
     before_help = "Examples:
-  lakeport table register here/lake/tpch/orders --metadata-location s3://lake/orders/metadata/00003-x.metadata.json"
+  lakeport table register here/lake/sales/orders --location s3://analytics/orders
+  lakeport table register here/lake/sales --prefix s3://analytics/gold --dry-run
+  lakeport table register here/lake/tpch/orders --metadata-location s3://lake/orders/metadata/00003-x.metadata.json",
+    after_help = "No file is moved or changed. Whoever may use the namespace gains access to the tables, so you must be \
+                  allowed to list, read, write and delete their files.",
+    group = ArgGroup::new("source").required(true)
 )]
 pub(crate) struct RegisterArgs {
-    /// ALIAS/WAREHOUSE/NAMESPACE/TABLE
+    /// The table's new name, or with --prefix the namespace
     #[arg(required = true, value_name = "ALIAS/WAREHOUSE/NAMESPACE/TABLE")]
     words: Vec<String>,
-    /// Metadata file of a table whose files are in the warehouse
-    #[arg(long, short = 'l', value_name = "s3://...")]
-    metadata_location: String,
+    /// Folder of a Delta table, in any bucket
+    #[arg(long, value_name = "s3://...", group = "source")]
+    location: Option<String>,
+    /// Register all Delta tables below this folder, under the names of their folders
+    #[arg(long, value_name = "s3://...", group = "source")]
+    prefix: Option<String>,
+    /// Metadata file of an Iceberg table whose files are in the warehouse
+    #[arg(long, short = 'l', value_name = "s3://...", group = "source")]
+    metadata_location: Option<String>,
+    /// Check the Delta tables and print who would gain access; register nothing
+    #[arg(long, conflicts_with = "metadata_location")]
+    dry_run: bool,
     /// Succeed if the table already exists
     #[arg(long, short = 'p')]
     ignore_existing: bool,
@@ -89,7 +106,7 @@ pub(crate) struct RegisterArgs {
   lakeport table remove here/lake/tpch/orders
   lakeport table remove here lake tpch orders --purge --force
   lakeport table remove s3://analytics/sales --purge --dry-run",
-    after_help = "A Delta table needs --purge. Its log and the files that the log names are deleted at once; other objects in its folder are kept. \
+    after_help = "A Delta table without a name in the catalog needs --purge. That deletes its log and the files that the log names at once; other objects in its folder are kept. \
                   `lakeport table undrop` brings a table of either format back within its bucket's recovery window."
 )]
 pub(crate) struct RemoveArgs {
@@ -103,7 +120,7 @@ pub(crate) struct RemoveArgs {
     force: bool,
     /// Print the shares that have the table; drop nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Fail unless this is the table's latest Delta version or Iceberg snapshot ID
     #[arg(long, value_name = "VERSION")]
     pub(crate) if_version: Option<String>,
@@ -197,7 +214,7 @@ impl<'a> EntryRoute<'a> {
     }
 
     /// The catalog of a table or view, and its route there.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         entry: &'a Entry,
         kind: &'static str,
         context: &Context,
@@ -216,11 +233,6 @@ impl<'a> EntryRoute<'a> {
         let [warehouse, namespaces, joined, kind] = self.list();
         [warehouse, namespaces, joined, kind, self.name]
     }
-}
-
-pub(crate) async fn list(words: &[String], context: &Context) -> Result<(), ClientError> {
-    let form = "table list ALIAS/WAREHOUSE/NAMESPACE";
-    list_of("tables", "Table", words, form, context).await
 }
 
 pub(super) async fn list_of(
@@ -242,26 +254,41 @@ pub(super) async fn list_of(
     })
 }
 
-pub(crate) async fn show(words: &[String], context: &Context) -> Result<(), ClientError> {
-    let form = "table show ALIAS/WAREHOUSE/NAMESPACE/TABLE";
-    let name = iceberg_table(words, form, context).await?;
-    let (catalog, route) = EntryRoute::open(&name, "tables", context).await?;
-    let table = catalog.get(&route.path(), &[]).await?;
-    context.out.result("Table", &table, || table_text(&name.rendered(), &table))
-}
-
 pub(crate) async fn rename(args: &RenameArgs, context: &Context) -> Result<(), ClientError> {
-    let (from, to) = names(args, context).await?;
-    let catalog = context.catalog(&from.namespace.alias)?;
-    let requested = json!({ "source": from.identifier(), "destination": to.identifier() });
-    let path = [from.namespace.warehouse.as_str(), "tables", "rename"];
-    let shares = shares_of(&from, context).await;
-    catalog.change(Method::POST, &path, &[], &requested).await?;
-    let text = format!("Table '{}' is now '{}'.", from.rendered(), to.rendered());
-    context.out.done("TableRenamed", &requested, &text)?;
-    if let Ok(Some(shares)) = shares {
-        let text = format!("It stays shared under its existing name: {shares}");
-        context.out.note(&text);
+    let renamed = async {
+        let (from, to) = names(args, context).await?;
+        let plan = Box::pin(plan_rename(&from, &to, context)).await?;
+        let catalog = context.catalog(&from.namespace.alias)?;
+        let requested = json!({ "source": from.identifier(), "destination": to.identifier() });
+        let warehouse = from.namespace.warehouse.as_str();
+        let send = async |kind: &str| {
+            catalog.change(Method::POST, &[warehouse, kind, "rename"], &[], &requested).await
+        };
+        let kind = match send("tables").await {
+            Err(error) if error.code() == "NoSuchTableException" => match send("views").await {
+                Err(other)
+                    if ["NoSuchViewException", "ForbiddenException"].contains(&other.code()) =>
+                {
+                    Err(error)
+                }
+                renamed => renamed.map(|_| "View"),
+            },
+            renamed => renamed.map(|_| "Table"),
+        }?;
+        let text = format!("{kind} '{}' is now '{}'.", from.rendered(), to.rendered());
+        context.out.done("TableRenamed", &requested, &text)?;
+        plan.report(context);
+        Ok(to)
+    };
+    let to = match Box::pin(renamed).await {
+        Ok(to) => to,
+        Err(error) => {
+            let old = args.words.split_last().map(|(_, old)| old.join("/")).unwrap_or_default();
+            return Err(explain_unregistered(error, &old, context).await);
+        }
+    };
+    if let Ok(Some(shares)) = Box::pin(shares_of(&to, context)).await {
+        context.out.note(&format!("It stays shared under its existing name: {shares}"));
     }
     Ok(())
 }
@@ -272,7 +299,7 @@ async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), C
     let [old @ .., new] = &args.words[..] else {
         return Err(ClientError::wrong_form("missing table name", form));
     };
-    let from = iceberg_table(old, form, context).await?;
+    let from = catalog_table(old, form, context).await?;
     let mut to = if new.contains('/') {
         parse_entry(std::slice::from_ref(new), form)?
     } else {
@@ -288,11 +315,18 @@ async fn names(args: &RenameArgs, context: &Context) -> Result<(Entry, Entry), C
     if is_near {
         return Ok((from, to));
     }
-    let remedy = "its files are stored in its warehouse's bucket: copy it with an engine instead";
+    let remedy = "copy an Iceberg table with an engine; remove a Delta table without --purge, and register it there";
     Err(ClientError::usage("a table can't move to another warehouse", remedy))
 }
 
 pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(), ClientError> {
+    if let Some(prefix) = &args.prefix {
+        return Box::pin(register::all(&args.words, prefix, args.dry_run, context)).await;
+    }
+    if let Some(location) = &args.location {
+        let one = register::one(&args.words, location, args.dry_run, args.ignore_existing, context);
+        return Box::pin(one).await;
+    }
     let form = "table register ALIAS/WAREHOUSE/NAMESPACE/TABLE --metadata-location s3://...";
     let table = parse_entry(&args.words, form)?;
     let (catalog, route) = EntryRoute::open(&table, "tables", context).await?;
@@ -311,15 +345,17 @@ pub(crate) async fn register(args: &RegisterArgs, context: &Context) -> Result<(
 pub(crate) async fn remove(args: &RemoveArgs, context: &Context) -> Result<(), ClientError> {
     let form = "table remove ALIAS/WAREHOUSE/NAMESPACE/TABLE [--purge [--force]]";
     let context = &context.confirmed_by(args.force);
-    if let Some((alias, source)) = Box::pin(existing_delta(&args.table.path(), context)).await
-        && let TableRef::Delta { bucket, location } = &source
+    let path = args.table.path();
+    let delta = match delta_entry(&path, context).await? {
+        None => Box::pin(unregistered_delta(&path, context)).await,
+        found => found,
+    };
+    if let Some(table) = delta
+        && let Some(folder) = table.folder()
     {
-        let uses = Uses::of(&alias, &source, context).await;
-        let folder = lakeport_table_read::TableRef::new(bucket, location);
-        return Box::pin(crate::import::correct::remove(args, &alias, folder, &uses, context))
-            .await;
+        return Box::pin(remove_delta::remove(args, &table, &folder, context)).await;
     }
-    let table = iceberg_table(&args.table.words, form, context).await?;
+    let table = catalog_table(&args.table.words, form, context).await?;
     let rendered = table.rendered();
     let (alias, view) = view_of(&table);
     let uses = Uses::of(&alias, &view.source, context).await;

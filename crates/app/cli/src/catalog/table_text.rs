@@ -1,32 +1,97 @@
-//! A table as `table show` prints it.
+//! A table of either format as `table info` prints it.
 
 use super::property_lines;
 use crate::admin::{human_bytes, items, text};
-use crate::local_time::local_ms;
-use crate::output;
+use crate::local_time::{local, local_ms};
+use crate::output::{self, escaped};
+use lakeport_admin_api::{TableDescription, TableStatistics};
 use lakeport_diagnostics::counted;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-/// `table` is the catalog's answer.
-pub(super) fn table_text(name: &str, table: &Value) -> String {
-    let metadata = &table["metadata"];
-    let mut lines = vec![
-        format!("Table: {name}"),
-        format!("ID: {}", text(metadata, "table-uuid")),
-        format!("Format version: {}", text(metadata, "format-version")),
-        format!("Location: {}", text(metadata, "location")),
-        format!("Metadata file: {}", text(table, "metadata-location")),
-        format!("Updated: {}", local_ms(&metadata["last-updated-ms"])),
-        format!("Rows: {}", rows(metadata)),
-        format!("Snapshots: {}", items(metadata, "snapshots").len()),
-    ];
-    let partitions = partitions(metadata);
-    if !partitions.is_empty() {
-        lines.push(format!("Partitioned by: {partitions}"));
+/// The lines that both formats have. An empty one is left out.
+struct Facts<'a> {
+    name: &'a str,
+    format: String,
+    id: String,
+    location: String,
+    description: String,
+    version: String,
+    updated: String,
+    rows: String,
+    partitions: String,
+    /// The lines that only this format has, with their labels.
+    others: Vec<(&'static str, String)>,
+}
+
+impl Facts<'_> {
+    fn text(self, metadata: &Value, schema: &Value) -> String {
+        let common = [
+            ("Table", self.name.to_owned()),
+            ("Format", self.format),
+            ("ID", self.id),
+            ("Location", self.location),
+            ("Description", self.description),
+            ("Version", self.version),
+            ("Updated", self.updated),
+            ("Rows", self.rows),
+            ("Partitioned by", self.partitions),
+        ];
+        let filled = common.into_iter().chain(self.others).filter(|(_, value)| !value.is_empty());
+        let lines = filled.map(|(label, value)| format!("{label}: {}", escaped(&value, &[])));
+        Vec::from_iter(lines.chain(definition_lines(metadata, schema))).join("\n")
     }
-    let schema = current(metadata, "schemas", "current-schema-id", "schema-id");
-    lines.extend(definition_lines(metadata, &schema));
-    lines.join("\n")
+}
+
+/// `table` is the catalog's response.
+pub(crate) fn iceberg_text(name: &str, table: &Value, statistics: &TableStatistics) -> String {
+    let metadata = &table["metadata"];
+    let snapshot = current(metadata, "snapshots", "current-snapshot-id", "snapshot-id");
+    let updated = statistics.updated_at.as_deref().map(local);
+    let facts = Facts {
+        name,
+        format: format!("Iceberg v{}", text(metadata, "format-version")),
+        id: text(metadata, "table-uuid"),
+        location: text(metadata, "location"),
+        description: text(&metadata["properties"], "comment"),
+        version: snapshot["snapshot-id"].as_i64().map(|id| id.to_string()).unwrap_or_default(),
+        updated: updated.unwrap_or_else(|| local_ms(&metadata["last-updated-ms"])),
+        rows: if snapshot.is_null() {
+            "none yet".to_owned()
+        } else if statistics.rows.is_some() {
+            rows(statistics)
+        } else {
+            summarised_rows(&snapshot["summary"])
+        },
+        partitions: partitions(metadata),
+        others: vec![
+            ("Metadata file", text(table, "metadata-location")),
+            ("Snapshots", items(metadata, "snapshots").len().to_string()),
+        ],
+    };
+    facts.text(metadata, &current(metadata, "schemas", "current-schema-id", "schema-id"))
+}
+
+/// `catalog_id` is the UUID of a table that is registered.
+pub(crate) fn delta_text(
+    name: &str,
+    catalog_id: Option<&str>,
+    table: &TableDescription,
+    statistics: &TableStatistics,
+) -> String {
+    let facts = Facts {
+        name,
+        format: if catalog_id.is_some() { "Delta" } else { "Delta, not registered" }.to_owned(),
+        id: catalog_id.unwrap_or(&table.id).to_owned(),
+        location: table.location.clone(),
+        description: table.description.clone().unwrap_or_default(),
+        version: table.version.to_string(),
+        updated: statistics.updated_at.as_deref().map(local).unwrap_or_default(),
+        rows: rows(statistics),
+        partitions: table.partition_columns.join(", "),
+        others: vec![("Features", table.features.join(", "))],
+    };
+    let schema = serde_json::from_str(&table.schema_string).unwrap_or_default();
+    facts.text(&json!({ "properties": table.properties }), &schema)
 }
 
 /// The properties and columns of a table or view.
@@ -37,29 +102,33 @@ pub(super) fn definition_lines(metadata: &Value, schema: &Value) -> Vec<String> 
     lines
 }
 
-/// The one of several versions that counts now.
+/// Finds the current schema, snapshot or spec in its list.
 pub(super) fn current(metadata: &Value, list: &str, current: &str, id: &str) -> Value {
     let all = items(metadata, list);
     let found = all.into_iter().find(|item| item[id] == metadata[current]);
     found.unwrap_or_default()
 }
 
-/// From the summary of the last snapshot, as its writer has counted.
-fn rows(metadata: &Value) -> String {
-    let snapshot = current(metadata, "snapshots", "current-snapshot-id", "snapshot-id");
-    if snapshot.is_null() {
-        return "none yet".to_owned();
-    }
-    let count = |name: &str| -> Option<u64> { snapshot["summary"][name].as_str()?.parse().ok() };
-    let (Some(rows), Some(files)) = (count("total-records"), count("total-data-files")) else {
+fn rows(statistics: &TableStatistics) -> String {
+    let Some(files) = statistics.files else {
         return "not counted".to_owned();
     };
-    let size = count("total-files-size").map(|n| format!(", {}", human_bytes(n)));
+    let rows = statistics.rows.map_or_else(|| "not counted,".to_owned(), |n| n.to_string());
+    let size = statistics.bytes.map(|n| format!(", {}", human_bytes(n))).unwrap_or_default();
+    format!("{rows} in {}{size}", counted(files, "file"))
+}
+
+/// The counts of a snapshot's writer, which include the rows that delete files delete.
+fn summarised_rows(summary: &Value) -> String {
+    let count = |name: &str| -> Option<u64> { summary[name].as_str()?.parse().ok() };
+    let totals = rows(&TableStatistics {
+        rows: count("total-records"),
+        files: count("total-data-files"),
+        bytes: count("total-files-size"),
+        ..TableStatistics::default()
+    });
     let deletes = count("total-delete-files").filter(|n| *n > 0);
-    let deletes = deletes.map(|n| format!(", and {}", counted(n, "delete file")));
-    let size = size.unwrap_or_default();
-    let deletes = deletes.unwrap_or_default();
-    format!("{rows} in {files} files{size}{deletes}")
+    totals + &deletes.map(|n| format!(", and {}", counted(n, "delete file"))).unwrap_or_default()
 }
 
 fn partitions(metadata: &Value) -> String {
@@ -76,18 +145,17 @@ fn partitions(metadata: &Value) -> String {
     fields.collect::<Vec<_>>().join(", ")
 }
 
+/// The schema is in Iceberg's or Delta's JSON form.
 fn column_table(schema: &Value) -> String {
     let fields = items(schema, "fields").into_iter();
     let rows = fields.map(|field| {
-        let required = match field["required"] {
-            Value::Bool(true) => "required",
-            _ => "",
-        };
+        let is_required = field["required"] == true || field["nullable"] == false;
+        let comment = field["doc"].as_str().or(field["metadata"]["comment"].as_str());
         vec![
             text(&field, "name"),
             type_text(&field["type"]),
-            required.to_owned(),
-            text(&field, "doc"),
+            if is_required { "required" } else { "" }.to_owned(),
+            comment.unwrap_or_default().to_owned(),
         ]
     });
     output::table(&["NAME", "TYPE", "", ""], rows)
@@ -97,9 +165,10 @@ fn column_table(schema: &Value) -> String {
 fn type_text(kind: &Value) -> String {
     match kind["type"].as_str() {
         Some("list") => format!("list<{}>", type_text(&kind["element"])),
+        Some("array") => format!("array<{}>", type_text(&kind["elementType"])),
         Some("map") => {
-            let key = type_text(&kind["key"]);
-            let value = type_text(&kind["value"]);
+            let key = type_text(kind.get("keyType").unwrap_or(&kind["key"]));
+            let value = type_text(kind.get("valueType").unwrap_or(&kind["value"]));
             format!("map<{key}, {value}>")
         }
         Some("struct") => {
@@ -115,7 +184,6 @@ fn type_text(kind: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn table() -> Value {
         json!({ "metadata-location": "s3://lake/t/metadata/2.json", "metadata": {
@@ -142,7 +210,7 @@ mod tests {
 
     #[test]
     fn at_a_glance() {
-        let text = table_text("tpch.orders", &table());
+        let text = iceberg_text("tpch.orders", &table(), &TableStatistics::default());
         for line in [
             "Table: tpch.orders",
             "Metadata file: s3://lake/t/metadata/2.json",
@@ -162,8 +230,12 @@ mod tests {
     fn a_table_without_rows() {
         let mut table = table();
         table["metadata"]["current-snapshot-id"] = Value::Null;
-        assert!(table_text("t", &table).contains("\nRows: none yet\n"));
+        assert!(
+            iceberg_text("t", &table, &TableStatistics::default()).contains("\nRows: none yet\n")
+        );
         table["metadata"]["current-snapshot-id"] = json!(-1);
-        assert!(table_text("t", &table).contains("\nRows: none yet\n"));
+        assert!(
+            iceberg_text("t", &table, &TableStatistics::default()).contains("\nRows: none yet\n")
+        );
     }
 }

@@ -26,14 +26,14 @@ const TARGET_MB: u64 = 256;
 #[derive(Args)]
 #[command(
     before_help = "Examples:
-  lakeport table optimize here/analytics/orders
+  lakeport table optimize here/lake/sales/orders
   lakeport table optimize here/analytics/orders here/analytics/customers --target-file-size-mb 512
   lakeport table optimize here/analytics/orders --dry-run",
     after_help = "Earlier versions keep their files until `lakeport table vacuum` deletes them."
 )]
 pub(crate) struct OptimizeArgs {
-    /// Delta tables, or Iceberg tables, which are compacted by their own settings and take no options
-    #[arg(required = true, value_name = "ALIAS/BUCKET/PATH")]
+    /// Tables by name or folder; Iceberg tables are compacted by their own settings and take no options
+    #[arg(required = true, value_name = "TABLE")]
     tables: Vec<String>,
     /// Target file size in MiB
     #[arg(long, value_name = "MB", default_value_t = TARGET_MB, value_parser = clap::value_parser!(u64).range(1..=4_096))]
@@ -51,8 +51,8 @@ pub(crate) struct OptimizeArgs {
   lakeport table checkpoint here/analytics/orders
   lakeport table checkpoint here/analytics/orders here/analytics/customers")]
 pub(crate) struct CheckpointArgs {
-    /// Delta tables
-    #[arg(required = true, value_name = "ALIAS/BUCKET/PATH")]
+    /// Delta tables, by name or folder
+    #[arg(required = true, value_name = "TABLE")]
     tables: Vec<String>,
     /// Encrypt the new files with this KMS key (default: like the table's files)
     #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -71,8 +71,8 @@ version references are kept for a day, regardless of --retain and --force, unles
 --uncommitted."
 )]
 pub(crate) struct VacuumArgs {
-    /// Delta tables
-    #[arg(required = true, value_name = "ALIAS/BUCKET/PATH")]
+    /// Delta tables, by name or folder
+    #[arg(required = true, value_name = "TABLE")]
     tables: Vec<String>,
     /// Retention of removed files (default: the table's own, or 7d)
     #[arg(long, value_name = "DURATION", value_parser = lakeport_types::parse_duration)]
@@ -117,8 +117,8 @@ pub(crate) async fn erase(
     takes_uncommitted: bool,
     context: &Context,
 ) -> Result<Vec<String>, ClientError> {
-    look_after_one(parse_table(word)?, Work::Erase { is_dry, takes_uncommitted }, None, context)
-        .await
+    let table = find_table(word, context).await?;
+    look_after_one(table, Work::Erase { is_dry, takes_uncommitted }, None, context).await
 }
 
 /// Does the work on one table after the other. What is wrong with one is no reason to leave the others.
@@ -128,10 +128,13 @@ async fn look_after(
     kms_key: Option<&str>,
     context: &Context,
 ) -> Result<(), ClientError> {
-    let tables: Result<Vec<Named>, ClientError> = words.iter().map(|w| parse_table(w)).collect();
+    words.iter().try_for_each(|word| parse_table(word).map(drop))?;
     let mut failed: Option<ClientError> = None;
-    for (word, table) in words.iter().zip(tables?) {
-        let done = match look_after_one(table, work, kms_key, context).await {
+    for word in words {
+        let done = async {
+            look_after_one(find_table(word, context).await?, work, kms_key, context).await
+        };
+        let done = match done.await {
             Err(error) if error.exit_code() == 5 => {
                 Box::pin(as_iceberg(word, work, kms_key, error, context)).await
             }
@@ -218,6 +221,18 @@ struct Named {
     alias: String,
     table: TableRef,
     full_path: String,
+}
+
+/// Finds the folder of a Delta table by its name in the catalog, or else by its path.
+async fn find_table(word: &str, context: &Context) -> Result<Named, ClientError> {
+    let mut named = parse_table(word)?;
+    if crate::catalog::parse_entry(&[word.to_owned()], "").is_ok()
+        && let Some(table) = crate::table_path::delta_entry(word, context).await?
+        && let Some(folder) = table.folder()
+    {
+        named.table = folder;
+    }
+    Ok(named)
 }
 
 /// Reads `ALIAS/BUCKET/PATH`. A table may fill its bucket.

@@ -11,6 +11,7 @@ const VALUES: &str = "Value options";
 #[command(
     override_usage = "lakeport table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE
        lakeport table import ALIAS WAREHOUSE NAMESPACE TABLE FILE...
+       lakeport table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE --format delta
        lakeport table import FILE... ALIAS/BUCKET/PATH --format delta
        lakeport table import FILE... --dry-run",
     before_help = "Examples:

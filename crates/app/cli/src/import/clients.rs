@@ -17,7 +17,7 @@ pub(super) struct CatalogTable<'a> {
 }
 
 /// The error that an import into the store at `endpoint` ends with: the store's own, if a request to it failed.
-pub(super) fn explain(error: ImportError, store: &RemoteTables, endpoint: &str) -> ClientError {
+pub(crate) fn explain(error: ImportError, store: &RemoteTables, endpoint: &str) -> ClientError {
     let own = store.take_refusal();
     let is_own = matches!(error, ImportError::Store(StoreError::Unavailable { .. }));
     let mut error = own.filter(|_| is_own).unwrap_or_else(|| error.into());

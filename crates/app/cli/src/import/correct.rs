@@ -1,20 +1,15 @@
-//! `lakeport table update`, and `table remove` for a Delta table.
+//! `lakeport table update`.
 
-use super::clients::explain;
 use super::report::Terminal;
 use super::{into_delta, into_iceberg};
-use crate::catalog::dropped::{format_time, note_undrop, record_delta_drop};
-use crate::catalog::table::{RemoveArgs, Uses};
-use crate::s3::RemoteTables;
-use crate::store::Store;
+use crate::catalog::table::Uses;
 use crate::table_browse::TableArg;
-use crate::table_path::{self, with_alias};
-use crate::{ClientError, Context, alias_of};
+use crate::table_path;
+use crate::{ClientError, Context};
 use clap::{ArgGroup, Args};
 use lakeport_admin_api as api;
-use lakeport_diagnostics::{Advice, shell_word};
 use lakeport_env::SystemClock;
-use lakeport_table_import::{DeltaRemoval, Descriptions, Effects, Import, ImportOptions, Mode};
+use lakeport_table_import::{Descriptions, Effects, Import, ImportOptions, Mode};
 use lakeport_table_read::TableRef;
 use serde_json::json;
 use std::sync::Arc;
@@ -107,7 +102,7 @@ impl UpdateArgs {
             }
             _ => {
                 let entry =
-                    table_path::iceberg_table(&[path], "table update TABLE", context).await?;
+                    table_path::catalog_table(&[path], "table update TABLE", context).await?;
                 into_iceberg(import, &entry, key, context).await?
             }
         };
@@ -180,70 +175,4 @@ async fn update_table(
     } else {
         context.out.done("TableUpdated", &object, &format!("{text}\nTable '{name}' updated."))
     }
-}
-
-pub(crate) async fn remove(
-    args: &RemoveArgs,
-    alias: &str,
-    table: TableRef,
-    uses: &Uses,
-    context: &Context,
-) -> Result<(), ClientError> {
-    let name = args.table.path();
-    if !args.purge {
-        return Err(ClientError::usage(
-            format!(
-                "'{name}' is a Delta table, which has no catalog entry and is dropped by deleting its files"
-            ),
-            format!("run `lakeport table remove {} --purge`", shell_word(&name)),
-        ));
-    }
-    if !args.proceeds(&name, uses, context).await? {
-        return Ok(());
-    }
-    let client = context.api(alias)?;
-    let alias = alias_of(alias)?;
-    let folder = shell_word(&format!("{}/", with_alias(&name)?));
-    let store = Arc::new(RemoteTables::new(Store::new(alias.clone(), &context.trust)?, None));
-    let failed = |error| match explain(error, &store, &alias.url) {
-        error if error.code() == "DamagedTable" => error.with_remedy(&format!(
-            "`lakeport rm -r --force {folder}` deletes everything in its folder"
-        )),
-        error => error,
-    };
-    let clock = SystemClock::new();
-    let removal =
-        DeltaRemoval::prepare(&name, &table, store.clone(), &clock, args.if_version.as_deref());
-    let removal = removal.await.map_err(failed)?;
-    // The record of the earlier run has the moment at which the table was whole.
-    let until_ms = if removal.is_resumed().await.map_err(failed)? {
-        None
-    } else {
-        record_delta_drop(&client, removal.snapshot(), context).await?
-    };
-    let has_others = removal.delete().await.map_err(failed)?;
-    let until = until_ms.map(format_time);
-    let mut object = json!({
-        "bucket": table.bucket, "location": table.prefix, "purged": true,
-        "otherObjectsKept": has_others, "shares": uses.names(),
-    });
-    if let Some(until) = &until {
-        object["undropUntil"] = until.as_str().into();
-    }
-    context.out.done(
-        "TableRemoved",
-        &object,
-        &format!("Table '{name}' removed with its files."),
-    )?;
-    note_undrop(until.as_deref(), context);
-    if has_others {
-        context.out.warn(
-            Advice::FilesLeft,
-            format!(
-                "objects that its log did not name are kept: `lakeport ls -r {folder}` lists them"
-            ),
-        );
-    }
-    uses.report_removal(context);
-    Ok(())
 }

@@ -4,12 +4,14 @@ mod args;
 mod clients;
 pub(crate) mod correct;
 mod diagnostics;
+mod naming;
 mod objects;
 mod progress;
 mod report;
 mod words;
 
 pub(crate) use args::ImportArgs;
+pub(crate) use clients::explain;
 pub(super) use progress::Progress;
 
 use super::catalog::table::Uses;
@@ -19,10 +21,11 @@ use super::store::Store;
 use super::target::check_word;
 use super::{ClientError, Context, alias_of, table_path};
 use args::Format;
-use clients::{CatalogTable, explain};
+use clients::CatalogTable;
 use lakeport_env::SystemClock;
 use lakeport_table_import::{self as import, Descriptions, Import, ImportOptions, Mode, Summary};
 use lakeport_table_read::TableRef;
+use naming::Target;
 use objects::Objects;
 use report::Terminal;
 use std::sync::Arc;
@@ -39,6 +42,7 @@ async fn import_files(
     context: &Context,
 ) -> Result<(), ClientError> {
     let mut words = args.words();
+    let is_location = words.last().is_some_and(|word| word.starts_with(table_path::SCHEME));
     let chosen = Box::pin(choose_format(&args, &mut words, context)).await?;
     // With the least number of parts in a table's name.
     let (format, n_parts) = match chosen {
@@ -87,7 +91,7 @@ async fn import_files(
                 "name the table after the files",
             ));
         }
-        _ => into_table(import, chosen, table, &args, context).await,
+        _ => into_table(import, chosen, table, is_location, &args, context).await,
     };
     let summary = done.map_err(|error| objects.explain(error))?;
     report::result(&summary, &name, args.append, terminal)
@@ -98,26 +102,34 @@ async fn into_table(
     import: Import,
     format: Format,
     words: &[String],
+    is_location: bool,
     args: &ImportArgs,
     context: &Context,
 ) -> Result<Summary, ClientError> {
     let name = words.join("/");
     let kms_key = args.kms_key.clone();
-    let ((alias, view), mut summary) = match format {
+    let (alias, source, mut summary) = match format {
         Format::Iceberg => {
             let entry = parse_entry(words, "table import FILE... ALIAS/WAREHOUSE/NAMESPACE/TABLE")?;
-            (table_path::view_of(&entry), into_iceberg(import, &entry, kms_key, context).await?)
+            let (alias, view) = table_path::view_of(&entry);
+            (alias, view.source, into_iceberg(import, &entry, kms_key, context).await?)
         }
         Format::Delta => {
-            let (alias, table) = parse_folder(&name)?;
-            (
-                table_path::delta_at(&name)?,
-                into_delta(import, &name, alias, table, kms_key, context).await?,
-            )
+            let (alias, folder) = parse_folder(&name)?;
+            let target = if is_location {
+                Target::at(folder)
+            } else {
+                Box::pin(Target::of(&name, folder, !args.append && !args.dry_run, context)).await?
+            };
+            let folder = target.folder.clone();
+            let done = into_delta(import, &name, alias, folder, kms_key, context).await;
+            Box::pin(target.finish(&name, done.as_ref().err(), context)).await;
+            let TableRef { bucket, prefix: location, .. } = target.folder;
+            (alias.to_owned(), lakeport_admin_api::TableRef::Delta { bucket, location }, done?)
         }
     };
     if !summary.effects.columns.is_empty() {
-        let uses = Uses::of(&alias, &view.source, context).await;
+        let uses = Uses::of(&alias, &source, context).await;
         for warning in uses.closures(&summary.effects.columns, args.dry_run, context).await {
             context.out.warning(&warning);
             summary.warnings.push(warning);
@@ -139,22 +151,18 @@ async fn choose_format(
     if !table.starts_with(table_path::SCHEME) {
         let is_delta = args.format.is_none()
             && (args.append || args.overwrite)
-            && matches!(
-                table_path::existing(table, context).await?,
-                Some(lakeport_admin_api::TableRef::Delta { .. })
-            );
+            && (matches!(table_path::delta_entry(table, context).await, Ok(Some(_)))
+                || matches!(
+                    table_path::existing(table, context).await?,
+                    Some(lakeport_admin_api::TableRef::Delta { .. })
+                ));
         return Ok(if is_delta { Format::Delta } else { default });
     }
     if default == Format::Iceberg
-        && let Some(entry) = table_path::iceberg_at(table, context).await?
+        && let Some(found) = table_path::entry_at(table, context).await?
+        && let (Some(entry), None) = (&found.entry, found.folder())
     {
-        *table = format!(
-            "{}/{}/{}/{}",
-            entry.namespace.alias,
-            entry.namespace.warehouse,
-            entry.namespace.rendered(),
-            entry.name
-        );
+        *table = entry.path();
         return Ok(Format::Iceberg);
     }
     if args.format == Some(Format::Iceberg) {

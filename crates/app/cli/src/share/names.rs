@@ -46,7 +46,10 @@ async fn name_of(path: &str, name: &ShareName, context: &Context) -> Result<Stri
     let share = context.api(&name.alias)?.get(&api::GET_SHARE, [&name.share]).await?;
     let mut found = Vec::new();
     for schema in &share.schemas {
-        let tables = schema.tables.iter().filter(|table| location_of(&table.source) == wanted);
+        let tables = schema.tables.iter().filter(|table| {
+            let source = if table.is_delta() { &table.base_table() } else { &table.source };
+            location_of(source) == wanted
+        });
         found.extend(tables.map(|table| format!("{}/{}", schema.name, table.name)));
     }
     match &found[..] {

@@ -1,4 +1,4 @@
-//! Finds the tables whose latest version can't be read: first those of the catalog, then the Delta tables in buckets.
+//! Finds the tables whose latest version can't be read: first those of the catalog, then the other Delta tables in buckets.
 //! It reads logs and manifests, but no data files.
 
 use super::Backups;
@@ -9,9 +9,11 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use lakeport_admin::AdminError;
 use lakeport_admin_api::{ObjectCheckPage, TableProblem};
+use lakeport_metadata::control::entry_path;
 use lakeport_metadata::index::log_of_file;
 use lakeport_metadata::ranges::set_home;
 use lakeport_object::{BucketHandle, ListObjects};
+use lakeport_proto::control::EntryKind;
 use lakeport_proto::index::{PartsOfRange, answer, body, part, query};
 use lakeport_table_read::{Error as TableError, ReadOnlyStore, StoreError, TableRef};
 use lakeport_table_write::restore::{DeltaState, Failure, PastFiles};
@@ -105,17 +107,23 @@ impl Backups {
         cursor: &mut Cursor,
         page: &mut ObjectCheckPage,
     ) -> Result<bool, AdminError> {
-        let Some((position, row)) = self.view().await?.entry_from(&cursor.entry)? else {
+        let view = self.view().await?;
+        let Some((position, row)) = view.entry_from(&cursor.entry)? else {
             return Ok(false);
         };
-        let location = row.facts.unwrap_or_default().location;
-        let bucket = location.split('/').nth(2).unwrap_or_default().to_owned();
-        let name = format!("{bucket}/{}/{}", row.levels.join("."), row.name);
+        let location = row.facts.as_ref().map_or("", |facts| &facts.location);
+        let path = location.trim_start_matches("s3://");
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         let next = [&position[..], &[0]].concat();
-        if self
-            .check_table(Table { bucket, name, source: Source::Iceberg(position) }, cursor, page)
-            .await
-        {
+        let (warehouse, source) = if row.kind() == EntryKind::EntryDelta {
+            let (warehouse, _) = view.delta_entry_at(location)?.unwrap_or_default();
+            (warehouse.name, Source::Delta(TableRef::new(bucket, prefix)))
+        } else {
+            (bucket.to_owned(), Source::Iceberg(position))
+        };
+        drop(view);
+        let table = Table { bucket: bucket.to_owned(), name: entry_path(&warehouse, &row), source };
+        if self.check_table(table, cursor, page).await {
             cursor.entry = next;
         }
         Ok(true)
@@ -147,15 +155,24 @@ impl Backups {
             return Ok(!cursor.key.is_empty());
         };
         let folder = TableRef::new(name, log.strip_suffix("_delta_log/").unwrap_or_default());
+        let is_checked = self.is_registered(&folder).await?;
         let table = Table {
             bucket: name.to_owned(),
             name: folder.to_string(),
             source: Source::Delta(folder),
         };
-        if self.check_table(table, cursor, page).await {
+        if is_checked || self.check_table(table, cursor, page).await {
             cursor.key = format!("{log}{}", char::MAX);
         }
         Ok(true)
+    }
+
+    /// Whether an entry of the catalog has exactly this folder.
+    async fn is_registered(&self, folder: &TableRef) -> Result<bool, AdminError> {
+        let url = format!("s3://{}/{}", folder.bucket, folder.prefix);
+        let found = self.view().await?.delta_entry_at(&url)?.and_then(|(_, row)| row.facts);
+        Ok(found
+            .is_some_and(|facts| facts.location.trim_end_matches('/') == url.trim_end_matches('/')))
     }
 
     /// Checks the next files of a table, and returns whether it is done. A writer may delete the files of the version
@@ -264,7 +281,11 @@ impl Backups {
                     Ok(state) => state.require_files(files).await.err(),
                     Err(error) => Some(error.into()),
                 };
+                let is_registered = failure.is_some() && self.is_registered(table).await?;
                 Ok(failure.map(|error| match error.downcast_ref::<TableError>() {
+                    Some(TableError::NotATable { .. }) if is_registered => {
+                        Finding::Invalid(format!("there is no Delta log in {table}"))
+                    }
                     Some(TableError::NotATable { .. }) => Finding::Dropped,
                     Some(TableError::InvalidLog { .. }) => Finding::Invalid(error.to_string()),
                     Some(TableError::Store(cause)) if is_gone(cause) => {

@@ -389,9 +389,9 @@ actions! {
     GetTableMetadataLocation = "s3tables:GetTableMetadataLocation",
     /// Setting where the current metadata file of a table lies.
     UpdateTableMetadataLocation = "s3tables:UpdateTableMetadataLocation",
-    /// Putting the policy of a table.
+    /// Granting and revoking access to a table or namespace.
     PutTablePolicy = "s3tables:PutTablePolicy",
-    /// Reading the policy of a table.
+    /// Listing who can read a table.
     GetTablePolicy = "s3tables:GetTablePolicy",
     /// Deleting the policy of a table.
     DeleteTablePolicy = "s3tables:DeleteTablePolicy",

@@ -47,6 +47,20 @@ impl Action {
         matches!(self, Self::AssumeRole | Self::AssumeRoleWithWebIdentity)
     }
 
+    /// Whether a client needs it to find a table. Whoever may use a table may perform it on the way to that table.
+    pub fn is_discovery(self) -> bool {
+        matches!(
+            self,
+            Self::GetConfig
+                | Self::ListWarehouses
+                | Self::GetWarehouse
+                | Self::ListNamespaces
+                | Self::GetNamespace
+                | Self::ListTables
+                | Self::ListViews
+        )
+    }
+
     /// For an action on one version, the same action on an object.
     pub fn without_version(self) -> Option<Self> {
         match self {
@@ -60,9 +74,15 @@ impl Action {
         }
     }
 
-    /// Whether it can put rights into hands that keep them: by a new key, a policy or a group.
+    /// Whether it can put rights into hands that keep them: by a new key, a policy, a group or a grant.
     pub fn hands_out_rights(self) -> bool {
-        matches!(self, Self::CreateAccessKey | Self::AttachPolicy | Self::AddUserToGroup)
+        matches!(
+            self,
+            Self::CreateAccessKey
+                | Self::AttachPolicy
+                | Self::AddUserToGroup
+                | Self::PutTablePolicy
+        )
     }
 }
 

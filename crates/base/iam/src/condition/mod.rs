@@ -95,10 +95,13 @@ pub(crate) struct Condition {
     test: Test,
     /// Its values, if they are KMS key IDs.
     kms_keys: Vec<String>,
+    /// Its key, operator and values as the policy writes them.
+    pub(crate) text: String,
 }
 
 impl Condition {
     pub(crate) fn parse(operator: &str, key: &str, values: &[String]) -> Result<Self, String> {
+        let text = format!("{key} {operator} {}", values.join(", "));
         let operator = Operator::parse(operator)?;
         if !is_condition_key(key) {
             return Err(format!("conditions on {key:?} are not supported"));
@@ -115,6 +118,7 @@ impl Condition {
             if_exists: operator.if_exists,
             kms_keys: if key == KMS_KEY { values.clone() } else { Vec::new() },
             key,
+            text,
             test: Test::parse(operator.comparison, &values)?,
         })
     }
@@ -143,12 +147,20 @@ impl Condition {
             if is_required && self.key == "aws:sourceip" && networks.iter().all(|network| network.is_narrow()))
     }
 
+    /// Whether its verdict, if that is unknown, differs between the requests of a context. If not, a variable is missing.
+    pub(crate) fn varies(&self, context: &EvalContext) -> bool {
+        context.varies(&self.key) || !self.test.lacks_variable(context)
+    }
+
     /// Whether the request fulfils it. Several values in the policy mean any of them; several
     /// values in the request mean any of them too, unless a quantifier says otherwise. The
     /// negated operators say the exact opposite of the plain ones.
     pub(crate) fn verdict(&self, context: &EvalContext) -> Verdict {
         if context.is_unknown(&self.key) {
             return Verdict::Unknown;
+        }
+        if let Some(prefix) = context.prefix(&self.key) {
+            return self.test.verdict_below(prefix, context);
         }
         let values = context.values(&self.key).unwrap_or_default();
         if let Test::Missing(expected) = &self.test {

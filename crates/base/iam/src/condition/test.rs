@@ -56,6 +56,22 @@ impl Test {
         }
     }
 
+    pub(super) fn lacks_variable(&self, context: &EvalContext) -> bool {
+        matches!(self, Self::Text { patterns, .. } if patterns.iter().any(|p| p.lacks_variable(context)))
+    }
+
+    /// Says yes if every value that begins with `prefix` fulfils it, and no if none does.
+    pub(super) fn verdict_below(&self, prefix: &str, context: &EvalContext) -> Verdict {
+        match self {
+            Self::Text { patterns, negated } => {
+                let fits = Verdict::any(patterns.iter().map(|p| p.matches_below(prefix, context)));
+                if *negated { fits.not() } else { fits }
+            }
+            Self::Missing(expected) => Verdict::of(expected.contains(&false)),
+            _ => Verdict::Unknown,
+        }
+    }
+
     /// Whether one value of the request fulfils it. A value that is no number, date or address
     /// equals none and is in no order to any.
     pub(super) fn verdict(&self, value: &str, context: &EvalContext) -> Verdict {

@@ -64,12 +64,12 @@ pub fn translate(document: &Value, bucket: Option<&str>) -> Result<Translation, 
         let source = Statement::deserialize(source).map_err(|e| failed(e.to_string()))?;
         let translated = source.translate(bucket.is_some(), &mut translation);
         for statement in translated.map_err(failed)? {
-            if let Err(Error::Statement { reason, .. }) = validate(std::slice::from_ref(&statement))
-            {
-                return Err(failed(reason));
-            }
-            if !statements.contains(&statement) {
-                statements.push(statement);
+            match validate(std::slice::from_ref(&statement)) {
+                Err(Error::Statement { reason, .. }) => return Err(failed(reason)),
+                // It has no effect in MinIO either.
+                Err(Error::NoMatch { .. }) => {}
+                _ if statements.contains(&statement) => {}
+                _ => statements.push(statement),
             }
         }
     }

@@ -65,8 +65,9 @@ impl Resources {
     }
 
     fn element(&self, paths: &BTreeSet<String>) -> Option<Element> {
-        let arns = paths.iter().map(|path| format!("{ARN}{path}")).collect();
-        match (self.is_negated, paths.is_empty()) {
+        let arns = paths.iter().map(|path| format!("{ARN}{path}"));
+        let arns: Vec<String> = arns.filter(|arn| crate::policy::can_match(arn)).collect();
+        match (self.is_negated, arns.is_empty()) {
             (false, true) => None,
             (false, false) => Some(("Resource", arns)),
             (true, true) => Some(("Resource", vec![format!("{ARN}*")])),

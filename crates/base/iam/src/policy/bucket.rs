@@ -2,7 +2,7 @@
 
 use super::raw::RawStatement;
 use super::statement::Statement;
-use super::{Effect, Policy, check_actions, in_statement, read};
+use super::{Effect, Policy, check_new, in_statement, read};
 use crate::condition::Condition;
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,10 +58,10 @@ impl BucketPolicy {
         })
     }
 
-    /// As [`Self::parse`], and refuses unknown actions like [`Policy::parse_new`].
+    /// As [`Self::parse`], and refuses what can match nothing, like [`Policy::parse_new`].
     pub fn parse_new(document: &str, bucket: &str) -> Result<Self, Error> {
         let policy = Self::parse(document, bucket)?;
-        check_actions(document)?;
+        check_new(document)?;
         Ok(policy)
     }
 

@@ -1,11 +1,15 @@
 //! Policy documents, read.
 
+mod arn;
 mod bucket;
+mod extent;
 mod raw;
 mod server;
 mod statement;
 
+pub(crate) use arn::can_match;
 pub use bucket::{ACCOUNT, BucketPolicy};
+pub use extent::{Applying, Resources};
 pub use statement::Effect;
 pub(crate) use statement::Statement;
 
@@ -33,7 +37,15 @@ pub struct Policy {
 impl Policy {
     /// Reads a policy for users and groups.
     pub fn parse(document: &str) -> Result<Self, Error> {
-        let raw = read(document)?;
+        Self::from_raw(read(document)?)
+    }
+
+    /// Reads a policy that the server has generated. The limits on the size of a document don't apply.
+    pub fn parse_generated(document: &str) -> Result<Self, Error> {
+        Self::from_raw(read_json(document)?)
+    }
+
+    fn from_raw(raw: RawPolicy) -> Result<Self, Error> {
         let mut statements = Vec::with_capacity(raw.statements.len());
         for (at, raw) in raw.statements.into_iter().enumerate() {
             let read = match raw.principal {
@@ -47,12 +59,11 @@ impl Policy {
         Ok(Self { statements })
     }
 
-    /// Reads a policy that somebody has just written: as [`Self::parse`], and there is every action that it
-    /// names, or one that fits. What is stored is not held to that: names may go that it was allowed to
-    /// have.
+    /// Reads a policy that somebody has just written. Unlike [`Self::parse`], it refuses actions, ARNs and statements
+    /// that can match nothing. Stored policies are not held to that, since earlier releases accepted more.
     pub fn parse_new(document: &str) -> Result<Self, Error> {
         let policy = Self::parse(document)?;
-        check_actions(document)?;
+        check_new(document)?;
         Ok(policy)
     }
 
@@ -63,13 +74,16 @@ impl Policy {
     }
 }
 
-fn check_actions(document: &str) -> Result<(), Error> {
-    for (at, statement) in read(document)?.statements.iter().enumerate() {
+fn check_new(document: &str) -> Result<(), Error> {
+    for (at, statement) in read(document)?.statements.into_iter().enumerate() {
         let named = statement.action.iter().chain(&statement.not_action);
         for text in named.flat_map(|texts| &texts.0) {
             let known = action_pattern(text).and_then(|pattern| check_known(text, &pattern));
             known.map_err(|reason| in_statement(at, reason))?;
         }
+        let statement =
+            Statement::from_raw(statement).map_err(|reason| in_statement(at, reason))?;
+        arn::check(&statement).map_err(|reason| Error::NoMatch { statement: at + 1, reason })?;
     }
     Ok(())
 }
@@ -78,8 +92,7 @@ fn read(document: &str) -> Result<RawPolicy, Error> {
     if document.len() > POLICY_BYTES_MAX {
         return Err(Error::TooLarge { bytes: document.len(), max: POLICY_BYTES_MAX });
     }
-    let raw: RawPolicy =
-        serde_json::from_str(document).map_err(|e| Error::Malformed { reason: e.to_string() })?;
+    let raw = read_json(document)?;
     if let Some(found) = raw.version.clone().filter(|v| v != VERSION) {
         return Err(Error::Version { found });
     }
@@ -88,6 +101,10 @@ fn read(document: &str) -> Result<RawPolicy, Error> {
         return Err(Error::Statements { found, max: STATEMENTS_MAX });
     }
     Ok(raw)
+}
+
+fn read_json(document: &str) -> Result<RawPolicy, Error> {
+    serde_json::from_str(document).map_err(|e| Error::Malformed { reason: e.to_string() })
 }
 
 fn in_statement(at: usize, reason: String) -> Error {

@@ -1,7 +1,9 @@
+use super::extent::Resources;
 use super::raw::{RawEffect, RawStatement, Texts};
 use crate::action::Names;
 use crate::condition::Condition;
 use crate::context::EvalContext;
+use crate::evaluate::Reach;
 use crate::pattern::{Pattern, Verdict};
 
 const ACTION_CHARS_MAX: usize = 128;
@@ -34,18 +36,23 @@ pub enum Effect {
 
 /// Patterns that must or must not fit.
 #[derive(Clone, Debug, PartialEq)]
-enum Matcher {
+pub(super) enum Matcher {
     AnyOf(Vec<Pattern>),
     NoneOf(Vec<Pattern>),
 }
 
 impl Matcher {
-    /// About a thing that goes by any of these names.
-    fn verdict<'t>(&self, names: impl Iterator<Item = &'t str>, context: &EvalContext) -> Verdict {
-        let (patterns, negated) = match self {
+    /// Its patterns, and whether they are negated.
+    pub(super) fn parts(&self) -> (&[Pattern], bool) {
+        match self {
             Self::AnyOf(patterns) => (patterns, false),
             Self::NoneOf(patterns) => (patterns, true),
-        };
+        }
+    }
+
+    /// Whether it selects a thing that goes by any of these names.
+    fn verdict<'t>(&self, names: impl Iterator<Item = &'t str>, context: &EvalContext) -> Verdict {
+        let (patterns, negated) = self.parts();
         let each = names.flat_map(|name| patterns.iter().map(move |p| p.matches(name, context)));
         let fits = Verdict::any(each);
         if negated { fits.not() } else { fits }
@@ -84,7 +91,7 @@ pub(crate) struct Statement {
     pub(crate) effect: Effect,
     action: Matcher,
     /// `None`: about the cluster.
-    resource: Option<Matcher>,
+    pub(super) resource: Option<Matcher>,
     pub(super) conditions: Vec<Condition>,
 }
 
@@ -138,6 +145,9 @@ impl Statement {
 
     /// Whether it decides this request. What can't be evaluated doesn't allow, and does deny.
     pub(crate) fn applies(&self, action: Names<'_>, resource: &str, context: &EvalContext) -> bool {
+        if context.assumes_best() {
+            return self.applies_at_best(action, Resources::One(resource), context);
+        }
         let verdict = self.verdict(action, resource, context);
         match self.effect {
             Effect::Allow => verdict == Verdict::Yes,
@@ -153,6 +163,9 @@ impl Statement {
         prefix: &str,
         context: &EvalContext,
     ) -> bool {
+        if context.assumes_best() {
+            return self.applies_at_best(action, Resources::Below(prefix), context);
+        }
         if !self.concerns(action) {
             return false;
         }
@@ -213,6 +226,33 @@ impl Statement {
                         && resource.is_none_or(|r| r.selects_every(prefix, context))
                 }
             }
+    }
+
+    /// Adds the resources below `prefix` on which it may allow an action.
+    pub(crate) fn add_reach(
+        &self,
+        action: Names<'_>,
+        prefix: &str,
+        context: &EvalContext,
+        reach: &mut Reach,
+    ) {
+        if self.effect == Effect::Deny
+            || !self.concerns(action)
+            || Verdict::all(self.conditions.iter().map(|c| c.verdict(context))) == Verdict::No
+        {
+            return;
+        }
+        let Some(Matcher::AnyOf(patterns)) = &self.resource else {
+            let resource = self.resource.as_ref();
+            reach.has_wildcard |= resource.is_none_or(|r| r.may_select_some(prefix, context));
+            return;
+        };
+        for pattern in patterns.iter().filter(|p| p.matches_some(prefix, context) != Verdict::No) {
+            match pattern.literal() {
+                Some(arn) => reach.named.push(arn),
+                None => reach.has_wildcard = true,
+            }
+        }
     }
 
     /// Whether it is about an action, be it on one resource or under one condition.
@@ -300,7 +340,7 @@ pub(super) fn action_pattern(text: &str) -> Result<Pattern, String> {
     Ok(Pattern::action(text))
 }
 
-fn resource_pattern(text: &str) -> Result<Pattern, String> {
+pub(super) fn resource_pattern(text: &str) -> Result<Pattern, String> {
     if text.len() > RESOURCE_BYTES_MAX {
         let len = text.len();
         return Err(format!("a resource has {len} bytes; the limit is {RESOURCE_BYTES_MAX}"));

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests panic as tests do
 
+mod arns;
 mod bucket_policy;
 mod concerns;
 mod conditions;

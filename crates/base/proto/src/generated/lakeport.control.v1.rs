@@ -307,6 +307,9 @@ pub struct Counters {
     /// With share_history: the last change of shares, if only recipients, grants or tokens have changed since; otherwise 0.
     #[prost(uint64, tag = "401")]
     pub shares_revision: u64,
+    /// Feature level 21: the last change of the catalog, if it has had only commits since; otherwise 0.
+    #[prost(uint64, tag = "700")]
+    pub names_revision: u64,
     /// present while the store is read-only; feature level 12
     #[prost(message, optional, tag = "301")]
     pub standby: ::core::option::Option<Standby>,
@@ -585,7 +588,7 @@ pub struct MasterKeyRow {
     #[prost(bool, tag = "3")]
     pub is_forgotten: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UserRow {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -606,6 +609,34 @@ pub struct UserRow {
     /// feature level 18: of a user named `ldap:DN`. A PutUser without it keeps the stored one
     #[prost(message, optional, tag = "540")]
     pub ldap: ::core::option::Option<LdapAccount>,
+    /// feature level 21. A PutUser keeps the stored ones
+    #[prost(message, repeated, tag = "700")]
+    pub table_grants: ::prost::alloc::vec::Vec<TableGrant>,
+    /// feature level 21, set by apply: when it was created or enabled. Earlier sessions have ended
+    #[prost(uint64, tag = "701")]
+    pub enabled_revision: u64,
+}
+/// Access to one table, or to a namespace with all that is below it. Feature level 21.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableGrant {
+    #[prost(string, tag = "1")]
+    pub warehouse: ::prost::alloc::string::String,
+    /// empty if it is on a table
+    #[prost(string, repeated, tag = "2")]
+    pub namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// empty if it is on a namespace
+    #[prost(bytes = "bytes", tag = "3")]
+    pub table_uuid: ::prost::bytes::Bytes,
+    /// besides reading
+    #[prost(bool, tag = "4")]
+    pub write: bool,
+    #[prost(string, tag = "5")]
+    pub granted_by: ::prost::alloc::string::String,
+    /// Filled in by apply. A table or namespace with a later created_revision is another one, and is not granted.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    #[prost(uint64, tag = "7")]
+    pub granted_ms: u64,
 }
 /// What the directory reported about a user when it was last asked.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -639,7 +670,7 @@ pub struct LdapGroup {
     #[prost(bool, tag = "4")]
     pub counts_primary: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupRow {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -658,6 +689,9 @@ pub struct GroupRow {
     /// of a group named `ldap:DN`. A PutGroup without it keeps the stored one
     #[prost(message, optional, tag = "600")]
     pub ldap: ::core::option::Option<LdapGroup>,
+    /// feature level 21. A PutGroup keeps the stored ones
+    #[prost(message, repeated, tag = "700")]
+    pub table_grants: ::prost::alloc::vec::Vec<TableGrant>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessKeyRow {
@@ -682,6 +716,9 @@ pub struct AccessKeyRow {
     /// feature level 12: JSON, checked by the proposer, that limits the owner's rights; empty: none
     #[prost(string, tag = "320")]
     pub policy: ::prost::alloc::string::String,
+    /// as in UserRow
+    #[prost(uint64, tag = "701")]
+    pub enabled_revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PolicyRow {
@@ -1035,7 +1072,7 @@ pub struct SchemaSource {
     /// or the warehouse, which has the name of its bucket
     #[prost(string, tag = "1")]
     pub bucket: ::prost::alloc::string::String,
-    /// Iceberg tables directly in it; empty: Delta tables under the prefix
+    /// the tables directly in it; empty: Delta tables under the prefix
     #[prost(string, repeated, tag = "2")]
     pub namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// without slashes at the ends
@@ -1059,6 +1096,9 @@ pub struct SchemaSource {
     /// Schema bindings of discovered tables that have left it, oldest first: one that returns keeps its. Feature level 11.
     #[prost(string, repeated, tag = "100")]
     pub former: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// feature level 21: a namespace's Delta tables outside the warehouse's bucket are shared too
+    #[prost(bool, tag = "700")]
+    pub other_buckets: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SkippedTable {
@@ -1346,6 +1386,21 @@ pub struct DeltaSource {
     /// prefix in the bucket, without slashes at the ends
     #[prost(string, tag = "2")]
     pub location: ::prost::alloc::string::String,
+    /// feature level 21; absent: it is shared by location
+    #[prost(message, optional, tag = "700")]
+    pub entry: ::core::option::Option<SharedEntry>,
+}
+/// The entry of the catalog as which a Delta table is shared. The names are those that it had when it was added.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SharedEntry {
+    #[prost(string, tag = "1")]
+    pub warehouse: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub namespace: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub uuid: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UniformSource {
@@ -1567,6 +1622,9 @@ pub struct NamespaceRow {
     /// directly in it
     #[prost(uint64, tag = "7")]
     pub n_entries: u64,
+    /// feature level 21, for grants; 0: created below that level
+    #[prost(uint64, tag = "700")]
+    pub created_revision: u64,
 }
 /// What control state keeps of a metadata file, so that most questions need not open it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1594,7 +1652,7 @@ pub struct EntryFacts {
 /// A table or a view: they share one space of names.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryRow {
-    /// Iceberg's own: finds it after a rename; unique in its warehouse
+    /// Iceberg's own, or random for a Delta table: finds it after a rename; unique in its warehouse
     #[prost(bytes = "bytes", tag = "1")]
     pub uuid: ::prost::bytes::Bytes,
     #[prost(enumeration = "EntryKind", tag = "2")]
@@ -1633,6 +1691,9 @@ pub struct EntryRow {
     /// feature level 11, tables only: replaces the warehouse's in the table's own locations
     #[prost(string, tag = "120")]
     pub kms_key: ::prost::alloc::string::String,
+    /// Delta tables only: the catalog's own, apart from those in the log
+    #[prost(message, repeated, tag = "700")]
+    pub properties: ::prost::alloc::vec::Vec<Property>,
 }
 /// A further location of a table, in the bucket of its warehouse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1734,7 +1795,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Kind",
-        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471, 700"
+        tags = "10, 11, 12, 13, 540, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 530, 27, 28, 29, 39, 30, 31, 32, 33, 34, 35, 160, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 60, 61, 62, 63, 64, 65, 280, 70, 71, 72, 73, 74, 75, 76, 77, 78, 85, 86, 87, 88, 89, 100, 101, 102, 103, 104, 105, 106, 140, 150, 260, 450, 400, 300, 470, 471, 700, 701"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1923,6 +1984,9 @@ pub mod command {
         /// feature level 21
         #[prost(message, tag = "700")]
         PutVerdict(super::VerdictRow),
+        /// feature level 21
+        #[prost(message, tag = "701")]
+        ChangeTableGrants(super::ChangeTableGrants),
     }
 }
 /// The first command of a cluster; refused ever after.
@@ -2293,12 +2357,33 @@ pub mod resealed_secret {
     }
 }
 /// Whole rows replace whole rows; times and revision are filled in by apply.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutUser {
     #[prost(message, optional, tag = "1")]
     pub user: ::core::option::Option<UserRow>,
     #[prost(message, optional, tag = "2")]
     pub based_on: ::core::option::Option<Basis>,
+}
+/// Removals first. A grant replaces the one on the same table or namespace, which must exist.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeTableGrants {
+    #[prost(message, repeated, tag = "3")]
+    pub put: ::prost::alloc::vec::Vec<TableGrant>,
+    /// by their tables or namespaces; one that the grantee lacks is ignored
+    #[prost(message, repeated, tag = "4")]
+    pub remove: ::prost::alloc::vec::Vec<TableGrant>,
+    #[prost(oneof = "change_table_grants::Grantee", tags = "1, 2")]
+    pub grantee: ::core::option::Option<change_table_grants::Grantee>,
+}
+/// Nested message and enum types in `ChangeTableGrants`.
+pub mod change_table_grants {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Grantee {
+        #[prost(string, tag = "1")]
+        User(::prost::alloc::string::String),
+        #[prost(string, tag = "2")]
+        Group(::prost::alloc::string::String),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteUser {
@@ -2307,7 +2392,7 @@ pub struct DeleteUser {
     #[prost(message, optional, tag = "2")]
     pub based_on: ::core::option::Option<Basis>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutGroup {
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<GroupRow>,
@@ -2751,6 +2836,9 @@ pub struct CreateNamespace {
     pub properties: ::prost::alloc::vec::Vec<Property>,
     #[prost(message, optional, tag = "4")]
     pub once: ::core::option::Option<Once>,
+    /// feature level 21: that of a dropped namespace, which returns with its grants
+    #[prost(uint64, optional, tag = "700")]
+    pub created_revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateNamespace {
@@ -2812,7 +2900,7 @@ pub struct EntryChange {
     pub name: ::prost::alloc::string::String,
     #[prost(
         oneof = "entry_change::Change",
-        tags = "4, 5, 6, 7, 8, 9, 120, 190, 191, 50"
+        tags = "4, 5, 6, 7, 8, 9, 120, 190, 191, 50, 700"
     )]
     pub change: ::core::option::Option<entry_change::Change>,
 }
@@ -2848,7 +2936,19 @@ pub mod entry_change {
         /// feature level 16
         #[prost(message, tag = "50")]
         Recover(super::RecoverEntry),
+        /// feature level 21, Delta tables only; may follow the table's creation
+        #[prost(message, tag = "700")]
+        Properties(super::ChangeProperties),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeProperties {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub uuid: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub set: ::prost::alloc::vec::Vec<Property>,
+    #[prost(string, repeated, tag = "3")]
+    pub unset: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Gives a table a master key, by its name; an empty one removes it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4005,8 +4105,11 @@ impl MovePhase {
 #[repr(i32)]
 pub enum EntryKind {
     Unspecified = 0,
+    /// an Iceberg table
     EntryTable = 1,
     EntryView = 2,
+    /// feature level 21: a Delta table in any bucket. Of its facts, only the location is set
+    EntryDelta = 3,
 }
 impl EntryKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -4018,6 +4121,7 @@ impl EntryKind {
             Self::Unspecified => "ENTRY_KIND_UNSPECIFIED",
             Self::EntryTable => "ENTRY_TABLE",
             Self::EntryView => "ENTRY_VIEW",
+            Self::EntryDelta => "ENTRY_DELTA",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4026,6 +4130,7 @@ impl EntryKind {
             "ENTRY_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "ENTRY_TABLE" => Some(Self::EntryTable),
             "ENTRY_VIEW" => Some(Self::EntryView),
+            "ENTRY_DELTA" => Some(Self::EntryDelta),
             _ => None,
         }
     }

@@ -144,6 +144,7 @@ pub(crate) fn control_command_grows(command: &Kind) -> bool {
         | Kind::DeleteUser(_)
         | Kind::PutGroup(_)
         | Kind::DeleteGroup(_)
+        | Kind::ChangeTableGrants(_)
         | Kind::PutAccessKey(_)
         | Kind::DeleteAccessKey(_)
         | Kind::SetKeyStatus(_)

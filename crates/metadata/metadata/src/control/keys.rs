@@ -71,6 +71,7 @@ pub(crate) const DROP_ORDER: u8 = 0x7b;
 pub(crate) const STAGED_TABLE: u8 = 0x7c;
 pub(crate) const RETAINED_TABLE: u8 = 0x7d;
 pub(crate) const RETAINED_LOCATION: u8 = 0x7e;
+pub(crate) const DELTA_LOCATION: u8 = 0x7f;
 pub(crate) const PAST_CATALOG: u8 = 0x88;
 pub(crate) const CHANGE: u8 = 0xa0;
 pub(crate) const CURSOR: u8 = 0xa1;
@@ -252,6 +253,12 @@ pub(crate) fn entry_with_suffix(warehouse: Uuid, suffix: &[u8]) -> Vec<u8> {
 pub(crate) fn location(warehouse: Uuid, location: &str) -> Vec<u8> {
     let location = location.strip_suffix('/').unwrap_or(location);
     join(LOCATION, &[warehouse.as_bytes(), location.as_bytes(), b"/"])
+}
+
+/// Like [`location`], for the Delta tables of all warehouses.
+pub(crate) fn delta_location(location: &str) -> Vec<u8> {
+    let location = location.strip_suffix('/').unwrap_or(location);
+    join(DELTA_LOCATION, &[location.as_bytes(), b"/"])
 }
 
 /// The row that says that a table is staged at a location.

@@ -17,6 +17,10 @@ pub const NEVER_REWRITE: u32 = 21;
 pub const DELETED_CHECKSUMS: u32 = 21;
 /// The control state records the files that have ended a worker process.
 pub const VERDICTS: u32 = 21;
+/// Warehouses hold Delta tables.
+pub const DELTA_ENTRIES: u32 = 21;
+/// Users and groups hold grants on tables and namespaces.
+pub const TABLE_GRANTS: u32 = 21;
 
 /// Shares refer to catalog tables by UUID instead of by name.
 pub(super) const SHARED_BY_UUID: u32 = 4;
@@ -52,5 +56,7 @@ pub(super) const ACCESS_INTENT: u32 = 19;
 pub(super) const BOUNDED_RETENTION: u32 = 20;
 /// An unrestricted table joins a share with restricted ones only by a command that is based on the share's revision.
 pub(super) const GUARDED_ADDITIONS: u32 = 21;
+/// Enabling a user or an access key again does not revive its sessions.
+pub(super) const SESSIONS_STAY_ENDED: u32 = 21;
 /// Every break of a shared table raises the offset of its version numbers.
 pub(super) const VERSION_OFFSETS: u32 = 21;

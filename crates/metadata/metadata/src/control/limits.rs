@@ -130,6 +130,12 @@ pub const PROPERTIES_MAX: usize = 256;
 /// Bytes of those properties, names and values together. A namespace's row is written again whenever
 /// a table comes or goes.
 pub const PROPERTIES_BYTES_MAX: usize = 32 * 1024;
+/// Bytes of the properties of a Delta table's entry. Every authorisation of one of its files decodes them.
+pub const ENTRY_PROPERTIES_BYTES_MAX: usize = 8 * 1024;
+/// Grants of one user or group. A request compares its table with each of them.
+pub const TABLE_GRANTS_MAX: usize = 1_000;
+/// Bytes of those grants. Their row is replicated in one command, with other rows.
+pub const TABLE_GRANTS_BYTES_MAX: usize = 256 * 1024;
 pub const WAREHOUSES_MAX: u64 = 10_000;
 /// Namespaces of all warehouses.
 pub const NAMESPACES_MAX: u64 = 200_000;

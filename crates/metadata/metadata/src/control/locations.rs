@@ -20,27 +20,57 @@ pub(crate) fn around(
     path: &str,
 ) -> Result<Option<Uuid>, ReadError> {
     let first = key::uuid(key::LOCATION, warehouse);
-    let path_key = key::location(warehouse, path);
-    let from = Bound::Included(&first[..]);
-    let to = Bound::Included(&path_key[..]);
-    match rows.scan(from, to, Direction::Reverse).next().transpose()? {
-        Some((found, id)) if path_key.starts_with(&found) => entry_id(&found, &id).map(Some),
-        _ => Ok(None),
-    }
+    let found = row_around(rows, &first, &key::location(warehouse, path))?;
+    found.map(|(found, id)| entry_id(&found, &id)).transpose()
 }
 
-/// An entry that lies at `location`, in it or around it.
-pub(crate) fn overlapping(
+/// A Delta table of the catalog.
+#[derive(Clone, Copy)]
+pub(crate) struct DeltaId {
+    pub(crate) warehouse: Uuid,
+    pub(crate) table: Uuid,
+}
+
+/// The Delta table whose location is `path` or holds it.
+pub(crate) fn delta_around(rows: &dyn Rows, path: &str) -> Result<Option<DeltaId>, ReadError> {
+    let found = row_around(rows, &[key::DELTA_LOCATION], &key::delta_location(path))?;
+    found.map(|(found, ids)| delta_id(&found, &ids)).transpose()
+}
+
+/// Delta tables at or inside `location`, at most `n_max`.
+pub(crate) fn delta_within(
     rows: &dyn Rows,
-    warehouse: Uuid,
     location: &str,
-) -> Result<Option<Uuid>, ReadError> {
-    if let Some(id) = around(rows, warehouse, location)? {
-        return Ok(Some(id));
+    n_max: usize,
+) -> Result<Vec<DeltaId>, ReadError> {
+    let inside = scan(rows, &key::delta_location(location), None, n_max)?;
+    inside.iter().map(|(found, ids)| delta_id(found, ids)).collect()
+}
+
+/// Whether an entry lies at `location`, in it or around it. `warehouse` is the one whose bucket has the location.
+pub(crate) fn is_taken(
+    rows: &dyn Rows,
+    warehouse: Option<Uuid>,
+    location: &str,
+) -> Result<bool, ReadError> {
+    if let Some(warehouse) = warehouse
+        && (around(rows, warehouse, location)?.is_some()
+            || !within(rows, warehouse, location, 1)?.is_empty())
+    {
+        return Ok(true);
     }
-    let inside = scan(rows, &key::location(warehouse, location), None, 1)?;
-    let inside = inside.first().map(|(found, id)| entry_id(found, id));
-    inside.transpose()
+    Ok(delta_around(rows, location)?.is_some() || !delta_within(rows, location, 1)?.is_empty())
+}
+
+/// The row from `first` on whose key is a prefix of `path_key`.
+fn row_around(
+    rows: &dyn Rows,
+    first: &[u8],
+    path_key: &[u8],
+) -> Result<Option<(Bytes, Bytes)>, ReadError> {
+    let mut before =
+        rows.scan(Bound::Included(first), Bound::Included(path_key), Direction::Reverse);
+    Ok(before.next().transpose()?.filter(|(found, _)| path_key.starts_with(found)))
 }
 
 /// Entries with a location at or inside `location`, at most `n_max`. One with several such locations is repeated.
@@ -78,6 +108,15 @@ pub(crate) fn added(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<AddedLocation>
         Ok(AddedLocation { table, location })
     });
     parsed.collect()
+}
+
+fn delta_id(location_key: &[u8], ids: &Bytes) -> Result<DeltaId, ReadError> {
+    match ids.as_chunks() {
+        ([warehouse, table], []) => {
+            Ok(DeltaId { warehouse: Uuid::from_bytes(*warehouse), table: Uuid::from_bytes(*table) })
+        }
+        _ => Err(corrupt("location", location_key)),
+    }
 }
 
 fn entry_id(location_key: &[u8], id: &Bytes) -> Result<Uuid, ReadError> {

@@ -1,5 +1,5 @@
 //! The control plane's state: the cluster map, identity, bucket names, shares, recipients, tokens,
-//! the catalog of Iceberg tables, settings and keys.
+//! the catalog of tables, settings and keys.
 //!
 //! [`ControlMachine`] applies commands to rows; [`ControlView`] reads them, typed, from one
 //! consistent snapshot. Both are pure: no I/O of their own, no clock, no randomness. A refusal
@@ -11,6 +11,7 @@
 
 mod basis;
 pub mod edits;
+mod grants;
 mod holders;
 mod keys;
 mod ldap;
@@ -35,27 +36,29 @@ mod view;
 mod zones;
 
 pub use basis::{basis_absent, basis_revision};
+pub use grants::{Granted, Grantee, has_same_target};
 pub use holders::Holders;
 pub use lakeport_proto::control::{
-    Lineage, OwnOptions, SchemaSource, ShareRule, SharedView, TableOptions, VersionNumbering,
-    ViewColumn,
+    Lineage, OwnOptions, SchemaSource, ShareRule, SharedView, TableGrant, TableOptions,
+    VersionNumbering, ViewColumn,
 };
 pub use lakeport_restrictions::{Aspect, Filters, Restrictions, Rewrite};
 pub use ldap::{
     LDAP_CONFIG, check_holder_name, ldap_dn, ldap_name, ldap_name_of_namesake, normalize_dn,
 };
 pub use level::{
-    DELETED_CHECKSUMS, FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL, STABLE_COPY_IDS,
-    UNDROP_FROM_WINDOW, VERDICTS,
+    DELETED_CHECKSUMS, DELTA_ENTRIES, FEATURE_LEVEL, NEVER_REWRITE, OLDEST_FEATURE_LEVEL,
+    STABLE_COPY_IDS, TABLE_GRANTS, UNDROP_FROM_WINDOW, VERDICTS,
 };
 pub use machine::{ControlMachine, fork_history};
 pub use model::GIVEN_UP_AUTOMATICALLY;
 pub use model::{
-    AccessKey, Bucket, ClusterInfo, ClusterMap, Drive, Federation, Group, IcebergSource,
-    IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup, PolicyDocument,
-    Pool, Position, Properties, Publications, Publishing, RateLimits, Recipient, RemovedToken,
-    RowShapeError, Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable, SharedTableRef,
-    SigningKey, TableSource, Token, TokenKind, User, Volume, WithheldTable, properties_row,
+    AccessKey, Bucket, CatalogName, ClusterInfo, ClusterMap, DeltaEntry, Drive, Federation, Group,
+    IcebergSource, IdentityProvider, IndexGroup, LastUse, MetadataCopies, Node, PlacementGroup,
+    PolicyDocument, Pool, Position, Properties, Publications, Publishing, RateLimits, Recipient,
+    RemovedToken, RowShapeError, Schema, SealedSecret, Setting, SettingEntry, Share, SharedTable,
+    SharedTableRef, SigningKey, TableSource, Token, TokenKind, User, Volume, WithheldTable,
+    properties_row,
 };
 pub use names::{
     NameProblem, check_access_key_id, check_catalog_name, check_identity_name, check_setting_key,
@@ -64,11 +67,11 @@ pub use names::{
 pub use offline::OfflineControl;
 pub use read_error::ReadError;
 pub use restore::{ClusterRows, RESTORE_SETTING};
-pub use table_locations::{AddedLocation, LocationKind, TableLocations, table_path};
+pub use table_locations::{AddedLocation, LocationKind, TableLocations, entry_path, table_path};
 pub use version_offset::{VersionOffset, raise_fork_offset};
 pub use view::Scratch;
 pub use view::{
-    ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, ViewState,
-    folder_contains, folders_overlap,
+    ControlCache, ControlView, FIRST_SEALING_KEY, PROMISE_RENEWALS, Promised, TABLE_KINDS,
+    ViewState, folder_contains, folders_overlap,
 };
 pub use zones::WITNESS_POOL;

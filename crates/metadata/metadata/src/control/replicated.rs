@@ -2,13 +2,16 @@
 
 use super::keys as key;
 use super::read_error::ReadError;
-use super::rows::decode;
+use super::rows::{decode, lookup};
+use super::{ControlView, TableLocations};
 use bytes::Bytes;
+use lakeport_kv::Direction;
 use lakeport_proto::control::{
-    AccessKeyRow, Lane, SchemaRow, SealedSecretRow, SigningKeyRow, TableRow, VolumeRow,
-    WarehouseRow,
+    AccessKeyRow, EntryKind, EntryRow, Lane, NamespaceRow, SchemaRow, SealedSecretRow,
+    SigningKeyRow, TableRow, VolumeRow, WarehouseRow,
 };
 use prost::Message;
+use std::ops::Bound;
 use uuid::Uuid;
 
 /// Sealed secrets with this prefix describe event targets, which a promoted standby delivers to.
@@ -31,7 +34,7 @@ pub mod tag {
     }
     export!(SETTING USER GROUP ACCESS_KEY POLICY HOLDER IDENTITY_PROVIDER BUCKET_ACCESS);
     export!(SHARE SCHEMA TABLE TABLE_ID VOLUME VOLUME_ID PUBLICATION RECIPIENT GRANT GRANTEE TOKEN);
-    export!(COUNTERS SEALED_SECRET WITHHELD_TABLE);
+    export!(COUNTERS SEALED_SECRET WITHHELD_TABLE ENTRY);
     /// A replica's list of the grants that wait for data. Only replication writes it.
     pub const WITHHELD: u8 = 0x6f;
 }
@@ -79,7 +82,7 @@ pub fn lane_of(row_key: &[u8]) -> Option<Lane> {
         | key::SHARE..key::WAREHOUSE => Some(Lane::Access),
         key::ONCE | key::ONCE_DONE => None,
         key::PAST_CATALOG => Some(Lane::Catalog),
-        key::WAREHOUSE..=key::RETAINED_LOCATION => Some(Lane::Catalog),
+        key::WAREHOUSE..=key::DELTA_LOCATION => Some(Lane::Catalog),
         _ => None,
     }
 }
@@ -107,12 +110,76 @@ pub fn owner_of(row_key: &[u8]) -> Option<Owner<'_>> {
         }
         key::DROPPED_TABLE => text(16).map(Owner::Bucket),
         key::PAST_CATALOG => text(12).map(Owner::Bucket),
+        key::DELTA_LOCATION => text(0)?.strip_prefix("s3://")?.split('/').next().map(Owner::Bucket),
         key::DROP_ORDER => text(24).map(Owner::Bucket),
         key::WAREHOUSE..=key::RETAINED_LOCATION => {
             Uuid::from_slice(rest.get(..16)?).ok().map(Owner::Warehouse)
         }
         _ => None,
     }
+}
+
+/// Adapts a row of a replicated owner to a replica that has only some buckets. Such a replica has a Delta table only with
+/// both its warehouse and its bucket, and its namespaces and warehouses don't count the others. Returns `None` if it lacks the row.
+pub fn for_buckets(
+    view: &ControlView,
+    row_key: &[u8],
+    value: Bytes,
+    has_bucket: &dyn Fn(&str) -> bool,
+) -> Result<Option<Bytes>, ReadError> {
+    let is_left_out = |row: &EntryRow| {
+        row.kind() == EntryKind::EntryDelta && !has_bucket(TableLocations::of(row).bucket())
+    };
+    let (warehouse, _) = key::split_uuid(row_key);
+    Ok(match row_key.first().copied() {
+        Some(key::DELTA_LOCATION) => {
+            let id = Uuid::from_slice(value.get(..16).unwrap_or_default()).unwrap_or_default();
+            view.warehouse_by_id(id)?.is_some_and(|row| has_bucket(&row.name)).then_some(value)
+        }
+        Some(key::ENTRY) => {
+            (!is_left_out(&decode("entry", row_key, value.clone())?)).then_some(value)
+        }
+        Some(key::ENTRY_UUID) => {
+            let row = lookup(view.rows(), "entry", &key::entry_with_suffix(warehouse, &value))?;
+            (!row.as_ref().is_some_and(is_left_out)).then_some(value)
+        }
+        Some(key::NAMESPACE) => {
+            let mut row: NamespaceRow = decode("namespace", row_key, value)?;
+            let prefix = key::entries_in(warehouse, &row.levels, EntryKind::EntryDelta);
+            let n_left_out = count(view, &prefix, |entry_key, entry| {
+                Ok(is_left_out(&decode("entry", entry_key, entry)?))
+            })?;
+            row.n_entries = row.n_entries.saturating_sub(n_left_out);
+            Some(row.encode_to_vec().into())
+        }
+        Some(key::WAREHOUSE) => {
+            let mut row: WarehouseRow = decode("warehouse", row_key, value)?;
+            let n_left_out = count(view, &[key::DELTA_LOCATION], |location, ids| {
+                Ok(ids.starts_with(warehouse.as_bytes())
+                    && matches!(owner_of(location), Some(Owner::Bucket(name)) if !has_bucket(name)))
+            })?;
+            row.n_entries = row.n_entries.saturating_sub(n_left_out);
+            Some(row.encode_to_vec().into())
+        }
+        _ => Some(value),
+    })
+}
+
+/// Counts the rows with a prefix that pass a test.
+fn count(
+    view: &ControlView,
+    prefix: &[u8],
+    passes: impl Fn(&[u8], Bytes) -> Result<bool, ReadError>,
+) -> Result<u64, ReadError> {
+    let mut n_passed = 0;
+    for row in view.rows().scan(Bound::Included(prefix), Bound::Unbounded, Direction::Forward) {
+        let (row_key, value) = row?;
+        if !row_key.starts_with(prefix) {
+            break;
+        }
+        n_passed += u64::from(passes(&row_key, value)?);
+    }
+    Ok(n_passed)
 }
 
 /// A row whose secret each site seals with its own key.

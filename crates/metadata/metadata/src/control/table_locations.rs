@@ -1,4 +1,5 @@
-//! The locations in which a table of the catalog has files. All are in the bucket of its warehouse.
+//! The locations in which a table of the catalog has files. All are in one bucket: for an Iceberg table, that of its
+//! warehouse.
 
 use lakeport_proto::control::{EntryRow, TableLocationKind};
 use uuid::Uuid;
@@ -158,11 +159,14 @@ impl AddedLocation {
     }
 }
 
-/// A table as the command line names it after the alias: `WAREHOUSE/NAMESPACE/TABLE`.
+/// A table or view as the command line names it after the alias: `WAREHOUSE/NAMESPACE/TABLE`.
+pub fn entry_path(warehouse: &str, entry: &EntryRow) -> String {
+    format!("{warehouse}/{}/{}", entry.levels.join("."), entry.name)
+}
+
+/// The [`entry_path`] of an Iceberg table or a view, which lies in the bucket of its warehouse.
 pub fn table_path(entry: &EntryRow) -> String {
-    let locations = TableLocations::of(entry);
-    let namespace = entry.levels.join(".");
-    format!("{}/{namespace}/{}", locations.bucket(), entry.name)
+    entry_path(TableLocations::of(entry).bucket(), entry)
 }
 
 pub(crate) fn split_uri(uri: &str) -> Option<(&str, &str)> {

@@ -31,6 +31,7 @@ pub(crate) fn commands() -> Vec<Kind> {
         BeginCreateBucket { name: text("warehouse"), owner: text("anna"), settings: Bytes::new() };
     let namespace = |namespace: &str| {
         Kind::CreateNamespace(CreateNamespace {
+            created_revision: None,
             warehouse_id: id(LAKE),
             levels: levels(namespace),
             properties: vec![property("owner", "anna")],

@@ -1,15 +1,19 @@
 //! Random commands to a small catalog, its buckets included.
 
 use crate::lake::{
-    LAKE, create_warehouse, facts, levels, new, pointer, property, request, requested,
+    LAKE, create_warehouse, facts, levels, new, pointer, property, register_delta, request,
+    requested,
 };
+use crate::table_grants::{change_grants, on_namespace, on_table, put_group, put_user};
 use crate::world::id;
+use lakeport_metadata::control::Grantee;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
-    BeginDeleteBucket, CancelDeleteBucket, ChangeEntries, CreateNamespace, EntryChange, EntryKind,
-    FinishDeleteBucket, Once, RemoveEntry, RemoveNamespace, RemoveWarehouse, RenameEntry,
-    SwapPointer, UpdateNamespace, UpdateWarehouse,
+    BeginDeleteBucket, CancelDeleteBucket, ChangeEntries, ChangeProperties, CreateNamespace,
+    EntryChange, EntryKind, FinishDeleteBucket, Once, RemoveEntry, RemoveNamespace,
+    RemoveWarehouse, RenameEntry, SwapPointer, TableGrant, UndropTerms, UpdateNamespace,
+    UpdateWarehouse,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -65,6 +69,65 @@ fn entry() -> impl Strategy<Value = EntryChange> {
     })
 }
 
+fn delta_entry() -> impl Strategy<Value = EntryChange> {
+    let full_name = || {
+        (select(&["a", "b", "a.b"][..]), name())
+            .prop_map(|(namespace, name)| format!("{namespace}.{name}"))
+    };
+    let path = (select(&["lake", "data", "none"][..]), location());
+    let register = (full_name(), 1..=4u128, path, any::<bool>());
+    let undrop = Some(UndropTerms { period_ms: 1_000, ..UndropTerms::default() });
+    let other = prop_oneof![
+        2 => change(),
+        1 => Just(Change::Remove(RemoveEntry { undrop, ..RemoveEntry::default() })),
+        1 => (1..=4u128, name()).prop_map(|(entry, value)| Change::Properties(ChangeProperties {
+            uuid: id(entry),
+            set: vec![property("p", value)],
+            unset: vec![],
+        })),
+    ];
+    prop_oneof![
+        register.prop_map(|(name, entry, (bucket, location), is_undrop)| {
+            let mut requested = register_delta(&name, entry, &format!("{bucket}/{location}"));
+            if let (Some(Change::Create(create)), true) = (&requested.change, is_undrop) {
+                requested.change = Some(Change::Undrop(create.clone()));
+            }
+            requested
+        }),
+        (full_name(), other).prop_map(|(name, change)| requested(
+            EntryKind::EntryDelta,
+            &name,
+            change
+        )),
+    ]
+}
+
+fn grants() -> impl Strategy<Value = Vec<TableGrant>> {
+    let grant = prop_oneof![
+        (1..=4u128, any::<bool>()).prop_map(|(entry, write)| on_table(entry, write)),
+        (select(&["a", "b", "a.b", ""][..]), any::<bool>())
+            .prop_map(|(name, write)| on_namespace(name, write)),
+    ];
+    prop::collection::vec(grant, 0..=2)
+}
+
+/// The commands of [`command`], and those of Delta tables and grants.
+pub(crate) fn command_with_grants() -> BoxedStrategy<Kind> {
+    let grantee = select(vec![Grantee::User("ann".to_owned()), Grantee::Group("team".to_owned())]);
+    prop_oneof![
+        6 => command(),
+        6 => (warehouse(), delta_entry()).prop_map(|(warehouse, entry)| Kind::ChangeEntries(ChangeEntries {
+            warehouse_id: id(warehouse),
+            changes: vec![entry],
+            once: None,
+        })),
+        1 => Just(create_warehouse(2, "data")),
+        1 => select(vec![put_user("ann", &[]), put_group("team", true)]),
+        3 => (grantee, grants(), grants()).prop_map(|(grantee, put, remove)| change_grants(grantee, put, remove)),
+    ]
+    .boxed()
+}
+
 fn bucket_command() -> impl Strategy<Value = Kind> {
     let name = || "lake".to_owned();
     prop_oneof![
@@ -97,7 +160,7 @@ pub(crate) fn command() -> BoxedStrategy<Kind> {
             once: None,
         })),
         6 => (warehouse(), namespace(), once()).prop_map(|(warehouse, levels, once)| {
-            Kind::CreateNamespace(CreateNamespace {
+            Kind::CreateNamespace(CreateNamespace { created_revision: None,
                 warehouse_id: id(warehouse),
                 levels,
                 properties: vec![],

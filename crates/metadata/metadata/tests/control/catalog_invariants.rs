@@ -4,8 +4,8 @@ use crate::invariants::{Rows, joined, keys, len, raw, rows};
 use crate::world::World;
 use bytes::Bytes;
 use lakeport_proto::control::{
-    Counters, DeltaVersionRow, EntryKind, EntryRow, NamespaceRow, OnceRow, TableLocationKind,
-    WarehouseRow,
+    Counters, DeltaVersionRow, EntryKind, EntryRow, GroupRow, NamespaceRow, OnceRow,
+    TableLocationKind, UserRow, WarehouseRow,
 };
 use std::collections::BTreeSet;
 
@@ -13,6 +13,7 @@ pub(crate) fn check(world: &World, counters: &Counters) {
     warehouses(world, counters);
     namespaces(world, counters);
     entries(world, counters);
+    grants(world, counters);
     versions(world, counters);
     answers(world, counters);
 }
@@ -75,19 +76,26 @@ fn entries(world: &World, counters: &Counters) {
     let mut by_uuid: Rows<Bytes> = Rows::new();
     let mut by_added = BTreeSet::new();
     let mut by_location: Rows<Bytes> = Rows::new();
+    let mut by_delta_location: Rows<Bytes> = Rows::new();
     for (key, row) in &entries {
         let warehouse = &key[..16];
         let kind = [u8::try_from(row.kind).unwrap()];
         let path = path(row.levels.len(), &row.levels);
         assert_eq!(*key, joined(&[warehouse, &path, &kind, row.name.as_bytes()]));
-        assert!(
-            names.insert((warehouse, &row.levels, &row.name)),
-            "a table and a view have one name"
-        );
+        assert!(names.insert((warehouse, &row.levels, &row.name)), "two entries have one name");
         let namespace = joined(&[warehouse, &path[..path.len() - 1]]);
         assert!(namespaces.contains(&namespace), "an entry in no namespace");
         let suffix = Bytes::copy_from_slice(&key[16..]);
         by_uuid.insert(joined(&[warehouse, &row.uuid]), suffix);
+        if row.kind() == EntryKind::EntryDelta {
+            let facts = row.facts.as_ref().unwrap();
+            assert!(row.locations.is_empty() && facts.metadata_location.is_empty());
+            let ids = joined(&[warehouse, &row.uuid]).into();
+            let other = by_delta_location.insert(joined(&[facts.location.as_bytes(), b"/"]), ids);
+            assert_eq!(other, None, "two Delta tables at one place");
+            continue;
+        }
+        assert!(row.properties.is_empty(), "only a Delta table has properties in its row");
         let (previous, added): (Vec<_>, Vec<_>) =
             (row.locations.iter()).partition(|l| l.kind() == TableLocationKind::LocationPrevious);
         let previous = previous.iter().map(|l| &l.location);
@@ -109,6 +117,34 @@ fn entries(world: &World, counters: &Counters) {
     for pair in locations.windows(2) {
         assert!(!pair[1].starts_with(pair[0]), "an entry lies in another");
     }
+    assert_eq!(by_delta_location, raw(world, 0x7f));
+    let warehouses = rows::<WarehouseRow>(world, 0x70);
+    let is_at_home = |key: &&Vec<u8>| {
+        key[16..].starts_with(format!("s3://{}/", warehouses[&key[..16]].name).as_bytes())
+    };
+    let others: Vec<_> = by_location.keys().filter(is_at_home).map(|key| &key[16..]).collect();
+    for delta in by_delta_location.keys() {
+        let all = by_delta_location.keys().map(Vec::as_slice).chain(others.iter().copied());
+        let overlapping = all.filter(|other| other.starts_with(delta) || delta.starts_with(other));
+        assert_eq!(overlapping.count(), 1, "a Delta table overlaps another entry");
+    }
+}
+
+fn grants(world: &World, counters: &Counters) {
+    assert!(counters.names_revision <= counters.catalog_revision);
+    let of_users =
+        rows::<UserRow>(world, 0x30).into_values().map(|row| (row.revision, row.table_grants));
+    let of_groups =
+        rows::<GroupRow>(world, 0x31).into_values().map(|row| (row.revision, row.table_grants));
+    for (revision, grants) in of_users.chain(of_groups) {
+        let mut targets = BTreeSet::new();
+        for grant in grants {
+            assert!((1..=revision).contains(&grant.revision));
+            assert_ne!(grant.namespace.is_empty(), grant.table_uuid.is_empty());
+            let is_first = targets.insert((grant.warehouse, grant.namespace, grant.table_uuid));
+            assert!(is_first, "two grants on one table or namespace");
+        }
+    }
 }
 
 fn versions(world: &World, counters: &Counters) {
@@ -116,7 +152,7 @@ fn versions(world: &World, counters: &Counters) {
     assert_eq!(counters.n_delta_versions, len(&versions));
     let mut expected = BTreeSet::new();
     for (key, row) in rows::<EntryRow>(world, 0x73) {
-        if row.kind() == EntryKind::EntryView {
+        if row.kind() != EntryKind::EntryTable {
             continue;
         }
         let mut before_ms = None;

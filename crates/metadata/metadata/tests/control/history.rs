@@ -1,6 +1,6 @@
 //! Random histories over a small world, held to the invariants after each command.
 
-use crate::lake::lake;
+use crate::lake::{lake, lake_with_data};
 use crate::world::{
     T0, World, create_share, create_token, delta_table, drive, id, initialize, join, sealed,
 };
@@ -403,6 +403,11 @@ proptest! {
         history in prop::collection::vec((catalog_history::command(), 0..4_000_000u64), 1..60),
     ) {
         check_from(lake(), history);
+    }
+
+    #[test]
+    fn of_delta_tables_and_grants(history in history(catalog_history::command_with_grants())) {
+        check_from(lake_with_data(), history);
     }
 
     #[test]

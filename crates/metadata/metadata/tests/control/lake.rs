@@ -2,6 +2,7 @@
 
 use crate::world::{World, id, uuid};
 use bytes::Bytes;
+use lakeport_metadata::control::TABLE_GRANTS;
 use lakeport_proto::control::command::Kind;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::outcome::Kind as Outcome;
@@ -72,6 +73,19 @@ pub(crate) fn lake() -> World {
     world
 }
 
+/// The warehouse "lake" with the namespaces `a`, `a.b` and `b`, and the bucket "data", at the level of Delta entries and grants.
+pub(crate) fn lake_with_data() -> World {
+    let mut world = with_buckets(&["lake", "data"]);
+    for command in raise_level_to(TABLE_GRANTS) {
+        world.done(command);
+    }
+    world.done(create_warehouse(LAKE, "lake"));
+    for namespace in ["a", "a.b", "b"] {
+        world.done(create_namespace(namespace));
+    }
+    world
+}
+
 /// `a.b` stands for the levels `a` and `b`, nothing for none.
 pub(crate) fn levels(namespace: &str) -> Vec<String> {
     let levels = namespace.split('.').filter(|level| !level.is_empty());
@@ -129,6 +143,13 @@ pub(crate) fn new(entry: u128, location: &str) -> Change {
         facts: Some(facts(location, 0)),
         history: vec![],
     })
+}
+
+/// Registers a Delta table. `path` is `BUCKET/PREFIX`.
+pub(crate) fn register_delta(name: &str, entry: u128, path: &str) -> EntryChange {
+    let facts = EntryFacts { location: format!("s3://{path}"), ..EntryFacts::default() };
+    let create = CreateEntry { uuid: id(entry), facts: Some(facts), history: vec![] };
+    requested(EntryKind::EntryDelta, name, Change::Create(create))
 }
 
 /// The n-th commit, based on the one before.

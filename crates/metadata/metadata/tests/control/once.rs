@@ -87,6 +87,7 @@ fn a_refused_request_is_validated_again() {
 fn namespaces_change_once_too() {
     let mut world = lake();
     let create = Kind::CreateNamespace(CreateNamespace {
+        created_revision: None,
         warehouse_id: id(LAKE),
         levels: levels("c"),
         properties: vec![],

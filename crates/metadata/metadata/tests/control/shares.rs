@@ -51,7 +51,7 @@ fn a_share_is_found_by_its_name_in_any_case() {
     let found = world.view().table(uuid(1), "TPCH", "Orders").unwrap().unwrap();
     assert_eq!((&found.schema[..], &found.name[..]), ("tpch", "orders"), "as it was written");
     assert_eq!(found.id, uuid(10));
-    let TableSource::Delta { bucket, location } = found.source else {
+    let TableSource::Delta { bucket, location, .. } = found.source else {
         panic!("{found:?}");
     };
     assert_eq!((&bucket[..], &location[..]), ("analytics", "tpch/orders"));
@@ -85,6 +85,7 @@ fn names_and_sources_are_checked() {
         Some(new_table::Source::Delta(lakeport_proto::control::DeltaSource {
             bucket: bucket.to_owned(),
             location: location.to_owned(),
+            entry: None,
         }))
     };
     let uniform = |warehouse: &str, levels: usize, table: &str| {

@@ -216,6 +216,7 @@ pub(crate) fn delta_table(table: u128, schema: &str, name: &str) -> NewTable {
         source: Some(new_table::Source::Delta(DeltaSource {
             bucket: "analytics".to_owned(),
             location: format!("{schema}/{name}"),
+            entry: None,
         })),
         ..NewTable::default()
     }

@@ -46,7 +46,9 @@ impl Journal {
             }
             _ => None,
         };
+        let reads_since_ms = if stored.is_some() { now_ms } else { 0 };
         let mut state = stored.unwrap_or_default();
+        state.users_reads_since_ms.get_or_insert(reads_since_ms);
         (state.node, state.started_ms) = (node, now_ms.max(1));
         if state.first_node == 0 {
             state.first_node = node;

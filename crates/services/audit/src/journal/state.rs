@@ -99,6 +99,8 @@ pub(crate) struct State {
     pub(crate) gaps: Vec<Gap>,
     /// For each stream, the time of the newest record that was deleted.
     pub(super) expired_ms: [u64; 3],
+    /// When the node began to record users' reads; 0 if it always has. Absent in the state of an earlier release.
+    pub(crate) users_reads_since_ms: Option<u64>,
 }
 
 impl State {

@@ -1,11 +1,14 @@
 //! Which records a search wants.
 
+use super::columns;
 use crate::journal::{Extent, Stream};
 use crate::source::SourceFilter;
+use crate::table_reads::HOUR_MS;
 use crate::times;
 use lakeport_admin_api::{
-    AUDIT_PAGE_MAX, AccessObject, AuditEvent, AuditOutcome, AuditQuery, AuditRecord,
+    AUDIT_PAGE_MAX, AccessObject, AuditEvent, AuditOutcome, AuditQuery, AuditRecord, ColumnExposure,
 };
+use lakeport_gateway::audit::Source;
 use lakeport_types::parse_duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -42,7 +45,10 @@ pub struct Filter {
     /// The query's `source`, looked up.
     #[serde(default)]
     pub source: Option<SourceFilter>,
-    /// The query without its times and paging.
+    /// The start of the period as it was asked for, if [`Self::include_users_hour`] has moved it.
+    #[serde(default)]
+    asked_since: Option<String>,
+    /// The query without its times and paging. A node refuses one with a field that its release lacks.
     query: AuditQuery,
 }
 
@@ -90,7 +96,7 @@ impl Filter {
         }
         if let Some(event) = query.events.iter().find(|e| matches!(e, AuditEvent::Other(_))) {
             return Err(format!(
-                "unknown event '{event}': use admin, login, query, metadata, read, access or lifecycle"
+                "unknown event '{event}': use admin, login, query, metadata, read, table, access or lifecycle"
             ));
         }
         if let Some(AuditOutcome::Other(outcome)) = &query.outcome {
@@ -104,8 +110,55 @@ impl Filter {
                 .map_err(|_| format!("'{address}' is not an IP address"))?;
             *address = parsed.to_canonical().to_string();
         }
+        if let Some(column) = &query.column {
+            if column.is_empty() {
+                return Err(
+                    "column is empty: name a column, such as salary or address.zip".to_owned()
+                );
+            }
+            if query.source.is_none() && query.table.is_none() && query.share.is_none() {
+                return Err("column needs a table: also give source, table or share".to_owned());
+            }
+        }
+        query.text = query.text.map(|text| text.to_lowercase());
+        // Earlier releases would find nothing by such a name, so they get a field that makes them refuse.
+        if query.table.as_ref().is_some_and(|table| table.matches(['.', '/']).count() > 1) {
+            query.text.get_or_insert_default();
+        }
         (query.limit, query.page_token) = (None, None);
-        Ok(Self { period, share_ids: None, needs_share: false, source: None, query })
+        Ok(Self { period, query, ..Self::default() })
+    }
+
+    /// Also matches users' reads from earlier in the hour in which the period starts, since they stand for that whole hour.
+    pub fn include_users_hour(&mut self) {
+        self.asked_since = Some(times::print(self.period.since_ms));
+        self.period.since_ms -= self.period.since_ms % HOUR_MS;
+    }
+
+    /// Whether the result is wrong without the reads of users.
+    pub(super) fn needs_users_reads(&self) -> bool {
+        self.asked_since.is_some() || self.query.events.contains(&AuditEvent::Table)
+    }
+
+    /// What a record gave of the query's column; `None` if the query has none.
+    pub(super) fn exposure(&self, record: &AuditRecord) -> Option<ColumnExposure> {
+        self.query.column.as_ref().map(|column| columns::exposure(record, column))
+    }
+
+    pub(super) fn lists_column(&self, record: &AuditRecord) -> bool {
+        self.query.column.as_ref().is_some_and(|column| columns::is_listed(record, column))
+    }
+
+    /// Whether a read gave, or may have given, the query's column. A download is left to the query that issued its URL,
+    /// unless that was for a volume or for another table.
+    pub(super) fn has_column(&self, record: &AuditRecord) -> bool {
+        let Some(exposure) = self.exposure(record) else {
+            return true;
+        };
+        let has_query = record.event == AuditEvent::Read
+            && record.other_columns.is_none()
+            && self.source.as_ref().is_none_or(|source| source.is_source_of(record));
+        is_read(record) && !has_query && exposure != ColumnExposure::Withheld
     }
 
     /// Whether admin changes can match, and whether other records can.
@@ -126,7 +179,7 @@ impl Filter {
         self.wants_stream(stream) && self.period.overlaps(extent.min_ms, extent.max_ms)
     }
 
-    /// Whether a record of the period matches.
+    /// Whether a record of the period matches, apart from [`Self::has_column`].
     pub(super) fn matches(&self, record: &AuditRecord) -> bool {
         let query = &self.query;
         let r = record;
@@ -150,6 +203,7 @@ impl Filter {
                     || parts.is_some_and(|(schema, table)| is_named(wanted, schema, table))
             })
         };
+        let who = if r.principal.is_some() { &r.principal } else { &r.user };
         (query.events.is_empty() || query.events.contains(&r.event))
             && query.outcome.as_ref().is_none_or(|outcome| *outcome == r.outcome)
             && (!self.needs_share || r.share_id.is_some())
@@ -157,7 +211,9 @@ impl Filter {
             && (any(&query.share, &[&r.share]) || query.share.as_deref().is_some_and(grants))
             && self.source.as_ref().is_none_or(|source| source.matches(r))
             && any(&query.recipient, &[&r.recipient, &r.recipient_id, &r.token_id])
-            && any(&query.principal, &[&r.principal, &r.access_key])
+            && any(&query.principal, &[who, &r.access_key])
+            && query.text.as_deref().is_none_or(|text| has_text(r, text))
+            && self.asked_since.as_ref().is_none_or(|since| r.time >= *since || stands_for_hour(r))
             && any(&query.action, &[&r.action])
             && any(&query.address, &[&r.address])
             && query.request_id.as_ref().is_none_or(is_request)
@@ -170,7 +226,72 @@ impl Filter {
 
 fn is_table(wanted: &str, record: &AuditRecord) -> bool {
     let names = record.schema.as_deref().zip(record.table.as_deref());
-    names.is_some_and(|(schema, table)| is_named(wanted, schema, table))
+    let in_share = |(schema, table)| {
+        let share = record.share.as_deref().unwrap_or_default();
+        is_qualified(wanted, share, schema, table)
+    };
+    names.is_some_and(in_share) || is_source(wanted, record)
+}
+
+/// The table of a share is matched by its source only if that is given in full.
+fn is_source(wanted: &str, record: &AuditRecord) -> bool {
+    let full = Source::normalised(wanted);
+    let Some(source) = &record.source else {
+        return false;
+    };
+    if source.starts_with("s3://") || full.starts_with("s3://") {
+        return *source == full || record.location == Some(full);
+    }
+    match source.splitn(3, '/').collect::<Vec<_>>()[..] {
+        [warehouse, namespace, table] => {
+            is_qualified(wanted, warehouse, namespace, table)
+                && (record.share.is_none() || !is_named(wanted, namespace, table))
+        }
+        _ => false,
+    }
+}
+
+/// As [`is_named`], also with a share or a warehouse in front.
+fn is_qualified(wanted: &str, outer: &str, schema: &str, table: &str) -> bool {
+    let mut separators = wanted.match_indices(['.', '/']);
+    let is_rest = |rest: &str| !same(rest, table) && is_named(rest, schema, table);
+    is_named(wanted, schema, table)
+        || separators.any(|(at, _)| same(&wanted[..at], outer) && is_rest(&wanted[at + 1..]))
+}
+
+/// Whether a user or a recipient got a table's rows, files or credentials.
+pub(super) fn is_read(record: &AuditRecord) -> bool {
+    let is_of_recipient = matches!(record.event, AuditEvent::Query | AuditEvent::Read)
+        && record.recipient.is_some()
+        && record.method != "HEAD"
+        && record.http_status.is_some_and(|status| status < 400);
+    is_of_recipient || record.through.is_some()
+}
+
+fn stands_for_hour(record: &AuditRecord) -> bool {
+    record.through.as_ref().is_some_and(|through| through != "preview")
+}
+
+/// `text` is in lower case.
+fn has_text(record: &AuditRecord, text: &str) -> bool {
+    let r = record;
+    let has = |field: &str| field.to_lowercase().contains(text);
+    let fields = [&r.detail, &r.reason, &r.action, &r.path, &r.resource, &r.source, &r.user];
+    text.is_empty()
+        || fields.into_iter().flatten().any(|field| has(field))
+        || r.changes.iter().any(|change| has_value(&serde_json::json!(change), &has))
+}
+
+fn has_value(json: &serde_json::Value, has: &dyn Fn(&str) -> bool) -> bool {
+    match json {
+        serde_json::Value::String(text) => has(text),
+        serde_json::Value::Array(items) => items.iter().any(|item| has_value(item, has)),
+        // The keys of masks and properties are users' names.
+        serde_json::Value::Object(fields) => {
+            fields.iter().any(|(name, value)| has(name) || has_value(value, has))
+        }
+        _ => false,
+    }
 }
 
 fn is_named(wanted: &str, schema: &str, table: &str) -> bool {
@@ -221,6 +342,35 @@ mod tests {
         }
         for other in ["b", "sales", "hr.a.b", ""] {
             assert!(!is_table(other, &record), "{other}");
+        }
+    }
+
+    #[test]
+    fn tables_match_by_the_names_that_lists_show() {
+        let text = |text: &str| Some(text.to_owned());
+        let of_user = AuditRecord {
+            source: text("lake/hr.eu/pay"),
+            location: text("s3://lake/1"),
+            ..AuditRecord::default()
+        };
+        let of_recipient = AuditRecord {
+            share: text("my.share"),
+            schema: text("s"),
+            table: text("t"),
+            ..of_user.clone()
+        };
+        for (wanted, expected) in [
+            ("lake/hr.eu/pay", (true, true)),
+            ("lake.hr.eu.pay", (true, true)),
+            ("s3a://lake/1/", (true, true)),
+            ("hr.eu.pay", (true, false)),
+            ("pay", (true, false)),
+            ("my.share.s.t", (false, true)),
+            ("my.share.t", (false, false)),
+            ("other.s.t", (false, false)),
+        ] {
+            let found = (is_table(wanted, &of_user), is_table(wanted, &of_recipient));
+            assert_eq!(found, expected, "{wanted}");
         }
     }
 }

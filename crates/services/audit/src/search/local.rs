@@ -1,14 +1,15 @@
 //! Searches this node's journal, and says what may be missing from it.
 
 use super::archived::LIST_TIME_MAX;
-use super::filter::{Filter, Page, Period, time_of_id};
+use super::filter::{Filter, Page, Period, is_read, time_of_id};
+use super::readers::Readers;
 use super::summary::{Key, Summary, Sums};
 use crate::archive::Entry;
 use crate::audit::Audit;
 use crate::journal::{Cause, Extent, Gap, Segment, Sink, Stream, lines, node_of};
 use crate::times;
 use lakeport_admin_api::{
-    AuditNode, AuditRecord, AuditSink, AuditWarning, AuditWarningKind as Kind,
+    AuditNode, AuditReader, AuditRecord, AuditSink, AuditWarning, AuditWarningKind as Kind,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 pub(super) enum Request {
     Records(Filter, Page),
     Summary { filter: Filter, interval_ms: Option<u64> },
+    Readers(Filter),
     Status,
 }
 
@@ -34,6 +36,8 @@ pub(super) struct Response {
     /// One more than the page holds, if there are more.
     pub(super) records: Vec<AuditRecord>,
     pub(super) rows: Vec<(Key, Sums)>,
+    pub(super) readers: Vec<AuditReader>,
+    pub(super) is_column_listed: bool,
     pub(super) is_truncated: bool,
     pub(super) status: Option<AuditNode>,
     pub(super) warnings: Vec<AuditWarning>,
@@ -68,6 +72,8 @@ struct Found {
     /// By ID.
     records: BTreeMap<String, AuditRecord>,
     summary: Summary,
+    readers: Readers,
+    is_column_listed: bool,
     n_damaged: u64,
 }
 
@@ -97,6 +103,16 @@ impl Audit {
         warnings.append(&mut response.warnings);
         // After the scan, since segments may have expired during it.
         let state = self.0.journal.state();
+        if let Some(since_ms) = state.users_reads_since_ms
+            && filter.needs_users_reads()
+            && filter.period.since_ms < since_ms
+        {
+            let since = times::print(since_ms);
+            let text = format!(
+                "has no records of users' reads from before {since}: it ran an earlier release"
+            );
+            warnings.push(self.warning(Kind::NotRecorded, &text));
+        }
         let expired_ms = Stream::ALL.map(|stream| state.expired_ms(stream));
         warnings.extend(expiry_warnings(self.0.node.0, expired_ms, &filter));
         let is_kept = |entry: &Entry| entry.extent.max_ms > expired_ms[entry.stream as usize];
@@ -185,7 +201,9 @@ impl Audit {
         Response {
             records: found.records.into_values().collect(),
             rows: found.summary.rows.into_iter().collect(),
-            is_truncated: found.summary.is_truncated,
+            is_truncated: found.summary.is_truncated || found.readers.is_truncated,
+            readers: found.readers.into_rows(),
+            is_column_listed: found.is_column_listed,
             ..response
         }
     }
@@ -366,7 +384,9 @@ pub(super) fn expiry_warnings(
 impl Request {
     pub(super) fn filter(&self) -> Option<&Filter> {
         match self {
-            Self::Records(filter, _) | Self::Summary { filter, .. } => Some(filter),
+            Self::Records(filter, _) | Self::Summary { filter, .. } | Self::Readers(filter) => {
+                Some(filter)
+            }
             Self::Status => None,
         }
     }
@@ -405,6 +425,11 @@ impl Found {
             if !filter.period.overlaps(time_ms, time_ms) || !filter.matches(&record) {
                 continue;
             }
+            self.is_column_listed = self.is_column_listed || filter.lists_column(&record);
+            if !filter.has_column(&record) {
+                continue;
+            }
+            let column = filter.exposure(&record);
             match request {
                 Request::Records(_, page)
                     if page.before.as_ref().is_none_or(|id| record.id < *id) =>
@@ -415,8 +440,9 @@ impl Found {
                     }
                 }
                 Request::Summary { interval_ms, .. } => {
-                    self.summary.add(record, time_ms, *interval_ms)
+                    self.summary.add(record, time_ms, *interval_ms, column)
                 }
+                Request::Readers(_) if is_read(&record) => self.readers.add(record, column),
                 _ => {}
             }
         }

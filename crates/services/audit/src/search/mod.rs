@@ -2,8 +2,10 @@
 //! and adds from the archive what the nodes could not search.
 
 mod archived;
+mod columns;
 mod filter;
 mod local;
+mod readers;
 mod summary;
 
 pub use filter::{Filter, Page, Period};
@@ -15,13 +17,16 @@ use crate::times;
 use archived::Rest;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
-use lakeport_admin_api::{ActivityRow, AuditPage, AuditStatus, AuditWarning, AuditWarningKind};
+use lakeport_admin_api::{
+    ActivityRow, AuditPage, AuditReaders, AuditStatus, AuditWarning, AuditWarningKind,
+};
 use lakeport_metadata::control::{ControlView, Node, ReadError};
 use lakeport_proto::control::NodeState;
 use lakeport_rpc::{Frame, Method, Refusal, Router, Services};
 use lakeport_types::NodeId;
 use local::{Request, Response, SEARCH_TIME_MAX};
 use parking_lot::Mutex;
+use readers::Readers;
 use std::sync::Arc;
 use std::time::Duration;
 use summary::{ROWS_MAX, Summary};
@@ -39,6 +44,16 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// The rows of a summary, and why they may be incomplete.
 pub type Summarized = (Vec<ActivityRow>, Vec<AuditWarning>);
+
+fn too_many_rows(remedy: &str) -> AuditWarning {
+    AuditWarning {
+        node: None,
+        kind: AuditWarningKind::Truncated,
+        message: format!(
+            "the summary has more than {ROWS_MAX} rows, so rows are missing and sums may be too low: {remedy}"
+        ),
+    }
+}
 
 impl Audit {
     /// One page of the records that match, newest first.
@@ -89,16 +104,34 @@ impl Audit {
                 }
             }
             if summary.is_truncated {
-                warnings.push(AuditWarning {
-                    node: None,
-                    kind: AuditWarningKind::Truncated,
-                    message: format!(
-                        "the summary has more than {ROWS_MAX} rows, so rows are missing and sums may be too low: add a \
-                         filter, or use a longer interval"
-                    ),
-                });
+                warnings.push(too_many_rows("add a filter, or use a longer interval"));
             }
             Ok((summary.into_rows(), warnings))
+        })
+    }
+
+    /// The reads of users and recipients that match, added up by table and reader.
+    pub fn readers<'a>(
+        &'a self,
+        view: &ControlView,
+        filter: Filter,
+    ) -> BoxFuture<'a, Result<AuditReaders, ReadError>> {
+        let responses = self.ask_all(view, Request::Readers(filter));
+        Box::pin(async move {
+            let mut responses = responses?;
+            let mut readers = Readers::default();
+            let mut found = AuditReaders::default();
+            while let Some(response) = responses.next().await {
+                found.warnings.extend(response.warnings);
+                found.is_column_listed |= response.is_column_listed;
+                readers.is_truncated |= response.is_truncated;
+                response.readers.into_iter().for_each(|row| readers.merge(row));
+            }
+            if readers.is_truncated {
+                found.warnings.push(too_many_rows("add a filter"));
+            }
+            found.readers = readers.into_rows();
+            Ok(found)
         })
     }
 
@@ -191,7 +224,12 @@ impl Audit {
             CALL_TIME_MAX
         };
         let response = SEARCH.call(peers, node, &request, limit).await;
-        let response = response.map_err(|error| error.to_string())?;
+        let response = response.map_err(|error| match error {
+            lakeport_rpc::Error::Refused { .. } => {
+                format!("{error}; if it runs an earlier release, finish the upgrade")
+            }
+            _ => error.to_string(),
+        })?;
         let decode = move || {
             let plain = zstd::Decoder::new(&response.head[..])?;
             let plain = std::io::BufReader::new(std::io::Read::take(plain, RESPONSE_BYTES_MAX));

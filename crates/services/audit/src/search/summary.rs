@@ -1,6 +1,8 @@
 //! Adds up records by table, recipient and interval. Sums of several nodes can be added again.
 
-use lakeport_admin_api::{ActivityRow, AuditEvent, AuditOutcome, AuditRecord, Latency};
+use lakeport_admin_api::{
+    ActivityRow, AuditEvent, AuditOutcome, AuditRecord, ColumnExposure, Latency,
+};
 use lakeport_gateway::audit::SHORT_READ;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +26,8 @@ pub(super) struct Key {
     schema: Option<String>,
     table: Option<String>,
     recipient: Option<String>,
+    #[serde(default)]
+    column: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -87,7 +91,13 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn add(&mut self, record: AuditRecord, time_ms: u64, interval_ms: Option<u64>) {
+    pub(super) fn add(
+        &mut self,
+        record: AuditRecord,
+        time_ms: u64,
+        interval_ms: Option<u64>,
+        column: Option<ColumnExposure>,
+    ) {
         let is_success = record.outcome == AuditOutcome::Success;
         let Some(share) = record.share.filter(|_| record.table.is_some() || !is_success) else {
             return;
@@ -100,6 +110,7 @@ impl Summary {
             schema: record.schema.filter(|_| is_known),
             table: record.table.filter(|_| is_known),
             recipient: record.recipient,
+            column: column.map(String::from),
         };
         let Some(sums) = self.row(key) else { return };
         let is_answered = record.http_status.is_some_and(|status| status < 400);
@@ -176,6 +187,7 @@ impl Summary {
                 schema: key.schema,
                 table: key.table,
                 recipient: key.recipient,
+                column: key.column.map(ColumnExposure::from),
                 description: None,
                 advice,
                 queries: sums.queries.count(),

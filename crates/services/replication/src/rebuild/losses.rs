@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::node::Replication;
 use crate::wire::Item;
 use lakeport_admin_api::{RebuildLoss, RebuildReport};
-use lakeport_metadata::control::table_path;
+use lakeport_metadata::control::{entry_path, table_path};
 use lakeport_metadata::index::log_folder;
 use lakeport_object::ListObjects;
 use lakeport_types::BucketName;
@@ -59,14 +59,16 @@ impl Losses {
         let mut tables: BTreeSet<String> =
             self.buckets.iter().map(|bucket| format!("any in s3://{bucket}")).collect();
         for ((bucket, _), key) in &self.folders {
+            let path = format!("s3://{bucket}/{key}");
             if let Some(id) =
                 view.warehouse(bucket)?.and_then(|row| row.warehouse_id.to_vec().try_into().ok())
             {
-                let path = format!("s3://{bucket}/{key}");
                 tables.extend(view.entry_at(id, &path)?.iter().map(table_path));
                 tables.extend(view.tables_reading(id, &path)?.iter().map(table_path));
             }
-            if let Some(root) = delta_root(node, bucket, key).await? {
+            if let Some((warehouse, entry)) = view.delta_entry_at(&path)? {
+                tables.insert(entry_path(&warehouse.name, &entry));
+            } else if let Some(root) = delta_root(node, bucket, key).await? {
                 tables.insert(format!("s3://{bucket}/{root}").trim_end_matches('/').to_owned());
             }
         }

@@ -192,6 +192,7 @@ impl Replication {
             started_ms: record.started_ms,
             id: format!("{RESTORE}{}", record.status.id),
             undrop: None,
+            warehouse: tokio::sync::OnceCell::new(),
         })
     }
 

@@ -8,6 +8,7 @@ use crate::wire::{BucketRef, Call, Item};
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use lakeport_admin_api as api;
+use lakeport_metadata::control::past_catalog::PastWarehouse;
 use lakeport_metadata::index::{log_folder, pointer_folder};
 use lakeport_object::{BucketHandle, ListObjects};
 use lakeport_proto::control::{ErasureRow, Lane};
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Each holds a few megabytes.
 const OBJECTS_AT_ONCE: usize = 16;
@@ -141,6 +143,8 @@ pub(super) struct Run {
     pub(super) id: String,
     /// The report of an undrop, which has no record and replaces no object.
     pub(super) undrop: Option<Mutex<api::RestoreReport>>,
+    /// The warehouse that the path names, as it was.
+    pub(super) warehouse: OnceCell<Option<PastWarehouse>>,
 }
 
 impl Run {
@@ -235,7 +239,7 @@ impl Run {
     }
 
     /// What the source released meanwhile was missing from its listing.
-    async fn check_time(&self, area: &Area) -> Result<()> {
+    pub(super) async fn check_time(&self, area: &Area) -> Result<()> {
         let bucket = retrying(|| self.source.bucket(&area.from.bucket, self.at_ms)).await;
         let same = bucket.and_then(|bucket| {
             if BucketRef::from(&bucket) == area.source {

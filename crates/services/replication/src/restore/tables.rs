@@ -1,10 +1,13 @@
 //! Makes the tables among restored objects appear (`docs/reference/backup-and-restore.md`).
 //!
 //! **Invariants:** a log or a pointer is written only after every file of its version was found in the store. A folder never
-//! has commits of two logs. No share gets a table, a rule or a recipient that it does not have now.
+//! has commits of two logs. No share gets a table, a rule or a recipient that it does not have now. No grant is written: those
+//! that a user or group has now apply again when their table or namespace returns.
 
 mod access;
 mod delta;
+mod delta_entries;
+mod entries;
 mod files;
 mod folders;
 mod iceberg;
@@ -18,6 +21,7 @@ use crate::error::{Error, Result};
 use crate::node::Replication;
 use crate::wire::BucketRef;
 use lakeport_object::DeltaDrop;
+use lakeport_proto::control::EntryKind;
 use lakeport_table_write::restore::{Catalog, Failure, Step};
 use shares::Shares;
 use std::collections::BTreeSet;
@@ -26,7 +30,7 @@ use tokio::sync::OnceCell;
 
 /// Records of purges, sweeps and maintenance name commit orders, which restored objects don't keep. The others are
 /// generated again.
-const SKIPPED: [&str; 9] = [
+const SKIPPED: [&str; 10] = [
     DeltaDrop::RECORDS,
     ".lakeport-purges",
     ".lakeport-purge",
@@ -35,6 +39,7 @@ const SKIPPED: [&str; 9] = [
     ".lakeport-maintenance.json",
     ".lakeport-current",
     ".lakeport-shared",
+    ".lakeport-catalog",
     ".lakeport-generated",
 ];
 
@@ -64,11 +69,10 @@ pub(super) async fn check_vacant(run: &Run, area: &Area) -> Result<()> {
 pub(super) async fn restore_namespace(run: &Run, area: &Area, levels: &[String]) -> Result<()> {
     // The namespace may have followed its table in the same millisecond.
     let at_ms = run.at_ms.saturating_sub(1);
-    let Some(mut past) = iceberg::warehouse_at(run, &area.from.bucket, at_ms).await? else {
+    let Some(past) = entries::warehouse_at(run, &area.from.bucket, at_ms).await? else {
         return Ok(());
     };
-    past.namespaces.retain(|own| levels.starts_with(&own.levels));
-    iceberg::create_namespaces(&run.node, &past).await
+    entries::create_namespaces(&run.node, &past, |own| levels.starts_with(own)).await
 }
 
 fn folder(path: &str) -> String {
@@ -89,21 +93,21 @@ pub(super) async fn locate(run: &Run) -> Result<(Place, Place)> {
     }
     let source = BucketRef::from(&run.source.bucket(bucket, run.at_ms).await?);
     if run.undrop.is_none()
-        && let Some(warehouse) = iceberg::warehouse(run, bucket).await?
-        && let Some(entry) = iceberg::named(&warehouse, name)
+        && let Some(warehouse) = entries::warehouse(run).await?
+        && let Some(entry) = entries::named(warehouse, name)
     {
-        let prefix = iceberg::folder_of(&entry.row);
-        let own = || Place { bucket: bucket.to_owned(), prefix: prefix.clone() };
-        return match run.spec.to {
-            Some(_) => Err(Error::new("InvalidArgument", iceberg::IMMOVABLE, "leave out --to")),
-            None => Ok((own(), own())),
-        };
+        if run.spec.to.is_some() && entry.row.kind() != EntryKind::EntryDelta {
+            return Err(Error::new("InvalidArgument", iceberg::IMMOVABLE, "leave out --to"));
+        }
+        let from = entries::place_of(&entry.row);
+        let to = from.destination(run.spec.to.as_deref())?;
+        return Ok((from, to));
     }
     if !delta::has_log(run, &source, &folder(name)).await? {
         return Err(Error::new(
             "NoSuchTable",
             format!("'{bucket}' had no table '{name}' as of {}", time(run.at_ms)),
-            "give the NAMESPACE/TABLE that an Iceberg table had then, or a Delta table's folder, or another time",
+            "give the NAMESPACE/TABLE that the table had then, or a Delta table's folder, or another time",
         ));
     }
     let from = Place { bucket: bucket.to_owned(), prefix: folder(name) };
@@ -112,17 +116,29 @@ pub(super) async fn locate(run: &Run) -> Result<(Place, Place)> {
 }
 
 /// Restores the logs and the catalog entries of an area whose other objects are there. A table that fails costs only itself.
-pub(super) async fn finish(run: &Run, area: &Area, delta_roots: BTreeSet<String>) -> Result<()> {
+pub(super) async fn finish(
+    run: &Run,
+    area: &Area,
+    mut delta_roots: BTreeSet<String>,
+) -> Result<()> {
     let tables = Tables::new(run, area).await?;
-    for root in delta_roots {
-        if !tables.is_meant(&root) {
-            continue;
+    // Tables without an entry are restored even if the catalog's history is too short.
+    let warehouse = if run.undrop.is_none() { entries::warehouse(run).await } else { Ok(None) };
+    let past = warehouse.as_ref().ok().copied().flatten();
+    let chosen = past.map(|past| tables.choose_entries(past)).unwrap_or_default();
+    for entry in chosen.iter().filter(|entry| entry.row.kind() == EntryKind::EntryDelta) {
+        let place = entries::place_of(&entry.row);
+        if tables.is_in_place() && place.bucket == area.from.bucket {
+            delta_roots.remove(&place.prefix);
         }
-        let name = format!("{}/{}", area.to.bucket, area.key_of(&root).trim_end_matches('/'));
-        tables.report(&name, Box::pin(tables.restore_delta(&name, &root)).await);
     }
-    if run.undrop.is_none() {
-        Box::pin(tables.restore_warehouse()).await?;
+    for root in delta_roots.into_iter().filter(|root| tables.is_meant(root)) {
+        let name = format!("{}/{}", area.to.bucket, area.key_of(&root).trim_end_matches('/'));
+        let restored = Box::pin(tables.restore_delta(&name, &root, None)).await;
+        tables.report(&name, restored.map(delta::Outcome::done));
+    }
+    if let Some(past) = warehouse? {
+        Box::pin(tables.restore_warehouse(past, &chosen)).await?;
     }
     tables.resume_folders().await
 }

@@ -50,6 +50,7 @@ impl Replication {
             started_ms: self.now_ms(),
             id: "undrop".to_owned(),
             undrop: Some(Mutex::default()),
+            warehouse: tokio::sync::OnceCell::new(),
         })
     }
 

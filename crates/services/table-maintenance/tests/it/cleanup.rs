@@ -3,7 +3,10 @@
 use crate::lossy::DeleteFault;
 use crate::support::{World, text};
 use lakeport_env::ManualClock;
-use lakeport_proto::control::{CreateShare, DeltaSource, NewTable, command, new_table};
+use lakeport_proto::control::{
+    ChangeEntries, CreateEntry, CreateShare, DeltaSource, EntryChange, EntryFacts, EntryKind,
+    NewTable, command, entry_change, new_table,
+};
 use lakeport_types::TimestampMs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +43,7 @@ async fn a_purge_that_was_cut_off_is_finished() {
 async fn unfinished_iceberg_metadata_of_a_shared_delta_table_is_deleted() {
     let clock = Arc::new(ManualClock::at(T0));
     let world = World::on(clock.clone()).await;
-    let source = DeltaSource { bucket: "lake".into(), location: "a".into() };
+    let source = DeltaSource { bucket: "lake".into(), location: "a".into(), entry: None };
     let table = NewTable {
         table_id: vec![2; 16].into(),
         schema: "eu".into(),
@@ -61,5 +64,40 @@ async fn unfinished_iceberg_metadata_of_a_shared_delta_table_is_deleted() {
     }
     clock.advance(Duration::from_hours(24));
     world.catalog.scheduler(|| true).round().await.unwrap();
+    assert_eq!(world.files().await, [data]);
+}
+
+#[tokio::test]
+async fn iceberg_metadata_of_a_delta_entry_is_kept_until_its_drop() {
+    let clock = Arc::new(ManualClock::at(T0));
+    let mut world = World::on(clock.clone()).await;
+    let facts = EntryFacts { location: "s3://lake/a".into(), ..EntryFacts::default() };
+    let create = CreateEntry { uuid: vec![2; 16].into(), facts: Some(facts), history: Vec::new() };
+    let change = EntryChange {
+        kind: EntryKind::EntryDelta.into(),
+        levels: vec!["n".into()],
+        name: "a".into(),
+        change: Some(entry_change::Change::Create(create)),
+    };
+    let warehouse_id = world.view().await.warehouse("lake").unwrap().unwrap().warehouse_id;
+    let register =
+        ChangeEntries { warehouse_id, changes: vec![change], ..ChangeEntries::default() };
+    world.propose(command::Kind::ChangeEntries(register)).await;
+    let [record, unfinished, data] = [
+        "s3://lake/a/.lakeport-catalog/1.json",
+        "s3://lake/a/.lakeport-catalog/2/list.avro",
+        "s3://lake/a/1.parquet",
+    ];
+    for file in [record, unfinished, data] {
+        world.put(file, "x").await;
+    }
+    clock.advance(Duration::from_hours(24));
+    world.log_in().await;
+    let mut maintenance = world.catalog.scheduler(|| true);
+    maintenance.round().await.unwrap();
+    assert_eq!(world.files().await, [record, data]);
+    world.delete("/lake/namespaces/n/tables/a").await.done();
+    clock.advance(Duration::from_hours(2));
+    maintenance.round().await.unwrap();
     assert_eq!(world.files().await, [data]);
 }

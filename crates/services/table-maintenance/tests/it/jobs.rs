@@ -29,6 +29,7 @@ async fn share_delta_table(table: &Table) -> TableRef {
         source: Some(new_table::Source::Delta(DeltaSource {
             bucket: "lake".into(),
             location: "delta".into(),
+            entry: None,
         })),
         options: Some(TableOptions { maintenance_interval_secs: 3_600, ..TableOptions::default() }),
         ..NewTable::default()

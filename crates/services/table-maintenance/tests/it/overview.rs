@@ -88,7 +88,7 @@ async fn everybody_sees_their_own() {
     };
     let status = "s3tables:GetTableMaintenanceJobStatus";
     let list = "s3tables:ListTables";
-    let both = ask("both", json!([status, list])).await.ok();
+    let both = ask("both", json!([status, list, "s3tables:GetTable"])).await.ok();
     assert_eq!(both["tables"][0]["name"], "a");
     let lists = ask("lists", json!([list])).await.ok();
     let expected =

@@ -56,6 +56,7 @@ impl Read<'_> {
     ) -> Result<Prepared, Error> {
         let page = self.page(&opened, token)?;
         let Opened { pin, mut head, files } = opened;
+        head.view.audit_columns();
         let api = self.api;
         let found = self.found;
         let request = &self.request;

@@ -373,7 +373,7 @@ fn bootstrap(nodes: &[u64]) -> Initialize {
 }
 
 fn table(id: u128, schema: &str, name: &str, history: bool) -> NewTable {
-    let source = DeltaSource { bucket: "lake".into(), location: name.into() };
+    let source = DeltaSource { bucket: "lake".into(), location: name.into(), entry: None };
     NewTable {
         table_id: bytes_of(id),
         schema: schema.into(),

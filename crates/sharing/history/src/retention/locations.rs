@@ -31,7 +31,7 @@ pub fn locations_of(
     table: &SharedTable,
 ) -> Result<Vec<(String, String)>, Error> {
     let owned = |(bucket, prefix): (&str, &str)| (bucket.to_owned(), prefix.to_owned());
-    if let TableSource::Delta { bucket, location } = &table.source {
+    if let TableSource::Delta { bucket, location, .. } = &table.source {
         return Ok(delta_table_ref(bucket, location, &table.options)
             .all_locations()
             .map(owned)
@@ -117,7 +117,7 @@ fn keeps(view: &ControlView, tables: &[Uuid], key: &str) -> Result<Keeps, Error>
             continue;
         };
         let may_need = match &table.source {
-            TableSource::Delta { bucket, location } => {
+            TableSource::Delta { bucket, location, .. } => {
                 NeededFiles::may_include(&TableRef::new(bucket, location), key)
             }
             TableSource::Uniform(_) => !key.contains(RECORDS),

@@ -209,7 +209,7 @@ impl PromisedFiles {
         table: &SharedTable,
         promised: &[Promised],
     ) -> Result<Vec<Arc<Needs>>, Error> {
-        let TableSource::Delta { bucket, location } = &table.source else {
+        let TableSource::Delta { bucket, location, .. } = &table.source else {
             return self.read_needs(view, table, promised).await;
         };
         // The view of the last log has no end. If the folder is rebuilt meanwhile, it shows the files of the new table.
@@ -234,7 +234,7 @@ impl PromisedFiles {
             let mut parts = Vec::new();
             for promised in promised.iter().filter(|promised| !promised.is_empty()) {
                 parts.extend(match &table.source {
-                    TableSource::Delta { bucket, location } => {
+                    TableSource::Delta { bucket, location, .. } => {
                         let live = delta_table_ref(bucket, location, &table.options);
                         let head = match self.versions.logs.delta_head(view, table).await {
                             Err(Error::NotATable { .. } | Error::NotPublished { .. }) => None,

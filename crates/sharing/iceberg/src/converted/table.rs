@@ -70,6 +70,8 @@ pub struct Earlier {
 pub struct ConversionOptions {
     /// The URI of the folder that holds the conversions of all versions. It is inside the table's folder.
     pub location: String,
+    /// The location that the names of replacements begin with.
+    pub generated_location: String,
     /// A unique id of this conversion.
     pub id: Uuid,
     pub earlier: Earlier,

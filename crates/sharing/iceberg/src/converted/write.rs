@@ -143,7 +143,9 @@ impl Walk {
     }
 
     fn add(&mut self, batch_id: Option<BatchId>, batch: &FileBatch) -> Result<(), Error> {
-        let ConversionOptions { name_of, replacements, location, earlier, .. } = &self.options;
+        let ConversionOptions {
+            name_of, replacements, generated_location: location, earlier, ..
+        } = &self.options;
         let names = FileNames { name_of, replacements, location };
         let mut ids = Vec::<FileId>::with_capacity(batch.len());
         for row in batch.rows() {

@@ -6,7 +6,7 @@
 //! then looks for lists. So either the cleanup finds the new list, or the conversion is abandoned.
 
 use super::stored::read_list;
-use super::table::DeltaTable;
+use super::table::{Audience, DeltaTable};
 use crate::converted::{ConversionName, LIST_ENDING, SHARED_FOLDER, publisher_of};
 use lakeport_catalog::extension::{CatalogApi, Eraser, Error, Kind, Location};
 use lakeport_catalog::protocol::key_in;
@@ -33,13 +33,12 @@ const ROWS: usize = 1_000;
 
 const PAGE: u32 = 1_000;
 
-/// The periodic cleanup of the generated metadata of all shared Delta tables.
+/// The periodic cleanup of the generated metadata of all Delta tables that are shared or in the catalog.
 #[derive(Default)]
 pub struct ConvertedCleanup {
     next_ms: u64,
-    /// The tables that had generated metadata in the last round, which is deleted when they are no
-    /// longer shared. The set is not persisted, so files can remain in a table's folder if another
-    /// node takes over in between.
+    /// The tables of the last round, whose generated metadata is deleted when they are no longer shared or in the
+    /// catalog. The set is not persisted, so files can remain in a table's folder if another node takes over in between.
     seen: BTreeSet<DeltaTable>,
 }
 
@@ -75,25 +74,24 @@ impl ConvertedCleanup {
         if now_ms < self.next_ms {
             return;
         }
-        let shared = match shared_tables(api).await {
-            Ok(shared) => shared,
+        let served = match served_tables(api).await {
+            Ok(served) => served,
             Err(error) => {
-                tracing::warn!(%error, "failed to list shared Delta tables; their generated Iceberg metadata is cleaned up later");
+                tracing::warn!(%error, "failed to list Delta tables; their generated Iceberg metadata is cleaned up later");
                 return;
             }
         };
         self.next_ms = now_ms.saturating_add(ms(EVERY));
         let mut seen = BTreeSet::new();
-        for table in BTreeSet::from_iter(shared.keys().chain(&self.seen)) {
-            let is_left = match shared.get(table) {
+        for table in BTreeSet::from_iter(served.keys().chain(&self.seen)) {
+            let deleted = match served.get(table) {
                 Some(publishers) => delete_superseded(api, table, publishers, now_ms).await,
-                None => delete_all(api, table).await.map(|()| false),
+                None => delete_all(api, table).await,
             };
-            let is_left = is_left.unwrap_or_else(|error| {
+            if let Err(error) = &deleted {
                 tracing::warn!(%error, ?table, "failed to delete old generated Iceberg metadata of a Delta table");
-                true
-            });
-            if is_left {
+            }
+            if deleted.is_err() || served.contains_key(table) {
                 seen.insert(table.clone());
             }
         }
@@ -105,9 +103,17 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn shared_tables(api: &CatalogApi) -> Result<BTreeMap<DeltaTable, Publishers>, Error> {
+async fn served_tables(api: &CatalogApi) -> Result<BTreeMap<DeltaTable, Publishers>, Error> {
     let view = api.view().await?;
     let mut found = BTreeMap::new();
+    for bucket in view.buckets("", None, usize::MAX)? {
+        let entries = view.delta_entries_within(&format!("s3://{}", bucket.name), usize::MAX)?;
+        for (warehouse, row) in entries {
+            let source = TableSource::of_entry(&warehouse.name, &row);
+            let table = DeltaTable::of(&source, Audience::Users);
+            found.extend(table.map(|table| (table, Publishers::new())));
+        }
+    }
     let mut after: Option<String> = None;
     loop {
         let shares = view.shares(after.as_deref(), ROWS)?;
@@ -134,8 +140,8 @@ fn add_tables(
         after = tables.last().map(|t| (t.schema.clone(), t.name.clone()));
         for table in tables {
             let publisher = table.is_held_back().then(|| publisher_of(&table));
-            if let TableSource::Delta { bucket, location } = table.source {
-                found.entry(DeltaTable { bucket, location }).or_default().extend(publisher);
+            if let Some(table) = DeltaTable::of(&table.source, Audience::Recipients) {
+                found.entry(table).or_default().extend(publisher);
             }
         }
         if is_end {
@@ -153,19 +159,17 @@ async fn delete_all(api: &CatalogApi, table: &DeltaTable) -> Result<(), Error> {
     erased.await.map(drop).map_err(|error| file_error(&error, &location))
 }
 
-/// Deletes the generated metadata of superseded versions, and returns whether the table had any
-/// generated metadata.
+/// Deletes the generated metadata of superseded versions.
 async fn delete_superseded(
     api: &CatalogApi,
     table: &DeltaTable,
     publishers: &Publishers,
     now_ms: u64,
-) -> Result<bool, Error> {
+) -> Result<(), Error> {
     let Some((bucket, location)) = open_folder(api, table).await? else {
-        return Ok(false);
+        return Ok(());
     };
     let mut stored = list(api, &bucket, &location).await?;
-    let has_metadata = !stored.conversions.is_empty() || !stored.manifests.is_empty();
     let eraser = eraser(api, &bucket);
     let superseded = old(&stored.conversions, publishers, now_ms);
     for name in &superseded {
@@ -184,7 +188,7 @@ async fn delete_superseded(
         let erased = eraser.file(&key, 0..=u64::MAX).await;
         erased.map_err(|error| file_error(&error, &location))?;
     }
-    Ok(has_metadata)
+    Ok(())
 }
 
 /// Returns the keys of the shared manifests that no list names, and that are too old for a running conversion.

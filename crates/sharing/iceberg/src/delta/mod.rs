@@ -1,7 +1,7 @@
-//! Serves the Delta tables of a share to Iceberg clients.
+//! Serves Delta tables to Iceberg clients: those of a share to recipients, and those of the catalog to its users.
 //!
 //! The first load of a version converts it ([`crate::converted::ConvertedTable`]) into a hidden
-//! folder of the table ([`lakeport_gateway::CONVERTED_FOLDER`]). The result is a set of manifests
+//! folder of the table (one for each [`Audience`]). The result is a set of manifests
 //! that name the data files or their replacements, and a [record] with the Iceberg metadata or the reason
 //! why there is none. All nodes use the stored result, and later versions share its manifests.
 //! [`ConvertedCleanup`] deletes a version a few hours after it was superseded, and a manifest with the
@@ -24,4 +24,4 @@ pub(crate) use conversion::{
 };
 pub(crate) use record::Record;
 pub(crate) use stored::{StoredConversion, StoredFolder};
-pub(crate) use table::{DeltaTable, NOT_NOW, odd_folder, refused, unreadable};
+pub(crate) use table::{Audience, DeltaTable, Generation, NOT_NOW, refused, unreadable};

@@ -76,6 +76,7 @@ fn options(lake: &Lake, version: u64, earlier: Option<&ConvertedFiles>) -> Conve
     let batches = earlier.map(|earlier| Arc::clone(&earlier.batches)).unwrap_or_default();
     ConversionOptions {
         location: LOCATION.to_owned(),
+        generated_location: LOCATION.to_owned(),
         id: Uuid::from_u128(version.into()),
         earlier: Earlier { manifests, batches, ..Earlier::default() },
         shares_manifests: true,

@@ -42,7 +42,7 @@ fn iceberg(number: u128, name: &str) -> NewTable {
 
 /// A Delta table of this name in the warehouse.
 pub(crate) fn delta(number: u128, name: &str) -> NewTable {
-    let source = DeltaSource { bucket: "lake".into(), location: name.into() };
+    let source = DeltaSource { bucket: "lake".into(), location: name.into(), entry: None };
     NewTable { source: Some(new_table::Source::Delta(source)), ..iceberg(number, name) }
 }
 

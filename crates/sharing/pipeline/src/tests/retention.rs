@@ -52,7 +52,7 @@ impl Pinned {
         pipeline.history.retain_promised_files();
         let this = Self { pipeline, store, bucket };
         this.write_table().await;
-        let source = DeltaSource { bucket: BUCKET.into(), location: "t".into() };
+        let source = DeltaSource { bucket: BUCKET.into(), location: "t".into(), entry: None };
         let table = NewTable {
             table_id: ID.clone(),
             schema: "s".into(),

@@ -199,8 +199,7 @@ impl World {
     }
 
     pub(super) async fn share(&self, table: &Table, mut options: TableOptions) -> SharedTable {
-        let source =
-            TableSource::Delta { bucket: BUCKET.to_owned(), location: table.location.clone() };
+        let source = TableSource::at(BUCKET, &table.location);
         let checked = self.pipeline.validator.check(&source, &options).await;
         options.schema_binding = checked.unwrap_or_else(|e| panic!("{options:?}: {e}")).0;
         SharedTable {

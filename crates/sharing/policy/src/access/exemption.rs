@@ -65,7 +65,7 @@ mod tests {
     use lakeport_metadata::control::{SharedTable, SharedView, TableSource};
 
     fn row(change: fn(&mut TableOptions)) -> WithheldTable {
-        let source = TableSource::Delta { bucket: "lake".into(), location: "t".into() };
+        let source = TableSource::at("lake", "t");
         let mut table = SharedTable::new(Uuid::nil(), "s", "t", source);
         change(&mut table.options);
         WithheldTable { table, is_removed: false }

@@ -5,7 +5,7 @@
 use crate::access::sources::{is_delta, is_in_reach, name_in, source_location};
 use lakeport_metadata::control::{
     ControlView, IcebergSource, Lineage, ReadError, Restrictions, SchemaSource, SharedTable,
-    TableOptions, TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
+    TABLE_KINDS, TableOptions, TableSource, fold_name, limits::SCHEMA_SOURCE_BYTES_MAX,
 };
 use lakeport_proto::control::EntryRow;
 use lakeport_restrictions::bound_table;
@@ -66,20 +66,25 @@ fn trim(known: &mut Vec<String>, bytes_max: usize, exists: impl Fn(&str) -> bool
     }
 }
 
-/// The table of a warehouse that has this id.
+/// The table of a warehouse whose entry has this UUID. That is the id in the metadata only of an Iceberg table.
 pub fn entry_of(
     view: &ControlView,
     warehouse: &str,
     id: &str,
 ) -> Result<Option<EntryRow>, ReadError> {
-    let Ok(uuid) = Uuid::parse_str(id) else {
+    let (Ok(uuid), Some(warehouse)) = (Uuid::parse_str(id), view.warehouse(warehouse)?) else {
         return Ok(None);
     };
-    let source = IcebergSource { uuid: Some(uuid), ..named(warehouse, &[], "") };
-    Ok(view.shared_entry(&source)?.map(|(_, entry)| entry))
+    let warehouse = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+    Ok(view.entry_by_uuid(warehouse, uuid)?.filter(|entry| TABLE_KINDS.contains(&entry.kind())))
 }
 
-/// Whichever table has this name.
+/// The warehouse in which the ids of a table and its relatives are looked up.
+pub(crate) fn warehouse_of(table: &TableSource) -> &str {
+    table.catalog_name().map_or(table.bucket(), |name| name.warehouse)
+}
+
+/// Whichever Iceberg table has this name.
 pub fn named(warehouse: &str, namespace: &[String], table: &str) -> IcebergSource {
     IcebergSource {
         warehouse: warehouse.to_owned(),
@@ -115,18 +120,20 @@ pub fn known_id(source: &TableSource, options: &TableOptions) -> Option<String> 
     followed.or_else(|| bound_table(&options.schema_binding))
 }
 
-/// The ids of a table, and of the other tables that have had one of its names.
+/// The ids of a table, and of the other tables that have had one of its names. A Delta table of the catalog has that of its entry too.
 pub fn ids(table: &SharedTable) -> Vec<String> {
     let relatives = table.options.lineage.iter().flat_map(|lineage| &lineage.relatives);
-    relatives.map(|one| id_of(one)).chain(own_id(table)).collect()
+    let entry = table.source.delta_entry().map(|entry| entry.uuid.to_string());
+    relatives.map(|one| id_of(one)).chain(own_id(table)).chain(entry).collect()
 }
 
-/// Whether two rows are about the same Iceberg table or Delta folder.
+/// Whether two rows are about the same Iceberg table or Delta folder, however that is shared.
 pub fn is_same_table(a: &TableSource, b: &TableSource) -> bool {
     match (a, b) {
         (TableSource::Uniform(a), TableSource::Uniform(b)) if a.uuid.is_some() => {
             (&a.warehouse, a.uuid) == (&b.warehouse, b.uuid)
         }
+        (TableSource::Delta { .. }, TableSource::Delta { .. }) => a.folder() == b.folder(),
         _ => a == b,
     }
 }
@@ -170,21 +177,20 @@ pub fn extended(
     relatives: Vec<String>,
 ) -> Result<Lineage, ReadError> {
     let mut lineage = table.options.lineage.clone().unwrap_or_default();
-    if let TableSource::Uniform(source) = &table.source {
-        let now = view.shared_entry(source)?;
-        let now = now.map(|(_, entry)| named(&source.warehouse, &entry.levels, &entry.name));
-        for name in [source].into_iter().chain(&now).map(ToString::to_string) {
-            if !lineage.names.contains(&name) {
-                // The first one stays: it is the name that the owner restricted.
-                if lineage.names.len() >= NAMES_MAX {
-                    lineage.names.remove(1);
-                }
-                lineage.names.push(name);
+    let now = view.entry_behind(&table.source)?;
+    let now = now.map(|(warehouse, entry)| named(&warehouse.name, &entry.levels, &entry.name));
+    let shared_as = table.source.catalog_name().map(|name| name.to_string());
+    for name in shared_as.into_iter().chain(now.map(|name| name.to_string())) {
+        if !lineage.names.contains(&name) {
+            // The first one stays: it is the name that the owner restricted.
+            if lineage.names.len() >= NAMES_MAX {
+                lineage.names.remove(1);
             }
+            lineage.names.push(name);
         }
     }
     remember(&mut lineage.relatives, relatives);
-    let exists = |id: &str| !matches!(entry_of(view, table.source.bucket(), id), Ok(None));
+    let exists = |id: &str| !matches!(entry_of(view, warehouse_of(&table.source), id), Ok(None));
     trim(&mut lineage.relatives, RELATIVES_BYTES_MAX, exists);
     Ok(lineage)
 }
@@ -203,7 +209,7 @@ pub fn restricts_discovery(table: &SharedTable) -> bool {
     table.is_declared() && (view.is_none() || lineage.iter().any(|own| !own.names.is_empty()))
 }
 
-/// Whether a table has a restriction of its own that the tables of a source in its bucket don't get.
+/// Whether a table has a restriction of its own that the tables of a source within its reach don't get.
 pub fn withholds_more(table: &SharedTable, source: &SchemaSource) -> bool {
     restricts_discovery(table)
         && is_in_reach(source, &table.source)

@@ -1,14 +1,16 @@
 //! The names that tables have in a shared namespace or prefix, and its exclusions.
 
 use lakeport_metadata::control::{
-    ControlView, ReadError, SchemaSource, TableSource, fold_name, limits::TABLES_PER_SHARE_MAX,
+    ControlView, ReadError, SchemaSource, TABLE_KINDS, TableSource, fold_name,
+    limits::TABLES_PER_SHARE_MAX,
 };
-use lakeport_proto::control::{EntryKind, EntryRow};
+use lakeport_proto::control::EntryRow;
 use uuid::Uuid;
 
 /// Tables or folders of one source: twice what a share can hold, to leave room for exclusions.
 pub const CANDIDATES_MAX: usize = 2 * TABLES_PER_SHARE_MAX as usize;
 
+/// Whether a source is a prefix, which has only Delta tables. A namespace has both formats.
 pub fn is_delta(source: &SchemaSource) -> bool {
     source.namespace.is_empty()
 }
@@ -37,52 +39,72 @@ pub fn key_prefix(source: &SchemaSource) -> String {
     }
 }
 
-/// Whether a table is in a source, or could be renamed or copied into it.
+/// Whether a table is in a source, or could be renamed, copied or registered into it.
 pub fn is_in_reach(source: &SchemaSource, table: &TableSource) -> bool {
-    table.bucket() == source.bucket
-        && matches!(table, TableSource::Delta { .. }) == is_delta(source)
+    if is_delta(source) {
+        table.is_delta() && table.bucket() == source.bucket
+    } else {
+        table.is_delta() || table.bucket() == source.bucket
+    }
 }
 
-/// The name in a source that a table's row records. An Iceberg table may have been renamed since.
+/// Whether the sharer of a namespace was allowed to read the bucket of one of its tables.
+pub fn covers_bucket(source: &SchemaSource, table: &TableSource) -> bool {
+    source.other_buckets || table.bucket() == source.bucket
+}
+
+/// The name in a source that a table's row records. A table of the catalog may have been renamed since.
 pub fn recorded_name<'a>(source: &SchemaSource, table: &'a TableSource) -> Option<&'a str> {
+    if !is_delta(source) {
+        let name = table.catalog_name()?;
+        let is_inside = name.warehouse == source.bucket && name.namespace == source.namespace;
+        return is_inside.then_some(name.table);
+    }
     match table {
-        _ if !is_in_reach(source, table) => None,
-        TableSource::Delta { location, .. } => location
+        TableSource::Delta { bucket, location, .. } if *bucket == source.bucket => location
             .strip_prefix(&key_prefix(source))
             .filter(|name| !name.is_empty() && !name.contains('/')),
-        TableSource::Uniform(table) => {
-            (table.namespace == source.namespace).then_some(&table.table)
-        }
+        _ => None,
     }
 }
 
 /// A table with the name that it has now; `None` if it was dropped from the catalog.
 pub fn current(view: &ControlView, table: &TableSource) -> Result<Option<TableSource>, ReadError> {
-    let TableSource::Uniform(mut source) = table.clone() else {
-        return Ok(Some(table.clone()));
+    let mut renamed = table.clone();
+    let (namespace, name) = match &mut renamed {
+        TableSource::Delta { entry: None, .. } => return Ok(Some(renamed)),
+        TableSource::Delta { entry: Some(entry), .. } => (&mut entry.namespace, &mut entry.table),
+        TableSource::Uniform(source) => (&mut source.namespace, &mut source.table),
     };
-    Ok(view.shared_entry(&source)?.map(|(_, entry)| {
-        (source.namespace, source.table) = (entry.levels, entry.name);
-        TableSource::Uniform(source)
-    }))
+    let Some((_, entry)) = view.entry_behind(table)? else {
+        return Ok(None);
+    };
+    (*namespace, *name) = (entry.levels, entry.name);
+    Ok(Some(renamed))
 }
 
-/// The name that a table has in a source, if it is there.
+/// The name that a table has in a source, if it is there. A Delta table can be in a prefix and in a namespace, however it is shared.
 pub fn name_in(
     view: &ControlView,
     source: &SchemaSource,
     table: &TableSource,
 ) -> Result<Option<String>, ReadError> {
-    Ok(current(view, table)?.and_then(|table| recorded_name(source, &table).map(str::to_owned)))
+    if is_delta(source) {
+        return Ok(recorded_name(source, table).map(str::to_owned));
+    }
+    let found = view.entry_behind(table)?.filter(|(warehouse, entry)| {
+        warehouse.name == source.bucket && entry.levels == source.namespace
+    });
+    Ok(found.map(|(_, entry)| entry.name))
 }
 
-/// The tables of a namespace, up to one more than [`CANDIDATES_MAX`]. A prefix has none.
+/// The tables of either format in a namespace, up to one more than [`CANDIDATES_MAX`]. A prefix has none.
 pub fn entries(view: &ControlView, source: &SchemaSource) -> Result<Vec<EntryRow>, ReadError> {
     let Some(warehouse) = view.warehouse(&source.bucket)?.filter(|_| !is_delta(source)) else {
         return Ok(Vec::new());
     };
     let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
-    view.entries(id, &source.namespace, EntryKind::EntryTable, None, CANDIDATES_MAX + 1)
+    view.entries_of_kinds(id, &source.namespace, &TABLE_KINDS, None, CANDIDATES_MAX + 1)
 }
 
 /// The sources of a share, with the names of their schemas.
@@ -101,9 +123,17 @@ pub fn excluded_names(source: &SchemaSource) -> impl Iterator<Item = String> {
 }
 
 pub fn is_excluded(source: &SchemaSource, name: &str) -> bool {
-    let chars = |text: &str| fold_name(text).chars().collect::<Vec<_>>();
-    let name = chars(name.trim());
-    source.exclude.iter().any(|pattern| is_match(&chars(pattern), &name))
+    let name = folded_chars(name.trim());
+    source.exclude.iter().any(|pattern| is_match(&folded_chars(pattern), &name))
+}
+
+/// Whether a whole name matches a pattern with `*` and `?`, in any case.
+pub fn matches_wildcards(pattern: &str, name: &str) -> bool {
+    is_match(&folded_chars(pattern), &folded_chars(name))
+}
+
+fn folded_chars(text: &str) -> Vec<char> {
+    fold_name(text).chars().collect()
 }
 
 /// Matches `*` and `?`, backtracking only to the last `*`.

@@ -5,7 +5,7 @@
 
 use crate::access::exemption::is_denied;
 use crate::access::lineage::{
-    self, entry_of, extended, id_of, id_of_entry, known_id, named, own_id, own_names,
+    self, entry_of, extended, id_of, id_of_entry, known_id, own_id, own_names, warehouse_of,
     withholds_more,
 };
 use crate::access::sources::{
@@ -15,10 +15,10 @@ use crate::access::sources::{
 use bytes::Bytes;
 use lakeport_metadata::control::limits::WITHHELD_PER_SHARE_MAX;
 use lakeport_metadata::control::{
-    ControlView, IcebergSource, Lineage, ReadError, Restrictions, SchemaSource, SharedTable,
+    CatalogName, ControlView, Lineage, ReadError, Restrictions, SchemaSource, SharedTable,
     TableOptions, TableSource, WithheldTable, fold_name,
 };
-use lakeport_proto::control::{EntryRow, UpdateShare};
+use lakeport_proto::control::{EntryKind, EntryRow, UpdateShare};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -101,25 +101,22 @@ impl Rows {
                 && !known.contains(&id_of_entry(entry))
         });
         let rows = found.into_iter().map(|entry| {
-            let table = IcebergSource {
-                uuid: Uuid::from_slice(&entry.uuid).ok(),
-                ..named(&source.bucket, &entry.levels, &entry.name)
-            };
-            let table =
-                SharedTable::new(new_id(), schema, &entry.name, TableSource::Uniform(table));
+            let table = TableSource::of_entry(&source.bucket, &entry);
+            let table = SharedTable::new(new_id(), schema, &entry.name, table);
             WithheldTable { table: SharedTable { discovered: true, ..table }, is_removed: true }
         });
         Ok(rows.take(WITHHELD_PER_SHARE_MAX.saturating_sub(self.all.len())).collect())
     }
 
-    /// When room gets short, forgets the removed Iceberg tables of which the catalog has nothing left.
+    /// When room gets short, forgets the removed tables of the catalog of which that has nothing left.
     pub fn make_room(&mut self, view: &ControlView) {
         if self.all.len() > WITHHELD_PER_SHARE_MAX / 2 {
             self.all.retain(|_, WithheldTable { table, is_removed }| {
-                let exists =
-                    |id: &String| !matches!(entry_of(view, table.source.bucket(), id), Ok(None));
+                let exists = |id: &String| {
+                    !matches!(entry_of(view, warehouse_of(&table.source), id), Ok(None))
+                };
                 !*is_removed
-                    || matches!(table.source, TableSource::Delta { .. })
+                    || table.source.catalog_name().is_none()
                     || lineage::ids(table).iter().any(exists)
             });
         }
@@ -171,8 +168,10 @@ struct Cause {
 pub struct Candidate<'a> {
     pub name: &'a str,
     pub former_names: &'a [String],
-    /// The id in its metadata, if that is known.
+    /// The id in its metadata or that of its entry, if one is known.
     pub id: Option<&'a str>,
+    /// The location of a Delta table.
+    pub folder: Option<&'a str>,
     /// Whether it has been discovered already. The removal of another table does not end that.
     pub is_shared: bool,
 }
@@ -182,8 +181,12 @@ pub struct Candidate<'a> {
 pub struct Withheld {
     /// By folded name in the source.
     names: BTreeMap<String, Vec<Cause>>,
-    /// By the id in a table's metadata.
+    /// By the id in a table's metadata, or that of its entry.
     ids: BTreeMap<String, Vec<Cause>>,
+    /// By the location of a Delta table, which stays when it is registered, renamed or dropped.
+    folders: BTreeMap<String, Vec<Cause>>,
+    /// By the location of a shared prefix, for all Delta tables directly in it.
+    prefixes: BTreeMap<String, Vec<Cause>>,
     /// Shared tables whose lineage has grown, with it.
     pub changed: Vec<(SharedTable, Lineage)>,
 }
@@ -220,7 +223,7 @@ impl Withheld {
             withheld.names.entry(name).or_default().push(cause);
         }
         for (schema, other) in sources::of_share(view, share)? {
-            withheld.add_source(tables, source, &schema, &other);
+            withheld.add_source(view, tables, source, &schema, &other)?;
         }
         Ok(withheld)
     }
@@ -236,19 +239,26 @@ impl Withheld {
     ) -> Result<Option<Lineage>, ReadError> {
         let place = place_in(schema, source, table).filter(|_| !is_removed);
         let cause = Cause { label: format!("{}.{}", table.schema, table.name), is_removed, place };
-        let own_id = own_id(table);
+        let own_entry = view.entry_behind(&table.source)?.map(|(_, entry)| id_of_entry(&entry));
+        let own_ids = [own_id(table), own_entry];
         let mut successors = Vec::new();
         for name in own_names(view, source, table)? {
             if !is_delta(source) {
-                let now = view.shared_entry(&named(&source.bucket, &source.namespace, &name))?;
-                let id = now.map(|(_, entry)| id_of_entry(&entry));
-                successors.extend(id.filter(|id| Some(id) != own_id.as_ref()));
+                let warehouse = &source.bucket;
+                let namespace = &source.namespace;
+                let now = view.table_named(CatalogName { warehouse, namespace, table: &name })?;
+                let id = now.map(|entry| id_of_entry(&entry));
+                successors.extend(id.filter(|id| !own_ids.iter().flatten().any(|own| own == id)));
             }
             self.names.entry(fold_name(&name)).or_default().push(cause.clone());
         }
         let lineage = extended(view, table, successors)?;
-        for id in lineage.relatives.iter().map(|one| id_of(one)).chain(own_id) {
+        let relatives = lineage.relatives.iter().map(|one| id_of(one));
+        for id in relatives.chain(own_ids.into_iter().flatten()) {
             self.ids.entry(id).or_default().push(cause.clone());
+        }
+        if let Some(folder) = table.source.folder() {
+            self.folders.entry(folder).or_default().push(cause);
         }
         // The name that it was shared under is in its row already.
         let is_worth_storing = lineage.names.len() > 1 || !lineage.relatives.is_empty();
@@ -257,22 +267,34 @@ impl Withheld {
     }
 
     /// Adds the present and former tables of another source of the share, if that restricts them more: one of them could be
-    /// moved here.
+    /// moved here. A Delta table can also be in a prefix and in a namespace at once, and before the other source has found it.
     fn add_source(
         &mut self,
+        view: &ControlView,
         tables: &[SharedTable],
         source: &SchemaSource,
         schema: &str,
         other: &SchemaSource,
-    ) {
-        if restricts_more(other, source) {
-            let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
-            let former = other.former.iter().map(|one| id_of(one));
-            let cause = Cause { label: format!("{schema}.*"), is_removed: false, place: None };
-            for id in present.filter_map(|t| known_id(&t.source, &t.options)).chain(former) {
-                self.ids.entry(id).or_default().push(cause.clone());
+    ) -> Result<(), ReadError> {
+        if !restricts_more(other, source) {
+            return Ok(());
+        }
+        let present = tables.iter().filter(|t| t.discovered && t.schema == schema);
+        let former = other.former.iter().map(|one| id_of(one));
+        let cause = Cause { label: format!("{schema}.*"), is_removed: false, place: None };
+        for id in present.filter_map(|t| known_id(&t.source, &t.options)).chain(former) {
+            self.ids.entry(id).or_default().push(cause.clone());
+        }
+        if is_delta(other) {
+            self.prefixes.entry(source_location(other)).or_default().push(cause);
+        } else if is_delta(source) {
+            for entry in entries(view, other)? {
+                if let Some(folder) = TableSource::of_entry(&other.bucket, &entry).folder() {
+                    self.folders.entry(folder).or_default().push(cause.clone());
+                }
             }
         }
+        Ok(())
     }
 
     pub fn has_ids(&self) -> bool {
@@ -287,9 +309,12 @@ impl Withheld {
             .chain(candidate.former_names.iter().map(|one| fold_name(one)))
             .collect();
         let had = had.iter().flat_map(|one| [Some(one.as_str()), rebuilt(one)]);
+        let parent = candidate.folder.and_then(|folder| folder.rsplit_once('/'));
         let mut causes = had
             .filter_map(|one| self.names.get(one?))
             .chain(candidate.id.and_then(|id| self.ids.get(id)))
+            .chain(candidate.folder.and_then(|folder| self.folders.get(folder)))
+            .chain(parent.and_then(|(prefix, _)| self.prefixes.get(prefix)))
             .flatten();
         let Cause { label, is_removed, place } = causes.find(|cause| {
             cause.place.as_ref() != Some(&name) && !(cause.is_removed && candidate.is_shared)
@@ -312,10 +337,12 @@ impl Withheld {
     /// The same for a table of the catalog.
     pub fn reason_for(&self, entry: &EntryRow, is_shared: bool) -> Option<String> {
         let id = id_of_entry(entry);
+        let facts = entry.facts.as_ref().filter(|_| entry.kind() == EntryKind::EntryDelta);
         self.reason(Candidate {
             name: &entry.name,
             former_names: &entry.former_names,
             id: Some(&id),
+            folder: facts.map(|facts| facts.location.as_str()),
             is_shared,
         })
     }
@@ -323,7 +350,8 @@ impl Withheld {
 
 /// Whether a table that is moved from one source to another would lose a restriction.
 pub fn restricts_more(from: &SchemaSource, to: &SchemaSource) -> bool {
-    from.bucket == to.bucket
+    // A Delta table of any bucket can be registered in a namespace.
+    (from.bucket == to.bucket || !is_delta(from) || !is_delta(to))
         && source_location(from) != source_location(to)
         && Restrictions::of_source(to).bypasses(&Restrictions::of_source(from))
 }
@@ -358,7 +386,9 @@ mod tests {
             vec![Cause { label: "s.t".to_owned(), is_removed, place: place.map(str::to_owned) }];
         Withheld {
             names: [("orders".to_owned(), causes.clone())].into(),
-            ids: [("7".to_owned(), causes)].into(),
+            ids: [("7".to_owned(), causes.clone())].into(),
+            folders: [("s3://data/orders".to_owned(), causes.clone())].into(),
+            prefixes: [("s3://data/hr".to_owned(), causes)].into(),
             changed: Vec::new(),
         }
     }
@@ -373,8 +403,8 @@ mod tests {
             ("orders_2026", "x", Some("8"), false),
             ("returns__dbt_tmp", "x", None, false),
         ] {
-            let candidate =
-                Candidate { name, former_names: &[former.to_owned()], id, is_shared: false };
+            let former_names = &[former.to_owned()];
+            let candidate = Candidate { name, former_names, id, ..Candidate::default() };
             for is_removed in [false, true] {
                 assert_eq!(
                     withheld(is_removed, None).reason(candidate).is_some(),
@@ -382,6 +412,20 @@ mod tests {
                     "{name}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_delta_table_is_withheld_by_its_location_under_any_name() {
+        for (folder, expected) in [
+            ("s3://data/orders", true),
+            ("s3://data/orders2", false),
+            ("s3://other/orders", false),
+            ("s3://data/hr/salaries", true),
+            ("s3://data/hr/2026/salaries", false),
+        ] {
+            let candidate = Candidate { name: "x", folder: Some(folder), ..Candidate::default() };
+            assert_eq!(withheld(false, None).reason(candidate).is_some(), expected, "{folder}");
         }
     }
 

@@ -301,11 +301,15 @@ impl<'a> FileRow<'a> {
 
     /// `numRecords` of the statistics, less the rows deleted.
     pub fn n_rows(&self) -> Option<u64> {
-        let stats = self.stats()?;
-        let parsed: NumRecords = serde_json::from_str(stats).ok()?;
+        let n_records = n_records(self.stats()?)?;
         let deleted = self.deletion_vector().map_or(0, |v| v.cardinality.max(0).unsigned_abs());
-        Some(parsed.num_records?.saturating_sub(deleted))
+        Some(n_records.saturating_sub(deleted))
     }
+}
+
+/// The number of rows in a file's statistics.
+pub(crate) fn n_records(stats: &str) -> Option<u64> {
+    serde_json::from_str::<NumRecords>(stats).ok()?.num_records
 }
 
 #[derive(serde::Deserialize)]

@@ -310,7 +310,7 @@ pub(super) fn text(name: &str) -> StructField {
     StructField::nullable(name, DataType::STRING)
 }
 
-fn long(name: &str) -> StructField {
+pub(super) fn long(name: &str) -> StructField {
     StructField::nullable(name, DataType::LONG)
 }
 

@@ -15,8 +15,7 @@ const RECORD: &str = ".lakeport-maintenance.json";
 const RECORD_BYTES_MAX: u64 = 64 * 1024;
 /// Characters of a message in it.
 const MESSAGE_MAX: usize = 2_000;
-/// The size of compacted files, unless the table has this property.
-const TARGET_BYTES: u64 = 256 << 20;
+/// The table property with the size of compacted files.
 const TARGET_PROPERTY: &str = "delta.targetFileSize";
 
 /// The last scheduled run on a table (docs/internals/formats/maintenance.md).
@@ -45,6 +44,9 @@ pub struct ScheduledRun {
 }
 
 impl ScheduledRun {
+    /// The size of compacted files, unless the caller or the table sets another.
+    pub const TARGET_BYTES: u64 = 256 << 20;
+
     /// The record of a table; `None` if it has no valid one.
     pub async fn read(store: &ReadOnlyStore, table: &TableRef) -> Result<Option<Self>, StoreError> {
         let key = table.key(RECORD);
@@ -86,7 +88,11 @@ impl ScheduledRun {
 impl DeltaMaintenance {
     /// Compacts the table and writes a checkpoint, one file at a time, and records both the start
     /// and the result. Fails only if the record can't be written. Other failures are in the result.
-    pub async fn run_scheduled(mut self) -> Result<ScheduledRun, StoreError> {
+    /// `target_bytes` overrides the table's own file size.
+    pub async fn run_scheduled(
+        mut self,
+        target_bytes: Option<u64>,
+    ) -> Result<ScheduledRun, StoreError> {
         self.files_at_once = 1;
         let mut run = ScheduledRun { started_ms: self.clock.wall().0, ..ScheduledRun::default() };
         let source = match self.reader.open(&self.table, At::Latest).await {
@@ -96,7 +102,7 @@ impl DeltaMaintenance {
         };
         run.write(&*self.store, &self.table, &source).await?;
         // A table that can't be compacted still gets its checkpoint.
-        let compacted = self.compact_scheduled(&mut run).await;
+        let compacted = self.compact_scheduled(&mut run, target_bytes).await;
         let checkpoint = self.checkpoint().await.map(|made| made.version);
         run.checkpoint = checkpoint.as_ref().ok().copied();
         run.complete = matches!((&compacted, &checkpoint), (Ok(Some(a)), Ok(b)) if a == b);
@@ -111,17 +117,20 @@ impl DeltaMaintenance {
     async fn compact_scheduled(
         &self,
         run: &mut ScheduledRun,
+        target_bytes: Option<u64>,
     ) -> Result<Option<u64>, MaintenanceError> {
         let snapshot = self.reader.open(&self.table, At::Latest).await?;
         run.repaired_files = Some(0);
-        let target = snapshot.property(TARGET_PROPERTY).and_then(target_size);
-        let mut plan = match self.plan_compaction(target.unwrap_or(TARGET_BYTES)).await {
-            Err(MaintenanceError::Refused { what }) => {
-                run.warning = Some(shortened(&format!("not compacted: {what}")));
-                return Ok(Some(snapshot.version));
-            }
-            other => other?,
-        };
+        let target =
+            target_bytes.or_else(|| snapshot.property(TARGET_PROPERTY).and_then(target_size));
+        let mut plan =
+            match self.plan_compaction(target.unwrap_or(ScheduledRun::TARGET_BYTES)).await {
+                Err(MaintenanceError::Refused { what }) => {
+                    run.warning = Some(shortened(&format!("not compacted: {what}")));
+                    return Ok(Some(snapshot.version));
+                }
+                other => other?,
+            };
         plan.skip_dominant_files();
         let planned = plan.snapshot.version;
         let is_partial = plan.is_partial;

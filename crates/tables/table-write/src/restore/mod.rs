@@ -39,7 +39,7 @@ pub enum Step {
     Nothing,
     /// It is gone or can't be read.
     Recreate,
-    /// It has later commits, or another name.
+    /// It has later commits, another name or other properties.
     RollBack,
     /// Another table has taken its place.
     Replace,
@@ -54,7 +54,7 @@ pub struct PastTable {
     pub until_ms: Option<u64>,
 }
 
-/// The Iceberg catalog, which alone writes metadata files and moves pointers.
+/// The catalog, which alone writes metadata files and moves pointers.
 #[async_trait]
 pub trait Catalog: Send + Sync {
     fn table_reader(&self) -> &Arc<TableReader>;
@@ -68,12 +68,19 @@ pub trait Catalog: Send + Sync {
     /// Requires every file of the current snapshot.
     async fn require_files(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<(), Failure>;
 
-    async fn plan(&self, files: &dyn PastFiles, past: &EntryRow) -> Result<Step, Failure>;
+    /// Finds the step for an entry of a warehouse. For a Delta table it concerns only the entry, not the log.
+    async fn plan(
+        &self,
+        files: &dyn PastFiles,
+        warehouse: &str,
+        past: &EntryRow,
+    ) -> Result<Step, Failure>;
 
     /// Takes the step that was planned. The namespace and the files must exist.
     async fn restore(
         &self,
         files: &dyn PastFiles,
+        warehouse: &str,
         past: &EntryRow,
         step: Step,
         owner: &str,

@@ -196,7 +196,7 @@ fn encrypted(keys: &[(&str, &str)]) -> Lake {
 async fn new_files_take_the_encryption_of_their_inputs() {
     let lake = encrypted(&[("p=a/2", "finance")]);
     let (maintenance, scratch) = open(&lake);
-    let run = maintenance.run_scheduled().await.unwrap();
+    let run = maintenance.run_scheduled(None).await.unwrap();
     assert_eq!((run.error, run.checkpoint), (None, Some(1)));
     let finance = Some(Sse::Kms("finance".to_owned()));
     for (start, expected) in [

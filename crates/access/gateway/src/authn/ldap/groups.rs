@@ -21,7 +21,7 @@ const NO_GROUP: &str = "(|(objectClass=organizationalUnit)(objectClass=person)(o
 
 /// The directory's groups that have policies. Only these memberships are stored, since every request reads them.
 pub(super) fn mapped_groups(view: &ControlView) -> Result<Vec<Group>, LdapError> {
-    Ok(view.ldap_groups()?.into_iter().filter(|group| !group.policies.is_empty()).collect())
+    Ok(view.ldap_groups()?.into_iter().filter(Group::has_permissions).collect())
 }
 
 fn id_of(group: &Group) -> &[u8] {

@@ -122,6 +122,7 @@ impl Gateway {
     }
 
     fn signed_in_by_ldap(&self, view: &ControlView, name: &str) -> Result<Principal, LdapError> {
+        crate::audit::user(name);
         let account = view.user(name)?.and_then(|user| user.ldap).unwrap_or_default();
         let id = <[u8; 16]>::try_from(&account.session_id[..]).unwrap_or_default();
         let session =

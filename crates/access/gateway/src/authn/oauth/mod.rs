@@ -29,7 +29,7 @@ use request::{ClientSecret, Grant, TokenRequest};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Life of a token. Clients ask for the next one in time.
+/// The lifetime of a token, unless a client that can't renew one asks for another.
 const TOKEN_TTL: Duration = Duration::from_secs(3_600);
 
 impl Gateway {
@@ -89,14 +89,12 @@ impl Gateway {
         }
         // Guessing is slowed down, and not Trino, which asks for a token before each of its requests.
         self.issue_rate.proven(info.remote);
-        let made = self.new_session(&holder, Use::Alone, TOKEN_TTL, "", None);
+        let ttl = request.ttl.unwrap_or(TOKEN_TTL);
+        let made = self.new_session(&holder, Use::Alone, ttl, "", None);
         let made = made.await?;
         // A web identity's ends with the token that its provider signed.
         let left = made.expires.0.saturating_sub(view.now(self.clock.wall()).0);
-        Ok(OauthToken {
-            token: made.session_token,
-            ttl: TOKEN_TTL.min(Duration::from_millis(left)),
-        })
+        Ok(OauthToken { token: made.session_token, ttl: ttl.min(Duration::from_millis(left)) })
     }
 
     /// Whom a token of an identity provider proves by itself, where bearer tokens are taken.

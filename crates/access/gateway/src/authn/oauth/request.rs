@@ -1,6 +1,7 @@
 //! What a client asks for.
 
 use super::answer::Problem;
+use crate::authn::sessions::{SESSION_TTL_MAX, SESSION_TTL_MIN};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
@@ -8,6 +9,7 @@ use http::header::AUTHORIZATION;
 use lakeport_types::Secret;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use url::form_urlencoded;
 
 const EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
@@ -50,6 +52,8 @@ impl ClientSecret {
 pub(super) struct TokenRequest {
     pub(super) grant: Grant,
     pub(super) client: Option<ClientSecret>,
+    /// The lifetime in `expires_in`, which has the limits of other temporary credentials.
+    pub(super) ttl: Option<Duration>,
 }
 
 impl TokenRequest {
@@ -92,8 +96,14 @@ impl TokenRequest {
             }
             Some(_) => return Err(Problem::GrantType),
         };
-        Ok(Self { grant, client })
+        Ok(Self { grant, client, ttl: field("expires_in").map(parse_ttl).transpose()? })
     }
+}
+
+fn parse_ttl(seconds: &str) -> Result<Duration, Problem> {
+    let ttl = seconds.parse().ok().map(Duration::from_secs);
+    ttl.filter(|ttl| (SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(ttl))
+        .ok_or(Problem::Request("expires_in must be 900 to 604800 seconds"))
 }
 
 /// The credentials of an `Authorization: Basic` header. Others, such as the token that is to be
@@ -170,6 +180,17 @@ mod tests {
             readings(Some(&header("AK:a+b")), plain),
             [pair("AK", "a+b"), pair("AK", "a b")]
         );
+    }
+
+    #[test]
+    fn the_lifetime_has_the_limits_that_its_error_names() {
+        let ttl =
+            |seconds| read(None, &format!("grant_type=client_credentials&expires_in={seconds}"));
+        assert_eq!(ttl("900").unwrap().ttl, Some(SESSION_TTL_MIN));
+        assert_eq!(ttl("604800").unwrap().ttl, Some(SESSION_TTL_MAX));
+        for bad in ["899", "604801", "-1", "1h"] {
+            assert_eq!(ttl(bad).unwrap_err().code(), "invalid_request", "{bad}");
+        }
     }
 
     #[test]

@@ -142,7 +142,8 @@ impl Gateway {
             None => return Err(SessionError::NotAllowed),
         };
         let holder = self.lasting_credential(&claims.parent).await?;
-        claims.parent_check = self.sessions.keys().check_of(&holder.secret);
+        claims.parent_check =
+            self.sessions.keys().check_of(&holder.secret, holder.enabled_revision);
         self.sealed(&claims)
     }
 

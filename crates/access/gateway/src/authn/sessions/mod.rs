@@ -5,7 +5,7 @@
 //! ([`token`]), so they are good on every node at once and cost control state nothing. What they hang
 //! on is looked up at every request, as for lasting keys: they end within a second when the access key
 //! they were made with is disabled, removed or given another secret, or its user is disabled, and the
-//! user's policies hold as they are then.
+//! user's policies hold as they are then. Enabling the key or the user again does not revive them.
 //!
 //! A session can't be ended by itself, only with its key. So sessions are short, and who needs to take
 //! them back alone makes a key of its own for them (ADR 11).

@@ -46,6 +46,7 @@ impl Gateway {
         Ok(Credential {
             secret: self.sessions.keys().secret_of(id),
             principal: self.principal_of(&opened).await?,
+            enabled_revision: 0,
         })
     }
 
@@ -105,7 +106,8 @@ impl Gateway {
                 None => self.credential_in(&view, &claims.parent)?,
             };
             let is_same = |parent: &Credential| {
-                self.sessions.keys().check_of(&parent.secret) == claims.parent_check
+                self.sessions.keys().check_of(&parent.secret, parent.enabled_revision)
+                    == claims.parent_check
             };
             if let Some(parent) = parent.filter(is_same) {
                 return Ok(session(parent.principal));

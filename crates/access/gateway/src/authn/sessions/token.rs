@@ -155,9 +155,17 @@ impl SessionKeys {
         Secret::new(hex::encode(&self.mac("secret", &id.0)[..SECRET_LEN]))
     }
 
-    /// Tells a secret key from those that the same access key had before, and nothing else of it.
-    pub(crate) fn check_of(&self, secret: &Secret<String>) -> [u8; CHECK_LEN] {
-        let mac = self.mac("parent", secret.expose().as_bytes());
+    /// Changes when an access key gets another secret, or when it or its user is enabled again. It reveals neither.
+    pub(crate) fn check_of(
+        &self,
+        secret: &Secret<String>,
+        enabled_revision: u64,
+    ) -> [u8; CHECK_LEN] {
+        let secret = secret.expose().as_bytes();
+        let mac = match enabled_revision {
+            0 => self.mac("parent", secret),
+            revision => self.mac("enabled parent", &[&revision.to_be_bytes()[..], secret].concat()),
+        };
         let (check, _) = mac.split_first_chunk().expect("a MAC has 32 bytes");
         *check
     }
@@ -411,7 +419,7 @@ mod tests {
             assert_eq!(claims.id.access_key_id(), id);
             assert_eq!(keys.secret_of(claims.id).expose(), secret);
             let parent_secret = Secret::new(parent_secret.to_owned());
-            assert_eq!(claims.parent_check, keys.check_of(&parent_secret));
+            assert_eq!(claims.parent_check, keys.check_of(&parent_secret, 0));
             assert_eq!(claims.policy, policy.trim_matches('-'));
             let staged = claims.staged.as_ref().and_then(|staged| staged.name.as_deref());
             assert_eq!(staged.unwrap_or("-"), table);

@@ -47,25 +47,26 @@ impl BucketPolicies {
         if let Some((_, known)) = self.0.get(bucket).filter(|(at, _)| *at == revisions) {
             return Ok(known);
         }
-        let access = match view.bucket_access(bucket)?.filter(|row| !row.policy.is_empty()) {
-            Some(row) => {
-                // A policy that can't be parsed is never skipped: it may have a Deny.
-                let corrupt = |_| ReadError::Corrupt { what: "bucket policy", key: bucket.into() };
-                let policy = BucketPolicy::parse(&row.policy, bucket).map_err(corrupt)?;
-                let restricts =
-                    row.public_access_block.is_some_and(|block| block.restrict_public_buckets);
-                let is_blocked =
-                    policy.is_public() && (restricts || BLOCK_PUBLIC_ACCESS.try_get(view)?);
-                Some(Arc::new(BucketAccess { policy, is_blocked }))
-            }
-            None => None,
-        };
+        let access = BucketAccess::read(view, bucket)?;
         self.0.insert(bucket.to_owned(), (revisions, access.clone()));
         Ok(access)
     }
 }
 
 impl BucketAccess {
+    /// Returns `None` for a bucket without a policy.
+    pub(super) fn read(view: &ControlView, bucket: &str) -> Result<Option<Arc<Self>>, ReadError> {
+        let Some(row) = view.bucket_access(bucket)?.filter(|row| !row.policy.is_empty()) else {
+            return Ok(None);
+        };
+        // A policy that can't be parsed is never skipped: it may have a Deny.
+        let corrupt = |_| ReadError::Corrupt { what: "bucket policy", key: bucket.into() };
+        let policy = BucketPolicy::parse(&row.policy, bucket).map_err(corrupt)?;
+        let restricts = row.public_access_block.is_some_and(|block| block.restrict_public_buckets);
+        let is_blocked = policy.is_public() && (restricts || BLOCK_PUBLIC_ACCESS.try_get(view)?);
+        Ok(Some(Arc::new(Self { policy, is_blocked })))
+    }
+
     fn admits_anonymous(&self) -> bool {
         self.policy.allows_everybody() && !self.is_blocked
     }

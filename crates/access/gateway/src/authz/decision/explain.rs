@@ -1,67 +1,31 @@
 //! Says why a request would be allowed or denied. The decision is that of the one authorisation.
 
-use super::Request;
+use super::simulation::{Requester, Rule, Simulation};
+use super::table_rights::Location;
+use super::{Check, Request};
 use crate::authn::error::AuthError;
-use crate::authn::principal::Principal;
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
-use lakeport_iam::{Action, Decision, Effect, Policy};
+use lakeport_iam::{Action, Decision, Effect};
 use lakeport_metadata::Freshness;
-use lakeport_metadata::control::{AccessKey, ControlView, ReadError, User};
-use std::sync::Arc;
 
-#[derive(Clone, Debug)]
-pub enum Requester {
-    Root,
-    /// A user, with the policies of their groups.
-    User(User),
-    Anonymous,
-    /// An access key, and its owner.
-    AccessKey(AccessKey, Box<Requester>),
-}
-
-impl Requester {
-    /// The user with this name, or else the access key with this ID.
-    pub fn named(view: &ControlView, name: &str) -> Result<Option<Self>, ReadError> {
-        if let Some(user) = view.user(name)? {
-            return Ok(Some(Self::User(user)));
-        }
-        let Some(key) = view.access_key(name)? else {
-            return Ok(None);
-        };
-        let owner = match key.user.as_deref() {
-            Some(AccessKey::ROOT) => Some(Self::Root),
-            Some(user) => view.user(user)?.map(Self::User),
-            None => None,
-        };
-        Ok(owner.map(|owner| Self::AccessKey(key, Box::new(owner))))
-    }
-
-    fn user(&self) -> Option<&User> {
-        match self {
-            Self::User(user) => Some(user),
-            Self::AccessKey(_, owner) => owner.user(),
-            Self::Root | Self::Anonymous => None,
-        }
-    }
-}
-
-/// The statement by which one policy decides a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The statement by which one policy or grant decides a request.
+#[derive(Clone, Debug, PartialEq)]
 pub struct MatchedStatement {
-    /// `None` for the policy of the bucket.
-    pub policy: Option<String>,
+    pub rule: Rule,
     /// Its `Sid`, or `#` and its position.
     pub statement: String,
     pub effect: Effect,
+    /// Whether it is about the table that holds the object, and not about the object.
+    pub is_on_table: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Explanation {
     /// `None` if it is allowed.
     pub denial: Option<String>,
-    /// Of each policy that has one.
+    /// Of each policy and grant that has one.
     pub statements: Vec<MatchedStatement>,
 }
 
@@ -76,88 +40,44 @@ impl Gateway {
     ) -> BoxFuture<'a, Result<Explanation, AuthError>> {
         Box::pin(async move {
             let view = self.metadata.control(Freshness::Linearizable).await?;
-            let (principal, mut policies) = self.with_named_policies(&view, requester)?;
-            let access = resource
-                .bucket()
-                .map(|bucket| self.bucket_policies.get(&view, bucket))
-                .transpose()?
-                .flatten();
-            let user = requester.user().map(|user| user.name.as_str());
-            policies.extend(
-                access
-                    .iter()
-                    .flat_map(|access| access.policy.about(user))
-                    .map(|policy| (None, Arc::clone(policy))),
-            );
-            let decided = self.decide(Request::new(&principal, action, resource, context)).await;
+            let mut simulation = Simulation::new(self, &view);
+            let who = simulation.simulate(requester)?;
+            let check = if action.is_discovery() { Check::Discover } else { Check::Allow };
+            let request = Request::new(&who.principal, action, resource, context);
+            let decided = self.decide(request.checking(check)).await;
             let tagged = self.with_object_tags(resource, context).await;
             let (Ok(tagged), false) =
                 (tagged, decided.as_ref().is_err_and(|denied| denied.is_unavailable))
             else {
                 return Err(crate::authz::watched::unconfirmed());
             };
-            let eval = tagged.of(&principal);
-            let statements = policies.into_iter().filter_map(|(name, policy)| {
-                let (by, effect) = match resource.evaluate([policy.as_ref()], action, &eval) {
-                    Decision::Allow { by } => (by, Effect::Allow),
-                    Decision::ExplicitDeny { by } => (by, Effect::Deny),
-                    Decision::ImplicitDeny => return None,
+            let eval = tagged.of(&who.principal);
+            let table = Location::find(&view, resource, context)?.table(None);
+            let mut statements = Vec::new();
+            for (rule, policy) in simulation.rules(&who, resource.bucket(), |_| true)? {
+                let own = resource.evaluate([policy.as_ref()], action, &eval);
+                let of_table = table.as_ref().filter(|_| rule != Rule::BucketPolicy);
+                let of_table = of_table.map_or(Decision::ImplicitDeny, |table| {
+                    table.evaluate(&policy, &who.principal, action, &tagged)
+                });
+                let (by, effect, is_on_table) = match (own, of_table) {
+                    (Decision::ExplicitDeny { by }, _) => (by, Effect::Deny, false),
+                    (_, Decision::ExplicitDeny { by }) => (by, Effect::Deny, true),
+                    (Decision::Allow { by }, _) => (by, Effect::Allow, false),
+                    (_, Decision::Allow { by }) => (by, Effect::Allow, true),
+                    (Decision::ImplicitDeny, Decision::ImplicitDeny) => continue,
                 };
                 let statement = by.sid.unwrap_or_else(|| format!("#{}", by.statement + 1));
-                Some(MatchedStatement { policy: name, statement, effect })
-            });
+                statements.push(MatchedStatement { rule, statement, effect, is_on_table });
+            }
+            let access = simulation.bucket_access(resource.bucket())?;
             let denial = decided.err().map(|denied| match requester {
                 Requester::Anonymous if access.is_some_and(|access| access.is_blocked) => {
                     "a public access block overrides the bucket's policy".to_owned()
                 }
                 _ => denied.reason,
             });
-            let denial = match requester {
-                Requester::AccessKey(key, _) if !key.is_valid(view.now(self.clock.wall())) => {
-                    Some("the access key is disabled or has expired".to_owned())
-                }
-                _ => denial,
-            };
-            let is_disabled = requester.user().is_some_and(|user| !user.is_active());
-            Ok(Explanation {
-                denial: is_disabled.then(|| "the user is disabled".to_owned()).or(denial),
-                statements: statements.collect(),
-            })
+            Ok(Explanation { denial: who.blocked.map(str::to_owned).or(denial), statements })
         })
     }
-
-    pub(crate) fn with_named_policies(
-        &self,
-        view: &ControlView,
-        requester: &Requester,
-    ) -> Result<(Principal, Vec<NamedPolicy>), AuthError> {
-        let user = match requester {
-            Requester::Root => return Ok((Principal::Root, Vec::new())),
-            Requester::Anonymous => return Ok((Principal::Anonymous, Vec::new())),
-            Requester::User(user) => user,
-            Requester::AccessKey(key, owner) => {
-                let (owner, mut named) = self.with_named_policies(view, owner)?;
-                let principal = self.through_key(owner, key.clone());
-                if let Principal::ServiceAccount(account) = &principal {
-                    let name = Some("(access key)".to_owned());
-                    named.extend(account.policy.clone().map(|policy| (name, policy)));
-                }
-                return Ok((principal, named));
-            }
-        };
-        let documents = view.policies_of(user)?;
-        let named: Vec<NamedPolicy> = documents
-            .iter()
-            .map(|document| (Some(document.name.clone()), self.parsed(document)))
-            .collect();
-        let principal = Principal::User {
-            user: user.name.clone(),
-            access_key: String::new(),
-            ldap: crate::LdapIdentity::of(user, None),
-            policies: named.iter().map(|(_, policy)| Arc::clone(policy)).collect(),
-        };
-        Ok((principal, named))
-    }
 }
-
-type NamedPolicy = (Option<String>, Arc<Policy>);

@@ -1,35 +1,43 @@
 //! The one authorisation decision, [`Gateway::decide`]. What evaluates a policy is private to this module.
 //!
 //! Deny unless allowed. The root is allowed everything, except to delete the files of tables over S3
-//! (`table_rights`). A user or a web identity is allowed what their policies allow, and an explicit Deny wins. A
-//! session, or an access key with a policy, is allowed what both its owner and its own policy allow.
+//! (`table_rights`). A user or a web identity is allowed what their policies and grants (`grants`) allow, and an explicit Deny
+//! wins. A session, or an access key with a policy, is allowed what both its owner and its own policy allow.
 //! A recipient may read their own shares, and the
 //! files of those tables with the credentials vended for them (`shared_files`). A bucket's policy adds to all of these
 //! except recipients (`bucket_policy`). On the public listener, everyone but recipients is denied (`ingress`).
 
 mod bucket_policy;
 mod explain;
+mod grants;
 mod identity;
 mod ingress;
 mod new_location;
 mod permitted;
 mod policies;
+mod readers;
 mod server_writes;
+mod simulation;
 mod table_lookup;
 mod table_rights;
+mod usable;
 
 pub(crate) use bucket_policy::BucketPolicies;
-pub use explain::{Explanation, MatchedStatement, Requester};
+pub use explain::{Explanation, MatchedStatement};
+pub(crate) use grants::{GrantPolicies, Revisions};
 pub(crate) use ingress::RECIPIENTS_ONLY;
 pub use new_location::NewLocations;
 pub use policies::Policies;
+pub use readers::{Ability, Examined, Extent, Limit};
+pub use simulation::{Requester, Rule, Simulated, Simulation};
 pub(crate) use table_rights::{Location, StagedTable};
+pub use usable::Usable;
 
 use crate::authn::principal::{Principal, RecipientInfo};
 use crate::authz::authorize::Denied;
 use crate::authz::resource::{Context, Resource};
 use crate::gateway::Gateway;
-use bucket_policy::binds_root;
+use bucket_policy::{BucketAccess, binds_root};
 use futures::future::BoxFuture;
 use lakeport_iam::{Action, Decision, Policy};
 use lakeport_metadata::Freshness;
@@ -46,6 +54,9 @@ pub(super) enum Check {
     Allow,
     /// The same, by confirmed state alone: a listing asks for each entry, and can't afford a read index for each.
     Filter,
+    /// As `Allow`, or else no Deny and something usable in the warehouse or namespace (`usable`). The response must then
+    /// show only what is usable.
+    Discover,
     /// No explicit Deny.
     NoDeny,
     /// No Deny of the bucket's policy that binds the server itself. The principal does not count.
@@ -61,6 +72,13 @@ pub(super) struct Request<'a> {
     /// The table that the principal may be creating where the resource is.
     pub(super) staged: Option<&'a StagedTable>,
     pub(super) check: Check,
+}
+
+/// A principal together with the statements of a bucket's policy that are about them.
+struct Joined<'a> {
+    principal: Cow<'a, Principal>,
+    /// The root has no policies that those statements could join.
+    of_root: Vec<&'a Policy>,
 }
 
 impl<'a> Request<'a> {
@@ -87,14 +105,45 @@ impl<'a> Request<'a> {
         matches!(decision, Decision::ExplicitDeny { .. })
     }
 
-    /// Decides by the principal's policies; `None` if that depends on the table around the resource.
-    fn decide_without_tables(&self) -> Option<Result<(), Denied>> {
+    /// The bucket whose policy applies.
+    fn governing_bucket(&self) -> Option<&'a str> {
+        let binds = !self.principal.acts_for_root() || binds_root(self.action, self.context);
+        self.resource.bucket().filter(|_| binds)
+    }
+
+    fn joined_with<'b>(&self, access: Option<&'b BucketAccess>) -> Joined<'b>
+    where
+        'a: 'b,
+    {
+        let Some(access) = access else {
+            return Joined { principal: Cow::Borrowed(self.principal), of_root: Vec::new() };
+        };
+        let of_root = access.policy.about(None).filter(|_| self.principal.acts_for_root());
+        Joined {
+            principal: Cow::Owned(access.applied_to(self.principal)),
+            of_root: of_root.map(AsRef::as_ref).collect(),
+        }
+    }
+
+    /// The request that must not be denied either. Every object written without versioning is the null version, so
+    /// naming that must not evade a Deny.
+    fn without_null_version(&self) -> Option<(Action, Context)> {
+        let is_null = self.context.version_id.as_deref() == Some("null");
+        let action = self.action.without_version().filter(|_| is_null)?;
+        Some((action, Context { version_id: None, ..self.context.clone() }))
+    }
+
+    /// Decides by the policies of a [`Joined`] principal; `None` if that depends on the table around the resource.
+    fn decide_without_tables(&self, of_root: &[&Policy]) -> Option<Result<(), Denied>> {
+        if !of_root.is_empty() && self.is_denied_by(of_root.iter().copied()) {
+            return Some(Err(Denied::because("the bucket's policy denies it")));
+        }
         match self.check {
             Check::NoDeny if self.is_denied_by(self.principal.policies()) => {
                 Some(Err(Denied::because("a policy denies it")))
             }
             Check::NoDeny => Some(Ok(())),
-            Check::Allow | Check::Filter | Check::Server => identity::decide(
+            Check::Allow | Check::Filter | Check::Discover | Check::Server => identity::decide(
                 self.principal,
                 self.action,
                 self.resource,
@@ -146,34 +195,28 @@ impl Gateway {
                     Box::pin(self.stage_new_location(request)).await?;
                     Box::pin(self.decide_at(request, Freshness::Linearizable)).await?;
                 }
+                Err(denied) if !denied.is_unavailable && check == Check::Discover => {
+                    if !Box::pin(self.is_on_the_way(request)).await? {
+                        return Err(denied);
+                    }
+                }
                 decided => decided?,
             }
-            // Every object written without versioning is the null version, so naming it must not evade a Deny.
-            let is_null = context.version_id.as_deref() == Some("null");
-            let Some(action) = action.without_version().filter(|_| is_null) else {
+            let Some((action, context)) = request.without_null_version() else {
                 return Ok(());
             };
-            let context = Context { version_id: None, ..context.clone() };
             let plain = Request::new(request.principal, action, resource, &context);
             self.decide(plain.checking(Check::NoDeny)).await
         })
     }
 
     async fn decide_at(&self, request: Request<'_>, freshness: Freshness) -> Result<(), Denied> {
-        let Request { principal, action, resource, context, .. } = request;
-        let access = match resource.bucket() {
-            Some(bucket) if !principal.acts_for_root() || binds_root(action, context) => {
-                self.bucket_access(bucket, freshness).await?
-            }
-            _ => None,
+        let Request { resource, context, .. } = request;
+        let access = match request.governing_bucket() {
+            Some(bucket) => self.bucket_access(bucket, freshness).await?,
+            None => None,
         };
-        let principal = access
-            .as_ref()
-            .map_or(Cow::Borrowed(principal), |access| Cow::Owned(access.applied_to(principal)));
-        // The root has no policies that the bucket's statements could join.
-        let of_root = access.iter().filter(|_| principal.acts_for_root());
-        let of_root: Vec<&Policy> =
-            of_root.flat_map(|access| access.policy.about(None)).map(AsRef::as_ref).collect();
+        let Joined { principal, of_root } = request.joined_with(access.as_deref());
         let needs_tags =
             (principal.policies().iter().chain(&of_root)).any(|policy| policy.needs_object_tags());
         let context = if needs_tags {
@@ -182,10 +225,7 @@ impl Gateway {
             Cow::Borrowed(context)
         };
         let request = Request { principal: &principal, context: &context, ..request };
-        if !of_root.is_empty() && request.is_denied_by(of_root) {
-            return Err(Denied::because("the bucket's policy denies it"));
-        }
-        if let Some(decided) = request.decide_without_tables() {
+        if let Some(decided) = request.decide_without_tables(&of_root) {
             return decided;
         }
         let view = self.metadata.control(freshness).await;
@@ -193,6 +233,19 @@ impl Gateway {
             view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
         let decided = request.decide_with_tables(&view);
         decided.map_err(|_| Denied::unavailable("failed to read table metadata"))?
+    }
+
+    /// Whether a request that no policy allows is needed to find a table or view that the principal may use.
+    async fn is_on_the_way(&self, request: Request<'_>) -> Result<bool, Denied> {
+        let Request { principal, action, resource, context, .. } = request;
+        if !action.is_discovery() || request.is_denied_by(principal.policies()) {
+            return Ok(false);
+        }
+        let view = self.metadata.control(Freshness::Linearizable).await;
+        let view =
+            view.map_err(|_| Denied::unavailable("table metadata is temporarily unavailable"))?;
+        usable::leads_to_usable(&view, principal, resource, context)
+            .map_err(|_| Denied::unavailable("failed to read table metadata"))
     }
 
     /// Only a bearer token: a short-lived access token must not yield a client secret.

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use lakeport_iam::{Action, Effect, concern};
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, ReadError};
-use lakeport_proto::control::EntryRow;
+use lakeport_proto::control::{EntryKind, EntryRow};
 use lakeport_types::{ErrorClass, TimestampMs};
 use std::sync::Weak;
 use uuid::Uuid;
@@ -79,7 +79,8 @@ impl Request<'_> {
             matches!(Location::find(view, self.resource, self.context)?, Location::Free { .. });
         match warehouse_at(view, bucket)? {
             Some(warehouse) if is_free && self.replaced_table(view)?.is_none() => {
-                view.entry_by_uuid(warehouse, table)
+                let entry = view.entry_by_uuid(warehouse, table)?;
+                Ok(entry.filter(|entry| entry.kind() == EntryKind::EntryTable))
             }
             _ => Ok(None),
         }

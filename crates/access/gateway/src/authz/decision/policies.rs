@@ -71,9 +71,14 @@ impl Resource {
             Self::SomeShare => evaluate_some(policies, action.as_str(), SHARE_ARN, context),
             Self::SomeRecipient => evaluate_some(policies, action.as_str(), RECIPIENT_ARN, context),
             Self::SomeBelow(arn) => evaluate_possible(policies, action.as_str(), arn, context),
-            Self::Tables(_) => {
+            Self::Tables(_) | Self::Views(_) => {
                 let mut context = context.clone();
-                context.set_unknown("s3tables:tableName");
+                let is_view = matches!(self, Self::Views(_));
+                context.set_unknown(if is_view {
+                    "s3tables:viewName"
+                } else {
+                    "s3tables:tableName"
+                });
                 let arn = self.arn();
                 evaluate_prefix(policies, action.as_str(), arn.trim_end_matches('*'), &context)
             }

@@ -7,7 +7,7 @@ use super::table_rights::{
     Holder, HoldingTable, Location, path_in_bucket, taken_with, warehouse_at,
 };
 use crate::authz::authorize::Denied;
-use crate::authz::resource::Resource;
+use crate::authz::resource::{Breadth, Resource};
 use lakeport_iam::{Action, Effect, concern};
 use lakeport_metadata::control::{ControlView, ReadError};
 use uuid::Uuid;
@@ -64,16 +64,24 @@ impl Request<'_> {
     fn is_denied_an_inner_table(&self, view: &ControlView) -> Result<bool, ReadError> {
         let has_deny =
             |on_table: Action| concern(self.principal.policies(), Effect::Deny, on_table.as_str());
-        let is_folder = matches!(self.resource, Resource::Folder { .. });
-        if !is_folder || !taken_with(self.action).is_some_and(has_deny) {
+        let is_whole_folder = matches!(self.resource, Resource::Folder { .. })
+            && self.context.breadth != Breadth::SomeRequest;
+        if !is_whole_folder || !taken_with(self.action).is_some_and(has_deny) {
             return Ok(false);
         }
-        let Some((warehouse, bucket, path)) = self.in_warehouse(view)? else {
+        let Some((bucket, prefix)) = path_in_bucket(self.resource, self.context) else {
             return Ok(false);
         };
-        let inner = view.entries_within(warehouse, &path, INNER_TABLES_MAX + 1)?;
+        let path = format!("s3://{bucket}/{prefix}");
+        let delta = view.delta_entries_within(&path, INNER_TABLES_MAX + 1)?.into_iter();
+        let mut inner: Vec<_> = delta.map(|(warehouse, table)| (warehouse.name, table)).collect();
+        if let Some(warehouse) = warehouse_at(view, bucket)? {
+            let iceberg = view.entries_within(warehouse, &path, INNER_TABLES_MAX + 1)?;
+            inner.extend(iceberg.into_iter().map(|table| (bucket.to_owned(), table)));
+        }
         let is_too_many = inner.len() > INNER_TABLES_MAX;
-        let mut tables = inner.into_iter().filter_map(|table| HoldingTable::of(bucket, table));
+        let mut tables =
+            inner.into_iter().filter_map(|(warehouse, table)| HoldingTable::of(&warehouse, table));
         Ok(is_too_many || tables.any(|table| self.is_denied(&table)))
     }
 

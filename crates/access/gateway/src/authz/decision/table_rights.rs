@@ -8,6 +8,9 @@
 //! nobody would know until it is read. It takes the right to drop the table, or a statement that names its
 //! place. Over S3 this holds for the root too: `aws s3 rm --recursive` in the wrong folder is typed by those
 //! who may do everything.
+//!
+//! A Delta table keeps its commits in its location, and its writers clean up there themselves. So its readers may list the
+//! location, its writers may delete in it, and registering it takes no permission away.
 
 use crate::authn::principal::Principal;
 use crate::authz::resource::{Context, Resource};
@@ -31,6 +34,15 @@ fn given_by(action: Action) -> Option<Action> {
         // Some engines delete the files themselves when they drop a table.
         Action::DeleteObject => Some(Action::DeleteTable),
         _ => None,
+    }
+}
+
+/// As [`given_by`], for a Delta table.
+fn given_by_delta(action: Action) -> Option<Action> {
+    match action {
+        Action::ListBucket => Some(Action::GetTableData),
+        Action::DeleteObject => Some(Action::PutTableData),
+        _ => given_by(action),
     }
 }
 
@@ -63,8 +75,9 @@ pub(crate) struct StagedTable {
 pub(crate) struct HoldingTable {
     resource: Resource,
     called: StagedTable,
-    /// What the ARNs of its files begin with, if it is there.
+    /// The prefix of the ARNs of its files, if it exists and they are protected.
     files: Option<String>,
+    is_delta: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -112,15 +125,16 @@ pub(super) fn evaluate_policies(
     let policies = || policies.iter().map(AsRef::as_ref);
     let eval = context.of(who);
     let plain = resource.evaluate(policies(), action, &eval);
-    let (on_table, effect) = match &plain {
+    let (on_iceberg, on_delta, effect) = match &plain {
         Decision::ExplicitDeny { .. } => return Ok(Ruling::By(plain)),
-        Decision::ImplicitDeny => (given_by(action), Effect::Allow),
-        Decision::Allow { .. } => (taken_with(action), Effect::Deny),
+        Decision::ImplicitDeny => (given_by(action), given_by_delta(action), Effect::Allow),
+        Decision::Allow { .. } => (taken_with(action), taken_with(action), Effect::Deny),
     };
-    let is_concerned = |on_table: &Action| concern(policies(), effect, on_table.as_str());
-    let on_table = on_table.filter(is_concerned);
+    let is_concerned = |on_table: Action| concern(policies(), effect, on_table.as_str());
     let is_loss = deletes(action) && plain.is_allowed();
-    if on_table.is_none() && !is_loss {
+    let is_about_tables = on_iceberg.is_some_and(is_concerned)
+        || on_delta != on_iceberg && on_delta.is_some_and(is_concerned);
+    if !is_about_tables && !is_loss {
         return Ok(Ruling::By(plain));
     }
     let table = match holder {
@@ -133,6 +147,7 @@ pub(super) fn evaluate_policies(
     let arn = table.resource.arn();
     let of_table = table.context(who, context);
     let to_table = |right: Action| evaluate(policies(), right.as_str(), &arn, &of_table);
+    let on_table = if table.is_delta { on_delta } else { on_iceberg };
     if let Some(table_decision) = on_table.map(to_table) {
         let decides = matches!(
             (&plain, &table_decision),
@@ -183,18 +198,24 @@ impl Location {
         let Some((bucket, key)) = path_in_bucket(resource, context) else {
             return Ok(Self::Elsewhere);
         };
+        let path = format!("s3://{bucket}/{key}");
+        // `t` is no file of the table at `t/`, and a listing of `t` shows its neighbour `t2` too.
+        let holds = |folder: &&str| {
+            folder.is_empty() || key.strip_prefix(*folder).is_some_and(|rest| rest.starts_with('/'))
+        };
+        if let Some((warehouse, entry)) = view.delta_entry_at(&path)? {
+            let is_inside = holds(&TableLocations::of(&entry).current());
+            let table = HoldingTable::of(&warehouse.name, entry).filter(|_| is_inside);
+            return Ok(table.map_or(Self::Elsewhere, Self::Table));
+        }
         let Some(id) = warehouse_at(view, bucket)? else {
             return Ok(Self::Elsewhere);
         };
         let warehouse = bucket.to_owned();
-        let path = format!("s3://{bucket}/{key}");
         let Some(entry) = view.entry_at(id, &path)? else {
             return Ok(Self::Free { warehouse });
         };
         let locations = TableLocations::of(&entry);
-        // `t` is no file of the table at `t/`, and a listing of `t` shows its neighbour `t2` too.
-        let holds =
-            |folder: &&str| key.strip_prefix(*folder).is_some_and(|rest| rest.starts_with('/'));
         let folder = locations.owned().into_iter().find(holds);
         let table = folder.and_then(|folder| {
             Some(HoldingTable {
@@ -227,6 +248,7 @@ impl Location {
                 resource: Resource::Table { warehouse, uuid: Uuid::nil() },
                 called: staged.clone(),
                 files: None,
+                is_delta: false,
             }),
             (Self::Free { .. } | Self::Elsewhere, _) => None,
         }
@@ -251,7 +273,8 @@ fn uuid(bytes: &[u8]) -> Option<Uuid> {
 impl HoldingTable {
     /// A table of a warehouse, as one that owns none of the files in question. `None` for a view.
     pub(crate) fn of(warehouse: &str, entry: EntryRow) -> Option<Self> {
-        let is_table = entry.kind() == EntryKind::EntryTable;
+        let is_table = entry.kind() != EntryKind::EntryView;
+        let is_delta = entry.kind() == EntryKind::EntryDelta;
         let resource = Resource::Table {
             warehouse: warehouse.to_owned(),
             uuid: uuid(&entry.uuid).filter(|_| is_table)?,
@@ -264,6 +287,7 @@ impl HoldingTable {
             },
             resource,
             files: None,
+            is_delta,
         })
     }
 
@@ -281,6 +305,23 @@ impl HoldingTable {
         })
     }
 
+    /// What one policy says about the permissions on this table that give and take `action` on its files.
+    pub(super) fn evaluate(
+        &self,
+        policy: &Policy,
+        who: &Principal,
+        action: Action,
+        request: &Context,
+    ) -> Decision {
+        let context = self.context(who, request);
+        let decide = |right| self.resource.evaluate([policy], right, &context);
+        let given = if self.is_delta { given_by_delta(action) } else { given_by(action) };
+        let denial = taken_with(action).map(decide);
+        let denial = denial.filter(|found| matches!(found, Decision::ExplicitDeny { .. }));
+        let approval = || given.map(decide).filter(Decision::is_allowed);
+        denial.or_else(approval).unwrap_or(Decision::ImplicitDeny)
+    }
+
     #[cfg(test)]
     pub(crate) fn for_test(warehouse: &str, uuid: Uuid) -> Self {
         let warehouse = warehouse.to_owned();
@@ -288,6 +329,7 @@ impl HoldingTable {
             files: Some(format!("arn:aws:s3:::{warehouse}/t/")),
             resource: Resource::Table { warehouse, uuid },
             called: StagedTable::default(),
+            is_delta: false,
         }
     }
 

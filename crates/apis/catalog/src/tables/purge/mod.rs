@@ -15,6 +15,7 @@ mod erase;
 mod record;
 
 pub use delay::Delay;
+pub(crate) use record::purged_locations;
 pub use record::{DelayedPurge, delayed_purges, finish_purges};
 pub(super) use record::{RECORDS, finish_purge_of};
 

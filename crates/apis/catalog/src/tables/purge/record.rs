@@ -243,6 +243,21 @@ pub async fn delayed_purges(
     Ok(delayed)
 }
 
+/// Returns the locations in which purges may still delete files.
+pub(crate) async fn purged_locations(
+    api: &CatalogApi,
+    warehouse: &Warehouse,
+) -> Result<Vec<Location>, Error> {
+    let bucket = api.bucket(warehouse).await?;
+    let mut locations = Vec::new();
+    for object in records(api, &bucket).await? {
+        if let Some((purge, _)) = read(api, warehouse, &bucket, &object.key).await {
+            locations.extend(purge.locations()?);
+        }
+    }
+    Ok(locations)
+}
+
 async fn records(api: &CatalogApi, bucket: &BucketHandle) -> Result<Vec<ObjectInfo>, Error> {
     let mut request = list(bucket, RECORDS);
     let mut records = Vec::new();

@@ -7,9 +7,10 @@
 mod files;
 
 use super::answer::{empty, json};
+use super::entry::format_of;
 use super::purge::{finish_purge_of, finish_purges};
 use super::register::history;
-use super::validated::{change, file_of};
+use super::validated::{change, file_of, location_of};
 use crate::api::{CatalogApi, Warehouse, id_of};
 use crate::body::Body;
 use crate::change::{Plan, Request, answered, decide};
@@ -26,14 +27,13 @@ use axum::response::Response;
 use files::TableFiles;
 use http::StatusCode;
 use lakeport_diagnostics::Code;
-use lakeport_gateway::Resource;
 use lakeport_iam::Action as A;
 use lakeport_metadata::control::ControlView;
 use lakeport_metadata::control::limits::RETAINED_TABLES_MAX;
 use lakeport_proto::control::command::Kind as Command;
 use lakeport_proto::control::entry_change::Change;
 use lakeport_proto::control::{
-    ChangeEntries, CreateEntry, DeltaVersionRow, EntryChange, EntryRow, ReleaseTable,
+    ChangeEntries, CreateEntry, DeltaVersionRow, EntryChange, EntryKind, EntryRow, ReleaseTable,
     RetainedTableRow,
 };
 use lakeport_settings::ICEBERG_UNDROP_PERIOD;
@@ -180,7 +180,8 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
         Some(levels) => On::Namespace(warehouse.name(), levels),
         None => On::Warehouse(warehouse.name()),
     };
-    req.may(req.action, on).await?;
+    req.may_discover(req.action, on).await?;
+    let usable = req.usable(&view, &warehouse)?;
     let scope = format!("dropped/{}", warehouse.id);
     let after = match req.query("pageToken") {
         None | Some("") => None,
@@ -188,7 +189,6 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
     };
     let rows = view.retained_tables(warehouse.id, after, PAGE)?;
     let last = rows.get(PAGE - 1).map(uuid_of).transpose()?;
-    let resource = Resource::Warehouse(warehouse.name().to_owned());
     let window = Window::of(&req.api, &warehouse).await?;
     let mut tables = Vec::new();
     for dropped in &rows {
@@ -200,12 +200,10 @@ pub(crate) async fn list_dropped(req: CatalogRequest) -> Result<Response, Error>
         {
             continue;
         }
-        let mut context = req.caller.context();
-        context.namespace = Some(entry.levels.clone());
-        let allowed =
-            req.api.gateway.allows(&req.caller.principal, req.action, &resource, &context);
-        if allowed.await? {
+        if usable.includes(entry) {
             tables.push(object!({
+                "format": format_of(entry),
+                "location": location_of(entry)?.url(),
                 "uuid": uuid_of(dropped)?.to_string(),
                 "namespace": entry.levels,
                 "name": entry.name,
@@ -307,15 +305,15 @@ impl Request for Undrop<'_> {
     type Validated = ();
 
     async fn validate(&self, view: &ControlView) -> Result<Plan<()>, Error> {
-        let (_, row) = find(self.req, view, self.warehouse).await?;
+        let (dropped, row) = find(self.req, view, self.warehouse).await?;
         let to = self.name(&row);
         self.check_name(view, &row, &to).await?;
-        let files = self.arrivals(view, &row).await?;
-        let create = CreateEntry {
-            uuid: row.uuid.clone(),
-            facts: row.facts.clone(),
-            history: self.history(view, &row).await?,
+        let files = self.check_locations(view, &dropped, &row).await?;
+        let history = match row.kind() {
+            EntryKind::EntryDelta => Vec::new(),
+            _ => self.history(view, &row).await?,
         };
+        let create = CreateEntry { uuid: row.uuid.clone(), facts: row.facts.clone(), history };
         Ok(Plan { files, changes: vec![change(&to, Change::Undrop(create))], validated: () })
     }
 }
@@ -323,7 +321,7 @@ impl Request for Undrop<'_> {
 impl Undrop<'_> {
     fn name<'n>(&'n self, row: &'n EntryRow) -> Name<'n> {
         match &self.destination {
-            Some((levels, name)) => Name::table(levels, name),
+            Some((levels, name)) => Name { kind: row.kind(), levels, name },
             None => Name::of(row),
         }
     }
@@ -343,7 +341,11 @@ impl Undrop<'_> {
             }
             checked => checked.map(|()| false)?,
         };
-        self.arrivals(&view, &row).await?;
+        let is_delta = row.kind() == EntryKind::EntryDelta;
+        if is_delta && !lacks_namespace {
+            return Ok(());
+        }
+        self.check_locations(&view, &dropped, &row).await?;
         drop(view);
         let windows = api.windows.get().and_then(Weak::upgrade);
         let windows = windows.ok_or_else(|| Error::new(Kind::NotNow, "the node is not ready"))?;
@@ -351,6 +353,10 @@ impl Undrop<'_> {
         let window = windows.before_drop(warehouse.name(), dropped_ms, &req.principal()).await?;
         if lacks_namespace {
             window.restore_namespace(&row.levels).await?;
+        }
+        // The files of a Delta table return from the window of their own bucket, by a request of the admin API.
+        if is_delta {
+            return Ok(());
         }
         // A purge that is running would delete files that the undrop has found in place.
         if dropped.purges {
@@ -404,7 +410,16 @@ impl Undrop<'_> {
 
     /// Checks that the table's locations are free. Returns arrival markers for those that another
     /// table has used since, so that this table never deletes that table's files.
-    async fn arrivals(&self, view: &ControlView, row: &EntryRow) -> Result<Vec<NewFile>, Error> {
+    async fn check_locations(
+        &self,
+        view: &ControlView,
+        dropped: &RetainedTableRow,
+        row: &EntryRow,
+    ) -> Result<Vec<NewFile>, Error> {
+        if row.kind() == EntryKind::EntryDelta {
+            Box::pin(crate::delta::check_undrop(self.req, view, row, dropped.dropped_ms)).await?;
+            return Ok(Vec::new());
+        }
         let api = &self.req.api;
         let uuid = id_of("entry", &row.uuid)?;
         let bucket = api.bucket(self.warehouse).await?;

@@ -13,7 +13,7 @@ use lakeport_proto::control::{
 };
 use lakeport_sharing_policy::access::exemption::needs_exemption;
 use lakeport_sharing_policy::access::lineage;
-use lakeport_sharing_policy::access::sources::{excluded_names, name_in};
+use lakeport_sharing_policy::access::sources::{excluded_names, is_delta, name_in, recorded_name};
 use lakeport_sharing_policy::access::withheld::{
     Candidate, Rows, Withheld, is_excluded_or_twin, row_of,
 };
@@ -80,17 +80,20 @@ impl Round<'_> {
         }
         for (name, candidate) in candidates.iter_mut().filter(|(name, _)| !staying.contains(*name))
         {
-            let entry = match candidate {
-                Ok(TableSource::Uniform(table)) => {
-                    self.view.shared_entry(table)?.map(|(_, entry)| entry)
-                }
-                _ => None,
+            let found = candidate.as_ref().ok();
+            let folder = found.and_then(TableSource::folder);
+            let entry = match found.filter(|_| !is_delta(self.source)) {
+                Some(table) => self.view.entry_behind(table)?.map(|(_, entry)| entry),
+                None => None,
             };
             let reason = |is_shared: bool| {
                 let found = match &entry {
                     Some(entry) => self.withheld.reason_for(entry, is_shared),
                     None => {
-                        self.withheld.reason(Candidate { name, is_shared, ..Candidate::default() })
+                        let folder = folder.as_deref();
+                        let candidate =
+                            Candidate { name, folder, is_shared, ..Candidate::default() };
+                        self.withheld.reason(candidate)
                     }
                 };
                 let is_twin = !is_shared && is_excluded_or_twin(self.source, name);
@@ -230,12 +233,11 @@ impl Round<'_> {
                 continue;
             }
             let name = name_in(view, self.source, &table.source)?;
-            if let TableSource::Uniform(dropped) = &table.source
-                && !table.discovered
-                && (&dropped.warehouse, &dropped.namespace)
-                    == (&self.source.bucket, &self.source.namespace)
-                && view.shared_entry(dropped)?.is_none()
-                && let Some(successor @ Ok(_)) = candidates.get_mut(&dropped.table)
+            if !table.discovered
+                && !is_delta(self.source)
+                && let Some(dropped) = recorded_name(self.source, &table.source)
+                && view.entry_behind(&table.source)?.is_none()
+                && let Some(successor @ Ok(_)) = candidates.get_mut(dropped)
             {
                 *successor = Err(format!(
                     "it replaces the dropped table that was shared by name as '{}': remove that from the share first",

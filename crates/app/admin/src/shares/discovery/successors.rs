@@ -14,11 +14,13 @@ use lakeport_metadata::control::{
     ControlView, IcebergSource, Publishing, SharedTable, TableOptions, TableSource,
 };
 use lakeport_proto::control::{
-    AlterTable, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName, UpdateShare,
+    AlterTable, EntryKind, EntryRow, NewTable, PendingSuccessor, SetSchemaSource, TableName,
+    UpdateShare,
 };
 use lakeport_settings::SHARING_DISCOVERY_INTERVAL;
 use lakeport_sharing_policy::access::exemption::{has_restrictions, needs_exemption};
 use lakeport_sharing_policy::access::lineage;
+use lakeport_sharing_policy::access::sources::covers_bucket;
 use lakeport_sharing_policy::access::withheld::{self, Candidate, Rows, Withheld};
 use lakeport_table_read::{Error as TableError, Head};
 use lakeport_types::{ErrorClass, HasClass};
@@ -105,12 +107,12 @@ fn pending(table: &SharedTable) -> Option<&PendingSuccessor> {
     table.options.lineage.as_ref()?.pending.as_ref()
 }
 
-/// Whether the successor of a discovered table would bypass a restriction of the share.
+/// Whether the successor of a discovered table would bypass a restriction of the share, or is in a bucket that its source lacks.
 fn is_withheld(
     view: &ControlView,
     share: Uuid,
     table: &SharedTable,
-    id: &str,
+    successor: &Successor,
 ) -> Result<bool, AdminError> {
     let source = view.schema(share, &table.schema)?.and_then(|schema| schema.source);
     let Some(source) = source.filter(|_| table.discovered) else {
@@ -119,11 +121,17 @@ fn is_withheld(
     let tables = view.tables(share, None, usize::MAX)?;
     let withheld =
         Withheld::of(view, share, &tables, &mut Rows::of(view, share)?, &table.schema, &source)?;
-    let former_names =
-        &lineage::entry_of(view, &source.bucket, id)?.unwrap_or_default().former_names;
-    Ok(withheld
-        .reason(Candidate { name: &table.name, former_names, id: Some(id), is_shared: false })
-        .is_some())
+    let in_catalog = successor.source.catalog_name().is_some();
+    let entry = view.entry_behind(&successor.source)?.filter(|_| in_catalog);
+    let folder = successor.source.folder();
+    let candidate = Candidate {
+        name: &table.name,
+        former_names: entry.as_ref().map_or(&[], |(_, entry)| &entry.former_names),
+        id: Some(&successor.found.table_id),
+        folder: folder.as_deref(),
+        is_shared: false,
+    };
+    Ok(!covers_bucket(&source, &successor.source) || withheld.reason(candidate).is_some())
 }
 
 /// Has a source remember a discovered table that leaves it without a successor.
@@ -203,7 +211,7 @@ fn pending_source(
         return Ok(is_vacant.then(|| table.source.clone()));
     }
     let TableSource::Uniform(shared) = &table.source else {
-        return Ok(holder.map(|_| table.source.clone()));
+        return Ok(holder.map(|holder| holder.source.clone()));
     };
     if holder.is_none() {
         return Ok(None);
@@ -215,7 +223,7 @@ fn pending_source(
 }
 
 fn is_delta(table: &SharedTable) -> bool {
-    matches!(table.source, TableSource::Delta { .. })
+    table.source.is_delta()
 }
 
 /// Whether the same request may succeed later.
@@ -407,7 +415,7 @@ impl ShareDiscovery {
         if id.is_empty() && !(table.discovered && is_held(table)) {
             return Ok(());
         }
-        if id.is_empty() || is_withheld(view, share, table, id)? {
+        if id.is_empty() || is_withheld(view, share, table, &successor)? {
             remember(view, share, table, command)?;
         } else {
             let mut retained = None;
@@ -458,17 +466,30 @@ impl ShareDiscovery {
         }
         let vacancy =
             || Successor { source: table.source.clone(), found: PendingSuccessor::default() };
-        if let TableSource::Uniform(source) = &table.source {
-            if view.shared_entry(&IcebergSource { uuid: None, ..source.clone() })?.is_none() {
+        let mut source = table.source.clone();
+        // Discovery itself follows the names of a namespace, unless recipients keep a table until its successor is published.
+        let follows_entry = !is_delta(table) || !table.discovered || is_held(table);
+        if let Some(name) = table.source.catalog_name().filter(|_| follows_entry) {
+            let is_alike =
+                |row: &EntryRow| (row.kind() == EntryKind::EntryDelta) == is_delta(table);
+            if view.table_named(name)?.filter(is_alike).is_none() {
                 return Ok(Some(vacancy()));
             }
-            return Ok(view.successor(source)?.map(|entry| Successor::of_entry(source, &entry)));
+            let entry = view.successor(&table.source)?;
+            if let TableSource::Uniform(shared) = &table.source {
+                return Ok(entry.map(|entry| Successor::of_entry(shared, &entry)));
+            }
+            source = entry.map_or(source, |entry| TableSource::of_entry(name.warehouse, &entry));
+        } else if view.has_lost_entry(&table.source)? {
+            return Ok(None);
         }
-        match self.sharing.validator.identify(&table.source, &table.options).await {
-            Ok((id, _)) if table.delta_id() == Some(id.as_str()) => Ok(None),
+        match self.sharing.validator.identify(&source, &table.options).await {
+            Ok((id, _)) if source == table.source && table.delta_id() == Some(id.as_str()) => {
+                Ok(None)
+            }
             Ok((table_id, version)) => {
                 let found = PendingSuccessor { table_id, version, ..PendingSuccessor::default() };
-                Ok(Some(Successor { source: table.source.clone(), found }))
+                Ok(Some(Successor { source, found }))
             }
             Err(error) if is_temporary(&error) => Err(unreadable(table, &error)),
             Err(error) => Ok((error.class() == ErrorClass::NotFound).then(vacancy)),

@@ -1,6 +1,6 @@
 //! Keeps unrestricted tables out of a share that has restrictions, and lets them in once they are restricted or exempted.
 
-use super::{Edit, check_name, is_delta};
+use super::{Edit, check_name};
 use crate::error::AdminError;
 use crate::recipients::bytes_of;
 use crate::shares::terms::Terms;
@@ -159,7 +159,7 @@ impl Edit<'_> {
         let terms = Terms::of_table(table).changed(
             change,
             &OwnOptions::default(),
-            is_delta(&table.source),
+            table.source.is_delta(),
         )?;
         let mut options = terms.view();
         options.start_version = change.start_version.or(options.start_version);
@@ -218,9 +218,9 @@ impl Edit<'_> {
         let Undiscovered { table, base } = found;
         let name = format!("{}.{}", table.schema, table.name);
         let old = Terms::of_table(&table);
-        let changed = old.changed(change, &base, is_delta(&table.source));
+        let changed = old.changed(change, &base, table.source.is_delta());
         let mut terms = changed
-            .and_then(|new| self.with_rule(&old, new, &base, is_delta(&table.source)))
+            .and_then(|new| self.with_rule(&old, new, &base, table.source.is_delta()))
             .map_err(|error| error.about(&format!("table '{name}'")))?;
         let source = Source::find(self.view, &table.schema, &table.name, table.source.clone())?;
         self.authorize(&name, &source.table, &old, &terms).await?;

@@ -1,6 +1,6 @@
 //! Tells the owner how many files need a copy, what the copies cost, and what avoids them.
 
-use super::{Edit, Report, is_delta};
+use super::{Edit, Report};
 use crate::cluster::rebuild::print_duration;
 use crate::shares::terms::Terms;
 use crate::shares::view::some_of;
@@ -74,8 +74,8 @@ impl Edit<'_> {
             count.tables.push(name.to_owned());
         }
         if count.estimate.n_with_deleted_rows > n_deleted_before {
-            count.has_delta_deletes |= is_delta(table);
-            count.has_iceberg_deletes |= !is_delta(table);
+            count.has_delta_deletes |= table.is_delta();
+            count.has_iceberg_deletes |= !table.is_delta();
             count.is_avoided_by_history |= !is_plain;
         }
     }

@@ -1,7 +1,7 @@
 //! Reads a table for an edit: its latest version, and the one that recipients get.
 
+use super::Edit;
 use super::rules::explain_rule;
-use super::{Edit, is_delta};
 use crate::error::AdminError;
 use crate::shares::rule;
 use crate::shares::terms::Terms;
@@ -57,7 +57,7 @@ impl Edit<'_> {
             }
             _ => {}
         }
-        terms.validate(is_delta(&source.table)).map_err(|error| error.about(&about))?;
+        terms.validate(source.table.is_delta()).map_err(|error| error.about(&about))?;
         if let Some((table, _)) = held {
             self.keep_open(table, old, terms).await.map_err(|error| error.about(&about))?;
         }

@@ -3,13 +3,13 @@
 use super::rebinding::Addressed;
 use super::{Edit, check_name};
 use crate::error::AdminError;
-use crate::share_access::{may_read_source, may_write};
+use crate::share_access::{may_read_other_buckets, may_read_source, may_write};
 use crate::shares::source::{self, is_excluded, name_in, source_location};
 use crate::shares::terms::{Terms, sets_filters};
 use crate::shares::view::some_of;
 use lakeport_admin_api::TableOptionsView;
 use lakeport_diagnostics::{Advice, Warning};
-use lakeport_metadata::control::{OwnOptions, SchemaSource, SharedTable, fold_name};
+use lakeport_metadata::control::{DELTA_ENTRIES, OwnOptions, SchemaSource, SharedTable, fold_name};
 use lakeport_proto::control::SetSchemaSource;
 use lakeport_sharing_policy::access::exemption::is_restricted;
 use lakeport_sharing_policy::access::lineage::withholds_more;
@@ -81,6 +81,9 @@ impl Edit<'_> {
         check_name(schema)?;
         may_read_source(self.caller, &new).await?;
         source::bind(self.view, &mut new)?;
+        new.other_buckets = !source::is_delta(&new)
+            && self.view.has_level(DELTA_ENTRIES)?
+            && may_read_other_buckets(self.caller, self.view, &new).await?;
         let terms = self.with_rule(
             &Terms::default(),
             Terms::of_source(&new),
@@ -130,6 +133,8 @@ impl Edit<'_> {
         new.options = Some(terms.options.clone());
         let only_excludes =
             change.is_empty() && old.exclude.iter().all(|p| new.exclude.contains(p));
+        new.other_buckets = old.other_buckets
+            && (only_excludes || may_read_other_buckets(self.caller, self.view, &new).await?);
         if !only_excludes {
             may_read_source(self.caller, &new).await?;
             may_write(

@@ -153,10 +153,7 @@ impl Edit<'_> {
     fn former_tables(&self, entry: &(String, SchemaSource)) -> Result<WithheldTable, AdminError> {
         let (schema, source) = entry;
         let all = if sources::is_delta(source) {
-            TableSource::Delta {
-                bucket: source.bucket.clone(),
-                location: sources::key_prefix(source) + "*",
-            }
+            TableSource::at(&source.bucket, &(sources::key_prefix(source) + "*"))
         } else {
             TableSource::Uniform(lineage::named(&source.bucket, &source.namespace, "*"))
         };

@@ -23,7 +23,7 @@ const HEADINGS: [&str; 12] = [
     "ADDRESSES",
 ];
 
-const READER_HEADINGS: [&str; 8] =
+pub(crate) const READER_HEADINGS: [&str; 8] =
     ["SHARE", "TABLE", "RECIPIENT", "SOURCE", "COLUMNS", "ROWS", "HISTORY", "CAN READ"];
 
 /// Show who queried and downloaded shared tables, over all nodes
@@ -33,11 +33,12 @@ const READER_HEADINGS: [&str; 8] =
     before_help = "Examples:
   lakeport share activity here
   lakeport share activity here/analytics-share --table HR.employees --since 7d
-  lakeport share activity here --source s3://analytics/payroll --since 30d
+  lakeport share activity here --source s3://analytics/payroll --column salary --since 30d
   lakeport share activity here --recipient acme --since 2026-01-01 --until 2026-02-01 --interval 1d
   lakeport share activity here/analytics-share --records --limit 0 --json",
     after_help = "TIME is a duration before now (12h, 7d), a date in UTC (2026-01-31), or RFC 3339 (2026-01-31T09:00:00+01:00).
-A warning says when a node could not be asked, or when records of the period were dropped or have expired."
+A warning says when a node could not be asked, or when records of the period were dropped or have expired.
+This command is about recipients. `lakeport table access` and `lakeport admin audit search --by-reader` also show users."
 )]
 pub(crate) struct Args {
     /// Alias of the store, or ALIAS/SHARE
@@ -49,9 +50,12 @@ pub(crate) struct Args {
     /// Only this table: TABLE or SCHEMA.TABLE
     #[arg(long)]
     table: Option<String>,
-    /// Who can read, and who has read, this table under any name in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
+    /// The recipients of this table and their reads, under any name in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
     #[arg(long, value_name = "TABLE")]
     source: Option<String>,
+    /// Only queries in which this column was visible or masked, or may have been; needs a share, --table or --source
+    #[arg(long)]
+    column: Option<String>,
     /// Only this recipient: its name, or a token ID
     #[arg(long)]
     recipient: Option<String>,
@@ -91,6 +95,7 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
         share,
         table: args.table,
         source: crate::table_path::to_source(args.source, &alias, context).await?,
+        column: args.column,
         recipient: args.recipient,
         since: Some(args.since),
         until: args.until,
@@ -108,29 +113,42 @@ pub(crate) async fn run(args: Args, context: &Context) -> Result<(), ClientError
                 warnings: found.warnings,
             })
         };
-        return print_records(context, args.limit.unwrap_or(100), fetch).await;
+        return print_records(context, args.limit, fetch).await;
     }
     let found = api.call(&api::GET_SHARE_ACTIVITY, [], &query).await?;
     if let Some(source) = &query.source {
         if !context.out.json {
-            context.out.note(&format!("who can read {}", plain(source)));
+            context.out.note(&format!(
+                "recipients of {}; `lakeport table access` also lists users",
+                plain(source)
+            ));
         }
         context.out.list("SourceReader", &found.readers, &READER_HEADINGS, reader_cells)?;
     }
     if !context.out.json {
-        context.out.note(&format!("activity since {}", local(&found.since)));
+        let users = if query.source.is_some() {
+            "; `lakeport admin audit search --source TABLE --by-reader` also has the reads of users"
+        } else {
+            ""
+        };
+        context.out.note(&format!("activity since {}{users}", local(&found.since)));
     }
-    let headings = &HEADINGS[usize::from(query.interval.is_none())..];
-    context.out.list("ShareActivity", &found.summary, headings, cells)?;
+    let mut headings = HEADINGS[usize::from(query.interval.is_none())..].to_vec();
+    headings.extend(query.column.as_ref().map(|_| "COLUMN"));
+    context.out.list("ShareActivity", &found.summary, &headings, cells)?;
     for advice in found.summary.iter().filter_map(|row| row.advice.as_deref()) {
         context.out.warn(Advice::SlowClient, plain(advice));
     }
     print_warnings(context, &found.warnings)
 }
 
-fn reader_cells(reader: &SourceReader) -> Vec<String> {
+pub(crate) fn reader_cells(reader: &SourceReader) -> Vec<String> {
     let access = &reader.access;
     let is_table = reader.through == "table";
+    let masked = match Vec::from_iter(access.masks.keys().map(String::as_str)).join(",") {
+        names if names.is_empty() => names,
+        names => format!(" (masked: {names})"),
+    };
     let cells = [
         reader.share.clone(),
         format!("{}.{}", reader.schema, reader.table),
@@ -146,7 +164,7 @@ fn reader_cells(reader: &SourceReader) -> Vec<String> {
                 format!(" except {}", access.excluded_columns.join(","))
             })
             .as_str()
-            + if access.masks.is_empty() { "" } else { " (with masks)" },
+            + masked.as_str(),
         if access.restrictions().filters.withholds_rows() {
             "filtered".to_owned()
         } else {
@@ -191,5 +209,6 @@ fn cells(row: &ActivityRow) -> Vec<String> {
         row.addresses.join(","),
     ];
     let start = row.start.as_deref().map(local);
-    start.into_iter().chain(cells.iter().map(|cell| plain(cell))).collect()
+    let column = row.column.as_ref().map(ToString::to_string);
+    start.into_iter().chain(cells.iter().chain(&column).map(|cell| plain(cell))).collect()
 }

@@ -1,6 +1,7 @@
 //! `lakeport admin audit`: search the audit log, show its state, and configure the webhook.
 
 pub(crate) mod activity;
+mod readers;
 mod text;
 
 use super::{human_bytes, read_input};
@@ -12,9 +13,9 @@ use clap::{Args, Subcommand};
 use lakeport_admin_api::{self as api, AuditQuery, AuditStatus, AuditWebhook};
 use lakeport_diagnostics::Advice;
 use serde_json::json;
-use text::{plain, print_records};
+use text::{plain, print_csv, print_records};
 
-/// The audit log: admin changes, logins, denials, sharing requests and shared file reads
+/// The audit log: admin changes, logins, denials, and the reads of users and recipients
 #[derive(Args)]
 #[command(
     before_help = "Examples:
@@ -54,14 +55,16 @@ enum Verb {
     before_help = "Examples:
   lakeport admin audit search here --event admin --principal alice
   lakeport admin audit search here --outcome denied --since 1h
-  lakeport admin audit search here --since 2026-01-01 --until 2026-02-01 --limit 0 --json",
-    after_help = "TIME is a duration before now (12h, 7d), a date in UTC (2026-01-31), or RFC 3339 (2026-01-31T09:00:00+01:00)."
+  lakeport admin audit search here --source lake/hr/employees --column salary --since 30d --by-reader
+  lakeport admin audit search here --since 2026-01-01 --until 2026-02-01 --csv > january.csv",
+    after_help = "TIME is a duration before now (12h, 7d), a date in UTC (2026-01-31), or RFC 3339 (2026-01-31T09:00:00+01:00).
+A warning says when records are or may be missing."
 )]
 struct SearchArgs {
     /// Alias of the store
     alias: String,
-    /// Only these kinds of request; access is any other request that was denied or throttled
-    #[arg(long, value_delimiter = ',', value_parser = ["admin", "login", "query", "metadata", "read", "access", "lifecycle"])]
+    /// Only these kinds of request; table is a user's read of a table, and access is any other request that was denied or throttled
+    #[arg(long, value_delimiter = ',', value_parser = ["admin", "login", "query", "metadata", "read", "table", "access", "lifecycle"])]
     event: Vec<String>,
     /// Only this outcome
     #[arg(long, value_parser = ["success", "denied", "throttled", "failed", "aborted", "unknown"])]
@@ -78,12 +81,18 @@ struct SearchArgs {
     /// Only this share
     #[arg(long)]
     share: Option<String>,
-    /// Only this table of a share: TABLE or SCHEMA.TABLE
+    /// Only this table, by its name in the record: TABLE, SCHEMA.TABLE, or all that the column ON shows
     #[arg(long)]
     table: Option<String>,
-    /// Only this source table, under any name in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
+    /// Only this table under any of its names, for users and in any share: s3://BUCKET/PATH or [ALIAS/]WAREHOUSE/NAMESPACE/TABLE
     #[arg(long, value_name = "TABLE")]
     source: Option<String>,
+    /// Only reads in which this column was visible or masked, or may have been; needs --source, --table or --share
+    #[arg(long)]
+    column: Option<String>,
+    /// Only records with this text in their detail, changes, reason, action, path or target
+    #[arg(long)]
+    text: Option<String>,
     /// Only this client IP address
     #[arg(long)]
     address: Option<String>,
@@ -96,9 +105,15 @@ struct SearchArgs {
     /// End of the period (default: now)
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Most records to print; 0 prints all
-    #[arg(long, default_value_t = 100)]
-    limit: u64,
+    /// Most records to print; 0 prints all (default: 100, and all with --csv)
+    #[arg(long)]
+    limit: Option<u64>,
+    /// Print a row for each user or recipient who read a table, instead of the records
+    #[arg(long, conflicts_with_all = ["limit", "csv"])]
+    by_reader: bool,
+    /// Print the records as CSV, with all their fields
+    #[arg(long)]
+    csv: bool,
 }
 
 #[derive(Subcommand)]
@@ -161,6 +176,9 @@ pub(super) async fn run(args: AuditArgs, context: &Context) -> Result<(), Client
 }
 
 async fn search(args: SearchArgs, context: &Context) -> Result<(), ClientError> {
+    if args.csv && context.out.json {
+        return Err(ClientError::usage("--csv and --json are two formats", "pass one of them"));
+    }
     let api = context.api(&args.alias)?;
     let query = AuditQuery {
         since: args.since,
@@ -173,14 +191,23 @@ async fn search(args: SearchArgs, context: &Context) -> Result<(), ClientError> 
         share: args.share,
         table: args.table,
         source: crate::table_path::to_source(args.source, &args.alias, context).await?,
+        column: args.column,
+        text: args.text,
         address: args.address,
         request_id: args.request_id,
         ..AuditQuery::default()
     };
-    let fetch = async |limit, page_token| {
-        let query = AuditQuery { limit: Some(limit), page_token, ..query.clone() };
-        api.call(&api::SEARCH_AUDIT, [], &query).await
-    };
+    if args.by_reader {
+        let found = api.call(&api::LIST_AUDIT_READERS, [], &query).await?;
+        return readers::print(context, &found, query.column.as_deref());
+    }
+    let page = |limit, page_token| AuditQuery { limit: Some(limit), page_token, ..query.clone() };
+    if args.csv {
+        let fetch =
+            async |limit, token| api.call(&api::EXPORT_AUDIT, [], &page(limit, token)).await;
+        return print_csv(context, args.limit, fetch).await;
+    }
+    let fetch = async |limit, token| api.call(&api::SEARCH_AUDIT, [], &page(limit, token)).await;
     print_records(context, args.limit, fetch).await
 }
 

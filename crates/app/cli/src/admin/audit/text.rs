@@ -4,7 +4,8 @@ use crate::admin::human_bytes;
 use crate::local_time::local;
 use crate::{ClientError, Context};
 use lakeport_admin_api::{
-    AUDIT_PAGE_MAX, Access, AccessChange, AuditPage, AuditRecord, AuditWarning,
+    AUDIT_PAGE_MAX, Access, AccessChange, AuditExport, AuditPage, AuditRecord, AuditWarning,
+    AuditWarningKind,
 };
 use lakeport_diagnostics::Advice;
 use serde_json::Value;
@@ -13,6 +14,9 @@ use std::collections::BTreeSet;
 const HEADINGS: [&str; 10] =
     ["TIME", "WHO", "ACTION", "ON", "VERSION", "OUTCOME", "BYTES", "LATENCY", "ADDRESS", "DETAIL"];
 
+const LIMIT_DEFAULT: u64 = 100;
+/// Names of each list of columns that a row shows.
+const COLUMNS_MAX: usize = 6;
 /// Changes of a record that its row shows.
 const CHANGES_MAX: usize = 3;
 
@@ -25,32 +29,75 @@ pub(super) fn millis(ms: f64) -> String {
     format!("{ms:.1} ms")
 }
 
+/// What is left of a page once its records are printed.
+struct Printed {
+    n_records: u64,
+    next_page_token: Option<String>,
+    warnings: Vec<AuditWarning>,
+}
+
 /// Prints up to `limit` records, or all for 0, a page at a time. `fetch` gets the page size and the page token.
 pub(super) async fn print_records(
     context: &Context,
-    limit: u64,
+    limit: Option<u64>,
     fetch: impl AsyncFn(u32, Option<String>) -> Result<AuditPage, ClientError>,
 ) -> Result<(), ClientError> {
-    let mut left = if limit == 0 { u64::MAX } else { limit };
+    let print = async |size, token| {
+        let AuditPage { records, next_page_token, warnings } = fetch(size, token).await?;
+        context.out.list("AuditRecord", &records, &HEADINGS, row)?;
+        Ok(Printed { n_records: records.len() as u64, next_page_token, warnings })
+    };
+    print_pages(context, limit, print).await
+}
+
+/// As [`print_records`], but all records are the default.
+pub(super) async fn print_csv(
+    context: &Context,
+    limit: Option<u64>,
+    fetch: impl AsyncFn(u32, Option<String>) -> Result<AuditExport, ClientError>,
+) -> Result<(), ClientError> {
+    let print = async |size, token| {
+        let AuditExport { csv, records, next_page_token, warnings } = fetch(size, token).await?;
+        // Printing adds the last line feed again.
+        if let Some(lines) = csv.strip_suffix('\n') {
+            context.out.verbatim("AuditExport", &(), || lines.to_owned())?;
+        }
+        Ok(Printed { n_records: records, next_page_token, warnings })
+    };
+    print_pages(context, limit.or(Some(0)), print).await
+}
+
+async fn print_pages(
+    context: &Context,
+    limit: Option<u64>,
+    print: impl AsyncFn(u32, Option<String>) -> Result<Printed, ClientError>,
+) -> Result<(), ClientError> {
+    let n_max = limit.unwrap_or(LIMIT_DEFAULT);
+    let mut left = if n_max == 0 { u64::MAX } else { n_max };
     let mut token = None;
     let mut warnings = Vec::new();
     loop {
         let size = u32::try_from(left).map_or(AUDIT_PAGE_MAX, |left| left.min(AUDIT_PAGE_MAX));
-        let page = fetch(size, token).await?;
-        context.out.list("AuditRecord", &page.records, &HEADINGS, row)?;
+        let page = print(size, token).await?;
         for warning in page.warnings {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
         }
-        left = left.saturating_sub(page.records.len() as u64);
+        left = left.saturating_sub(page.n_records);
         token = page.next_page_token;
         if token.is_none() || left == 0 {
             break;
         }
     }
     if token.is_some() {
-        context.out.note(&format!("these are the newest {limit} records; --limit 0 prints all"));
+        let message = format!("these are only the newest {n_max} records; --limit 0 prints all");
+        // A program that gave no limit takes the output for the whole result.
+        if context.out.json && limit.is_none() {
+            warnings.push(AuditWarning { node: None, kind: AuditWarningKind::Truncated, message });
+        } else {
+            context.out.note(&message);
+        }
     }
     print_warnings(context, &warnings)
 }
@@ -105,18 +152,37 @@ fn change_text(change: &AccessChange) -> String {
     format!("{sign}{} {}{}", change.object, change.name, terms.collect::<String>())
 }
 
+fn columns_text(label: &str, names: &[String]) -> Option<String> {
+    let (shown, rest) = names.split_at(names.len().min(COLUMNS_MAX));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!shown.is_empty()).then(|| format!("{label} {}{more}", shown.join(",")))
+}
+
 fn row(record: &AuditRecord) -> Vec<String> {
-    let who = record.principal.as_ref().or(record.recipient.as_ref());
+    let who = record.principal.as_ref().or(record.recipient.as_ref()).or(record.user.as_ref());
     let who = who.cloned().or_else(|| record.access_key.as_ref().map(|key| format!("key:{key}")));
     let on = match (&record.share, &record.schema, &record.table) {
         (Some(share), Some(schema), Some(table)) => format!("{share}.{schema}.{table}"),
         (Some(share), ..) => share.clone(),
+        _ if record.through.is_some() => record.source.clone().unwrap_or_default(),
         _ => {
             record.path.as_ref().map(|path| format!("{} {path}", record.method)).unwrap_or_default()
         }
     };
     let status = record.http_status.map(|status| format!(" ({status})")).unwrap_or_default();
-    let mut details: Vec<String> = record.reason.iter().chain(&record.detail).cloned().collect();
+    let mut details: Vec<String> =
+        record.through.iter().chain(&record.reason).chain(&record.detail).cloned().collect();
+    details.extend(columns_text("columns", &record.columns));
+    details.extend(columns_text("masked", &record.masked_columns));
+    details.extend(columns_text("withheld", &record.withheld_columns));
+    let has_list = [&record.columns, &record.masked_columns, &record.withheld_columns]
+        .iter()
+        .any(|names| !names.is_empty());
+    if let Some(others) =
+        record.other_columns.as_ref().filter(|_| has_list && record.through.is_none())
+    {
+        details.push(format!("other columns {others}"));
+    }
     details.extend(record.changes.iter().take(CHANGES_MAX).map(change_text));
     if record.changes.len() > CHANGES_MAX {
         let more = record.changes.len() - CHANGES_MAX;

@@ -3,7 +3,7 @@ use super::check;
 use super::nodes::feature_level;
 use crate::control::AccessKey;
 use crate::control::keys as key;
-use crate::control::level::REPLICATION;
+use crate::control::level::{REPLICATION, SESSIONS_STAY_ENDED};
 use crate::control::limits::{ACCESS_KEYS_PER_USER_MAX, POLICY_BYTES_MAX};
 use crate::control::names::check_access_key_id;
 use crate::control::rows::{rest_as_text, scan};
@@ -134,8 +134,18 @@ fn check_room(change: &Change<'_>, user: &str) -> Result<(), Stop> {
 fn put_row(change: &mut Change<'_>, mut row: AccessKeyRow) -> Result<u64, Stop> {
     row.revision = change.revise(Area::Iam);
     let row_key = key::name(key::ACCESS_KEY, &row.access_key_id);
-    if !change.exists(&row_key)? {
+    let before = lookup(change, &row.access_key_id)?;
+    if before.is_none() {
         change.counters.n_access_keys += 1;
+    }
+    let before = before.unwrap_or_default();
+    row.enabled_revision = before.enabled_revision;
+    if row.enabled
+        && !before.enabled
+        && row.user != ROOT
+        && feature_level(change)? >= SESSIONS_STAY_ENDED
+    {
+        row.enabled_revision = row.revision;
     }
     change.put_raw(&key::key_of_user(&row.user, &row.access_key_id), &[]);
     change.put(&row_key, &row);

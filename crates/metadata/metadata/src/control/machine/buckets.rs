@@ -7,6 +7,7 @@
 
 use super::change::{Applied, Area, Change, Stop, check_basis, refuse};
 use super::check;
+use super::entry_locations::check_no_delta_table;
 use super::warehouses::{bucket_is_gone, check_no_warehouse};
 use crate::control::keys as key;
 use crate::control::limits::{
@@ -130,7 +131,10 @@ pub(super) fn begin_delete(change: &mut Change<'_>, command: &BeginDeleteBucket)
             }
         }
         _ if is_standby(change) => {}
-        _ => check_no_warehouse(change, &row.name)?,
+        _ => {
+            check_no_warehouse(change, &row.name)?;
+            check_no_delta_table(change, &row.name)?;
+        }
     }
     if super::ranges::map_of(change, &row)?.moving.is_some() {
         return Err(busy("moved between index groups"));

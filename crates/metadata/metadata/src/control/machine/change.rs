@@ -42,6 +42,8 @@ pub(super) enum Area {
     Settings,
     Keys,
     Catalog,
+    /// Commits, which are part of the catalog but create, rename and drop nothing.
+    Commits,
 }
 
 pub(super) struct Change<'a> {
@@ -117,7 +119,16 @@ impl<'a> Change<'a> {
             }
             Area::Settings => &mut counters.settings_revision,
             Area::Keys => &mut counters.keys_revision,
-            Area::Catalog => &mut counters.catalog_revision,
+            Area::Catalog => {
+                counters.names_revision = 0;
+                &mut counters.catalog_revision
+            }
+            Area::Commits => {
+                if counters.names_revision == 0 {
+                    counters.names_revision = counters.catalog_revision;
+                }
+                &mut counters.catalog_revision
+            }
         };
         *of_area = revision;
         revision

@@ -1,23 +1,20 @@
 //! Runs a command under a precondition, and records what it changed.
 
-use super::change::{Applied, Change, check_basis, refuse};
+use super::change::{Applied, Change, check_basis};
 use super::edit_level::level_of;
-use super::nodes::feature_level;
+use super::nodes::require_level;
 use super::{COMMAND_VERSION, check, dispatch};
 use crate::control::edits::{EDIT_BYTES_MAX, revision_at, slot};
 use lakeport_proto::control::command::Kind;
-use lakeport_proto::control::{Command, Edit, Reason};
+use lakeport_proto::control::{Command, Edit};
 use prost::Message;
 
 pub(super) fn apply(change: &mut Change<'_>, edit: Edit) -> Applied {
     let command = Command::read(edit.command).ok().filter(|c| c.version == COMMAND_VERSION);
     let kind = command.and_then(|c| c.kind).filter(|kind| !matches!(kind, Kind::Edit(_)));
     let kind = kind.ok_or_else(|| check::invalid("an edit needs a command of another kind"))?;
-    if let Some(level) = level_of(&kind)
-        && feature_level(change)? < level
-    {
-        let detail = format!("not every node understands feature level {level} yet");
-        return Err(refuse(Reason::WrongState, detail));
+    if let Some(level) = level_of(&kind) {
+        require_level(change, level)?;
     }
     let current = revision_at(change.rows(), &edit.required_key)?;
     check_basis(edit.based_on.as_ref(), current, "the object")?;

@@ -3,8 +3,10 @@
 use super::change::{Applied, Area, Change, Stop, refuse};
 use super::check;
 use super::entry_edit::EntryEdit;
+use super::nodes::feature_level;
 use super::once::once;
 use super::warehouses::get_warehouse;
+use crate::control::level::TABLE_GRANTS;
 use crate::control::limits::{ENTRY_CHANGES_MAX, ENTRY_REMOVALS_MAX};
 use lakeport_env::Mutant;
 use lakeport_proto::control::entry_change::Change as Requested;
@@ -17,7 +19,10 @@ pub(super) fn change_entries(change: &mut Change<'_>, command: ChangeEntries) ->
     once(change, warehouse_id, command.once.as_ref(), |change| {
         check_numbers(&command.changes)?;
         check_names(&command.changes)?;
-        let revision = change.revise(Area::Catalog);
+        let is_commit =
+            command.changes.iter().all(|one| matches!(one.change, Some(Requested::Swap(_))))
+                && feature_level(change)? >= TABLE_GRANTS;
+        let revision = change.revise(if is_commit { Area::Commits } else { Area::Catalog });
         let mut edit = EntryEdit::new(change, warehouse_id, warehouse, revision);
         let mut entries = Vec::with_capacity(command.changes.len());
         for requested in command.changes {
@@ -52,12 +57,15 @@ fn check_numbers(changes: &[EntryChange]) -> Result<(), Stop> {
 }
 
 /// A name is named once, as the target of a renaming too. So no change meets what another one of the
-/// same command made of a name, and their order says nothing. The exception is a change of
-/// locations, which may follow the creation of its table, and a release, which uses no name.
+/// same command made of a name, and their order says nothing. The exceptions are a change of
+/// locations or properties, which may follow the creation of its table, and a release, which uses no name.
 fn check_names(changes: &[EntryChange]) -> Result<(), Stop> {
     let mut named: BTreeSet<(&[String], &str)> = BTreeSet::new();
     for requested in changes {
-        if matches!(requested.change, Some(Requested::Locations(_) | Requested::Release(_))) {
+        if matches!(
+            requested.change,
+            Some(Requested::Locations(_) | Requested::Properties(_) | Requested::Release(_))
+        ) {
             continue;
         }
         let here = (requested.levels.as_slice(), requested.name.as_str());

@@ -2,19 +2,22 @@
 
 use super::change::{Change, Stop, refuse};
 use super::namespaces::{display_name, get_namespace};
-use super::nodes::feature_level;
+use super::nodes::{feature_level, require_level};
 use super::warehouses::put_counted;
-use super::{check, delta_versions, entry_locations, retained_tables};
+use super::{check, delta_versions, entry_locations, properties, retained_tables};
 use crate::control::keys as key;
-use crate::control::level::{PROTECTION, SHARES_END_WITH_TABLE};
-use crate::control::limits::{CATALOG_LOCATION_BYTES_MAX, DELTA_TIMESTAMP_MS_MAX, ENTRIES_MAX};
+use crate::control::level::{DELTA_ENTRIES, PROTECTION, SHARES_END_WITH_TABLE};
+use crate::control::limits::{
+    CATALOG_LOCATION_BYTES_MAX, DELTA_TIMESTAMP_MS_MAX, ENTRIES_MAX, ENTRY_PROPERTIES_BYTES_MAX,
+};
 use crate::control::names::check_catalog_name;
+use crate::control::view::ENTRY_KINDS;
 use bytes::Bytes;
 use lakeport_env::Mutant;
 use lakeport_proto::control::entry_change::Change as Requested;
 use lakeport_proto::control::{
-    ChangeLocations, CreateEntry, EntryChange, EntryFacts, EntryKind, EntryRow, Reason,
-    RecoverEntry, RemoveEntry, RenameEntry, SwapPointer, WarehouseRow,
+    ChangeLocations, ChangeProperties, CreateEntry, EntryChange, EntryFacts, EntryKind, EntryRow,
+    Reason, RecoverEntry, RemoveEntry, RenameEntry, SwapPointer, WarehouseRow,
 };
 use uuid::Uuid;
 
@@ -45,6 +48,9 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         if kind == EntryKind::Unspecified {
             return Err(check::invalid("the kind (table or view) is missing"));
         }
+        if kind == EntryKind::EntryDelta {
+            require_level(self.change, DELTA_ENTRIES)?;
+        }
         let named = EntryRow {
             kind: kind.into(),
             levels: requested.levels,
@@ -53,7 +59,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         };
         match requested.change {
             Some(Requested::Create(create)) => {
-                let is_noted = kind == EntryKind::EntryTable
+                let is_noted = kind != EntryKind::EntryView
                     && feature_level(self.change)? >= SHARES_END_WITH_TABLE;
                 let named = EntryRow {
                     created_revision: if is_noted { self.revision } else { 0 },
@@ -68,6 +74,12 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
                 retained_tables::release(self.change, self.warehouse_id, &release)
             }
             Some(Requested::Locations(requested)) => self.change_locations(&named, requested),
+            Some(Requested::Properties(requested)) => self.change_properties(&named, requested),
+            Some(Requested::KmsKey(_) | Requested::Swap(_)) if kind == EntryKind::EntryDelta => {
+                Err(check::invalid(
+                    "the catalog keeps neither the commits nor the key of a Delta table",
+                ))
+            }
             Some(Requested::KmsKey(set)) => {
                 let uuid = check::id("table", &set.uuid)?;
                 let mut row = self.get(&named, &set.uuid, "")?;
@@ -89,13 +101,17 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
 
     fn create(&mut self, named: EntryRow, create: CreateEntry) -> Result<EntryRow, Stop> {
         let uuid = check::id("table or view", &create.uuid)?;
-        let facts = checked_facts(create.facts)?;
+        let facts = checked_facts(create.facts, named.kind())?;
         self.take_name(&named.levels, &named.name)?;
         if self.change.exists(&self.uuid_key(uuid))? {
             let detail = format!("there is a table or view with the uuid {uuid} already");
             return Err(refuse(Reason::EntryExists, detail));
         }
-        entry_locations::take(self.change, self.warehouse_id, uuid, &facts.location)?;
+        if named.kind() == EntryKind::EntryDelta {
+            entry_locations::take_for_delta(self.change, self.warehouse_id, uuid, &facts.location)?;
+        } else {
+            entry_locations::take(self.change, self.warehouse_id, uuid, &facts.location)?;
+        }
         self.change.grow(|c| &mut c.n_entries, ENTRIES_MAX, "tables and views")?;
         self.warehouse.n_entries += 1;
         let mut row = EntryRow {
@@ -103,8 +119,10 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
             created_ms: self.change.now_ms(),
             ..named
         };
-        if row.kind() == EntryKind::EntryTable {
+        if row.kind() != EntryKind::EntryView {
             retained_tables::take(self.change, self.warehouse_id, uuid)?;
+        }
+        if row.kind() == EntryKind::EntryTable {
             delta_versions::begin(
                 self.change,
                 self.warehouse_id,
@@ -155,12 +173,14 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         let named = EntryRow { levels: named.levels, name: named.name, ..was };
         let mut row = self.create(named, create)?;
         row.created_ms = created_ms;
-        entry_locations::take_further(self.change, self.warehouse_id, uuid, &row)?;
+        if row.kind() != EntryKind::EntryDelta {
+            entry_locations::take_further(self.change, self.warehouse_id, uuid, &row)?;
+        }
         self.put(uuid, row)
     }
 
     fn swap(&mut self, named: &EntryRow, swap: SwapPointer) -> Result<EntryRow, Stop> {
-        let facts = checked_facts(swap.facts)?;
+        let facts = checked_facts(swap.facts, named.kind())?;
         let uuid = check::id("table or view", &swap.uuid)?;
         if swap.expected_metadata_location.is_empty() {
             return Err(check::invalid("the commit's base metadata is missing"));
@@ -194,6 +214,22 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
         self.put(uuid, row)
     }
 
+    fn change_properties(
+        &mut self,
+        named: &EntryRow,
+        requested: ChangeProperties,
+    ) -> Result<EntryRow, Stop> {
+        if named.kind() != EntryKind::EntryDelta {
+            return Err(check::invalid("only the entry of a Delta table has properties"));
+        }
+        let uuid = check::id("table", &requested.uuid)?;
+        let mut row = self.get(named, &requested.uuid, "")?;
+        row.properties = properties::edited(&row.properties, requested.set, &requested.unset)?;
+        let bytes = row.properties.iter().map(|one| one.name.len() + one.value.len());
+        check::at_most("the properties", bytes.sum(), ENTRY_PROPERTIES_BYTES_MAX)?;
+        self.put(uuid, row)
+    }
+
     fn rename(&mut self, named: &EntryRow, rename: RenameEntry) -> Result<EntryRow, Stop> {
         let mut row = self.get(named, &rename.uuid, "")?;
         let uuid = check::id("table or view", &row.uuid)?;
@@ -224,9 +260,9 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
                 purge_key.unwrap_or_default(),
                 remove.stays_published,
             )?;
-            if let Some(terms) = &remove.undrop {
-                retained_tables::retain(self.change, self.warehouse_id, &row, terms)?;
-            }
+        }
+        if let Some(terms) = remove.undrop.as_ref().filter(|_| row.kind() != EntryKind::EntryView) {
+            retained_tables::retain(self.change, self.warehouse_id, &row, terms)?;
         }
         self.change.shrink(|c| &mut c.n_entries);
         self.warehouse.n_entries -= 1;
@@ -236,10 +272,8 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
     /// The row with this kind and name, provided that it is still the one that was meant; empty
     /// stands for whatever it is.
     fn get(&self, named: &EntryRow, uuid: &[u8], pointer: &str) -> Result<EntryRow, Stop> {
-        let (what, kind) = match named.kind() {
-            EntryKind::EntryView => ("view", EntryKind::EntryView),
-            _ => ("table", EntryKind::EntryTable),
-        };
+        let kind = named.kind();
+        let what = if kind == EntryKind::EntryView { "view" } else { "table" };
         let row_key = key::entry(self.warehouse_id, &named.levels, kind, &named.name);
         let name = full_name(&named.levels, &named.name);
         let row: EntryRow = self.change.get(what, &row_key, Reason::NoSuchEntry, &name)?;
@@ -258,7 +292,7 @@ impl<'c, 'a> EntryEdit<'c, 'a> {
     fn take_name(&mut self, levels: &[String], name: &str) -> Result<(), Stop> {
         check::named("table or view", name, check_catalog_name(name))?;
         let mut namespace = get_namespace(self.change, self.warehouse_id, levels)?;
-        for kind in [EntryKind::EntryTable, EntryKind::EntryView] {
+        for kind in ENTRY_KINDS {
             let row_key = key::entry(self.warehouse_id, levels, kind, name);
             if self.change.exists(&row_key)? {
                 let detail = format!("{} exists", full_name(levels, name));
@@ -311,9 +345,13 @@ fn full_name(levels: &[String], name: &str) -> String {
 }
 
 /// What the metadata say is the proposer's to know; here it is only held to its bounds.
-fn checked_facts(facts: Option<EntryFacts>) -> Result<EntryFacts, Stop> {
+fn checked_facts(facts: Option<EntryFacts>, kind: EntryKind) -> Result<EntryFacts, Stop> {
     let facts = facts.ok_or_else(|| check::invalid("the summary of the metadata is missing"))?;
-    check_location("the location of the metadata", &facts.metadata_location)?;
+    if kind != EntryKind::EntryDelta {
+        check_location("the location of the metadata", &facts.metadata_location)?;
+    } else if !facts.metadata_location.is_empty() {
+        return Err(check::invalid("a Delta table has no metadata file"));
+    }
     check_location("the location", &facts.location)?;
     if u64::try_from(facts.data_ms).is_ok_and(|ms| ms > DELTA_TIMESTAMP_MS_MAX) {
         return Err(check::invalid("the timestamp of the data is after the year 9999"));

@@ -1,16 +1,19 @@
-//! The locations of a table or view, and the two indexes that lead from a location to its entry.
+//! The locations of a table or view, and the indexes that lead from a location to its entry.
 //!
 //! A table owns its current and previous locations. They may nest, so only the outermost ones are in the index of owned
 //! locations, in which no key is a prefix of another. Added locations have an index of their own and may overlap anything.
+//! A Delta table has one location, in any bucket, and an index that all warehouses share.
 
 use super::change::{Change, Stop, refuse};
 use super::check;
 use super::entry_edit::check_location;
 use super::nodes::feature_level;
+use super::warehouses::ready_bucket;
 use crate::control::keys as key;
 use crate::control::level::TABLE_LOCATIONS;
 use crate::control::limits::{TABLE_LOCATIONS_BYTES_MAX, TABLE_LOCATIONS_MAX};
 use crate::control::locations;
+use crate::control::rows::lookup_uuid;
 use crate::control::table_locations::{is_within, outermost};
 use lakeport_proto::control::TableLocationKind::{
     LocationAddedFile, LocationAddedFolder, LocationPrevious,
@@ -27,11 +30,48 @@ pub(super) fn take(
     uuid: Uuid,
     location: &str,
 ) -> Result<(), Stop> {
-    if locations::overlapping(change.rows(), warehouse, location)?.is_some() {
+    check_free(change, Some(warehouse), location)?;
+    change.put_raw(&key::location(warehouse, location), uuid.as_bytes());
+    Ok(())
+}
+
+/// Gives a Delta table a location that no entry of any warehouse overlaps.
+pub(super) fn take_for_delta(
+    change: &mut Change<'_>,
+    warehouse: Uuid,
+    uuid: Uuid,
+    location: &str,
+) -> Result<(), Stop> {
+    let path = location.strip_prefix("s3://");
+    let path = path.ok_or_else(|| check::invalid("the location must begin with s3://"))?;
+    let bucket = path.split_once('/').map_or(path, |(bucket, _)| bucket);
+    ready_bucket(change, bucket)?;
+    let name_key = key::name(key::WAREHOUSE_NAME, bucket);
+    check_free(change, lookup_uuid(change.rows(), "warehouse name", &name_key)?, location)?;
+    change.put_raw(
+        &key::delta_location(location),
+        &[*warehouse.as_bytes(), *uuid.as_bytes()].concat(),
+    );
+    Ok(())
+}
+
+/// `warehouse` is the one whose bucket has the location.
+fn check_free(change: &Change<'_>, warehouse: Option<Uuid>, location: &str) -> Result<(), Stop> {
+    if locations::is_taken(change.rows(), warehouse, location)? {
         let detail = format!("another table or view lies at, in or around {location}");
         return Err(refuse(Reason::LocationTaken, detail));
     }
-    change.put_raw(&key::location(warehouse, location), uuid.as_bytes());
+    Ok(())
+}
+
+/// Refuses to delete a bucket with registered Delta tables, whose grants would open a later bucket of its name.
+pub(super) fn check_no_delta_table(change: &Change<'_>, bucket: &str) -> Result<(), Stop> {
+    if change.count(&key::delta_location(&format!("s3://{bucket}")), 1)? > 0 {
+        let detail = format!(
+            "bucket {bucket} holds Delta tables of the catalog: drop them first, with `lakeport table remove`"
+        );
+        return Err(refuse(Reason::InUse, detail));
+    }
     Ok(())
 }
 
@@ -49,6 +89,10 @@ pub(super) fn take_further(
 
 /// Removes all locations of an entry from the indexes.
 pub(super) fn release(change: &mut Change<'_>, warehouse: Uuid, uuid: Uuid, row: &EntryRow) {
+    if row.kind() == EntryKind::EntryDelta {
+        change.delete(&key::delta_location(current(row)));
+        return;
+    }
     for location in owned(row) {
         change.delete(&key::location(warehouse, location));
     }

@@ -75,11 +75,12 @@ fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
         _ => return None,
     };
     let noun = if row.kind() == EntryKind::EntryView { "View" } else { "Table" };
+    let is_delta = row.kind() == EntryKind::EntryDelta;
     let facts = row.facts.unwrap_or_default();
     Some(event(
         &format!("{noun}:{what}"),
         [
-            ("format", "iceberg".to_owned()),
+            ("format", if is_delta { "delta" } else { "iceberg" }.to_owned()),
             ("warehouse", warehouse),
             ("namespace", row.levels.join(".")),
             ("name", row.name),
@@ -87,7 +88,7 @@ fn entry(warehouse: String, pair: Pair<EntryRow>) -> Option<ControlEvent> {
             ("location", facts.location),
             ("metadataLocation", facts.metadata_location),
             ("snapshotId", facts.current_snapshot_id.map(|id| id.to_string()).unwrap_or_default()),
-            ("version", row.delta_version.to_string()),
+            ("version", if is_delta { String::new() } else { row.delta_version.to_string() }),
         ],
     ))
 }

@@ -35,8 +35,9 @@ pub(super) fn put_group(change: &mut Change<'_>, command: PutGroup) -> Applied {
     row.created_ms = there.as_ref().map_or(change.now_ms(), |r| r.created_ms);
     row.updated_ms = change.now_ms();
     row.revision = change.revise(Area::Iam);
-    let before = there.map(|r| r.policies).unwrap_or_default();
-    put_holdings(change, Holding::PolicyOfGroup, &row.name, &before, &row.policies);
+    let before = there.unwrap_or_default();
+    row.table_grants = before.table_grants;
+    put_holdings(change, Holding::PolicyOfGroup, &row.name, &before.policies, &row.policies);
     change.put(&row_key, &row);
     Ok(done(row.revision))
 }

@@ -44,6 +44,7 @@ mod share_edit;
 mod shares;
 mod site;
 mod staged_tables;
+mod table_grants;
 mod token_lifecycle;
 mod tokens;
 mod users;
@@ -214,6 +215,7 @@ fn dispatch(change: &mut Change<'_>, kind: Kind) -> Applied {
         Kind::DeleteUser(c) => users::delete_user(change, &c),
         Kind::PutGroup(c) => groups::put_group(change, c),
         Kind::DeleteGroup(c) => groups::delete_group(change, &c),
+        Kind::ChangeTableGrants(c) => table_grants::apply(change, c),
         Kind::PutAccessKey(c) => access_keys::put_access_key(change, c),
         Kind::DeleteAccessKey(c) => access_keys::delete_access_key(change, &c),
         Kind::SetKeyStatus(c) => access_keys::set_key_status(change, &c),

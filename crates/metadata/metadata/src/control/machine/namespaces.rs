@@ -1,8 +1,10 @@
 use super::change::{Applied, Area, Change, Stop, done, refuse};
+use super::nodes::feature_level;
 use super::once::once;
 use super::warehouses::{get_warehouse, put_counted};
 use super::{check, properties};
 use crate::control::keys as key;
+use crate::control::level::TABLE_GRANTS;
 use crate::control::limits::{NAMESPACE_BYTES_MAX, NAMESPACE_LEVELS_MAX, NAMESPACES_MAX};
 use crate::control::names::check_catalog_name;
 use lakeport_proto::control::outcome::Kind as OutcomeKind;
@@ -30,8 +32,14 @@ pub(super) fn create_namespace(change: &mut Change<'_>, command: CreateNamespace
         change.grow(|c| &mut c.n_namespaces, NAMESPACES_MAX, "namespaces")?;
         warehouse.n_namespaces += 1;
         put_counted(change, warehouse_id, &warehouse);
+        let created_revision = if feature_level(change)? >= TABLE_GRANTS {
+            command.created_revision.unwrap_or(change.revise(Area::Catalog))
+        } else {
+            0
+        };
         let row = NamespaceRow {
             levels,
+            created_revision,
             properties,
             created_ms: change.now_ms(),
             ..NamespaceRow::default()

@@ -155,3 +155,12 @@ pub(super) fn feature_level(change: &Change<'_>) -> Result<u32, Stop> {
     let row: Option<ClusterRow> = change.lookup("cluster", &key::single(key::CLUSTER))?;
     Ok(row.unwrap_or_default().feature_level)
 }
+
+/// Refuses a command that some node may not understand yet.
+pub(super) fn require_level(change: &Change<'_>, level: u32) -> Result<(), Stop> {
+    if feature_level(change)? < level {
+        let detail = format!("not every node understands feature level {level} yet");
+        return Err(refuse(Reason::WrongState, detail));
+    }
+    Ok(())
+}

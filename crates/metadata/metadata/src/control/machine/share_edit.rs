@@ -19,8 +19,8 @@ use crate::control::rows::{decode, scan};
 use bytes::Bytes;
 use lakeport_proto::control::{
     AlterTable, BoundBucket, BucketRow, NewSchema, NewTable, Reason, SchemaRow, SetSchemaSource,
-    ShareRow, SharedView, TableIdRow, TableName, TableOptions, TableRow, UniformSource, VolumeRow,
-    WithheldRow, new_table, table_row,
+    ShareRow, SharedView, TableIdRow, TableName, TableOptions, TableRow, VolumeRow, WithheldRow,
+    new_table, table_row,
 };
 use lakeport_types::BucketName;
 use prost::Message;
@@ -422,10 +422,17 @@ fn checked_source(source: Option<new_table::Source>) -> Result<table_row::Source
     match source {
         Some(new_table::Source::Delta(delta)) => {
             check_folder(&delta.bucket, &delta.location)?;
+            if let Some(entry) = &delta.entry {
+                check_catalog_name(&entry.warehouse, &entry.namespace, &entry.table)?;
+                check::id("table", &entry.uuid)?;
+            }
             Ok(table_row::Source::Delta(delta))
         }
         Some(new_table::Source::Uniform(uniform)) => {
-            check_uniform(&uniform)?;
+            check_catalog_name(&uniform.warehouse, &uniform.namespace, &uniform.table)?;
+            if !uniform.table_uuid.is_empty() {
+                check::id("table", &uniform.table_uuid)?;
+            }
             Ok(table_row::Source::Uniform(uniform))
         }
         None => Err(check::invalid("the source of a table is missing")),
@@ -446,19 +453,16 @@ fn check_folder(bucket: &str, location: &str) -> Result<(), Stop> {
     Ok(())
 }
 
-fn check_uniform(uniform: &UniformSource) -> Result<(), Stop> {
-    check::present("the warehouse", &uniform.warehouse)?;
-    check::present("the table", &uniform.table)?;
-    let levels = uniform.namespace.len();
+fn check_catalog_name(warehouse: &str, namespace: &[String], table: &str) -> Result<(), Stop> {
+    check::present("the warehouse", warehouse)?;
+    check::present("the table", table)?;
+    let levels = namespace.len();
     if levels == 0 || levels > NAMESPACE_LEVELS_MAX {
         let detail = format!("a namespace must have 1 to {NAMESPACE_LEVELS_MAX} levels");
         return Err(check::invalid(detail));
     }
-    for level in &uniform.namespace {
+    for level in namespace {
         check::present("a level of the namespace", level)?;
-    }
-    if !uniform.table_uuid.is_empty() {
-        check::id("table", &uniform.table_uuid)?;
     }
     Ok(())
 }

@@ -1,9 +1,11 @@
 use super::access_keys::{delete_keys_of, disable_keys_of};
 use super::change::{Applied, Area, Change, Stop, check_basis, done, refuse};
 use super::check;
+use super::nodes::feature_level;
 use super::policies::{check_attached, put_holdings};
 use crate::control::keys::{self as key, Holding};
 use crate::control::ldap::{check_stored_name, ldap_dn};
+use crate::control::level::SESSIONS_STAY_ENDED;
 use crate::control::limits::{GROUPS_PER_USER_MAX, LDAP_GROUPS_MAX, USERS_MAX};
 use crate::control::names::NameProblem;
 use lakeport_proto::control::{DeleteUser, LdapAccount, LdapState, PutUser, Reason, UserRow};
@@ -30,8 +32,16 @@ pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
     row.updated_ms = change.now_ms();
     row.revision = change.revise(Area::Iam);
     let before = there.unwrap_or_default();
+    row.table_grants.clone_from(&before.table_grants);
     let account = row.ldap.take().or_else(|| before.ldap.clone());
     row.ldap = is_ldap.then(|| account.unwrap_or_default());
+    row.enabled_revision = before.enabled_revision;
+    if row.enabled && !before.enabled && feature_level(change)? >= SESSIONS_STAY_ENDED {
+        row.enabled_revision = row.revision;
+        if let Some(account) = row.ldap.as_mut().filter(|_| current.is_some()) {
+            renew_session_id(account, row.revision);
+        }
+    }
     if let (Some(old), Some(new)) = (&before.ldap, &row.ldap)
         && is_another_entry(old, new)
     {
@@ -40,6 +50,15 @@ pub(super) fn put_user(change: &mut Change<'_>, command: PutUser) -> Applied {
     put_all_holdings(change, &row.name, &before, &row);
     change.put(&row_key, &row);
     Ok(done(row.revision))
+}
+
+/// Ends the sessions that an LDAP user started with their password. The ID is no secret, and only has to be a new one.
+fn renew_session_id(account: &mut LdapAccount, revision: u64) {
+    let mut id = account.session_id.to_vec();
+    if let Some(head) = id.first_chunk_mut() {
+        *head = revision.to_be_bytes();
+    }
+    account.session_id = id.into();
 }
 
 /// Whether the DN may now belong to another person, whose rights the former one's keys must not get. From feature level 19 on,

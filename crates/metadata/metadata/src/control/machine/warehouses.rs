@@ -141,7 +141,7 @@ fn delete(change: &mut Change<'_>, id: Uuid, row: &WarehouseRow) {
 }
 
 /// Id of the bucket with this name, which is there and stays.
-fn ready_bucket(change: &Change<'_>, name: &str) -> Result<u64, Stop> {
+pub(super) fn ready_bucket(change: &Change<'_>, name: &str) -> Result<u64, Stop> {
     let bucket_key = key::name(key::BUCKET, name);
     let bucket: BucketRow = change.get("bucket", &bucket_key, Reason::NoSuchBucket, name)?;
     if bucket.state() != BucketState::BucketReady {

@@ -2,7 +2,8 @@ use super::shape::{RowShapeError, time_or_none};
 use crate::control::{ldap_dn, normalize_dn};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    AccessKeyRow, GroupRow, LdapAccount, LdapGroup, LdapState, PolicyRow, Sealed, UserRow,
+    AccessKeyRow, GroupRow, LdapAccount, LdapGroup, LdapState, PolicyRow, Sealed, TableGrant,
+    UserRow,
 };
 use lakeport_types::TimestampMs;
 
@@ -14,10 +15,13 @@ pub struct User {
     pub enabled: bool,
     pub policies: Vec<String>,
     pub groups: Vec<String>,
+    pub table_grants: Vec<TableGrant>,
     pub description: String,
     pub created: TimestampMs,
     pub updated: TimestampMs,
     pub revision: u64,
+    /// The revision at which it was created or last enabled; 0 if unknown. Earlier sessions have ended.
+    pub enabled_revision: u64,
     /// `None` for a local user.
     pub ldap: Option<LdapAccount>,
 }
@@ -28,6 +32,11 @@ fn current_dn(name: &str, label: Option<&String>) -> Option<String> {
 }
 
 impl Group {
+    /// Whether it has a policy or a grant.
+    pub fn has_permissions(&self) -> bool {
+        !self.policies.is_empty() || !self.table_grants.is_empty()
+    }
+
     /// The DN at which a directory's group was last found.
     pub fn dn(&self) -> Option<String> {
         current_dn(&self.name, self.ldap.as_ref().map(|entry| &entry.dn))
@@ -39,6 +48,11 @@ impl Group {
 }
 
 impl User {
+    /// Whether the user has a policy or a grant of their own.
+    pub fn has_permissions(&self) -> bool {
+        !self.policies.is_empty() || !self.table_grants.is_empty()
+    }
+
     /// The DN at which a directory's user was last found.
     pub fn dn(&self) -> Option<String> {
         current_dn(&self.name, self.ldap.as_ref().map(|account| &account.dn))
@@ -61,6 +75,7 @@ pub struct Group {
     /// The policies of a disabled group count for nobody.
     pub enabled: bool,
     pub policies: Vec<String>,
+    pub table_grants: Vec<TableGrant>,
     pub description: String,
     pub created: TimestampMs,
     pub updated: TimestampMs,
@@ -87,6 +102,8 @@ pub struct AccessKey {
     /// When it ends; `None`: never.
     pub expires: Option<TimestampMs>,
     pub revision: u64,
+    /// As [`User::enabled_revision`].
+    pub enabled_revision: u64,
 }
 
 impl AccessKey {
@@ -121,7 +138,9 @@ impl From<UserRow> for User {
             name: row.name,
             enabled: row.enabled,
             policies: row.policies,
+            enabled_revision: row.enabled_revision,
             groups: row.groups,
+            table_grants: row.table_grants,
             ldap: row.ldap,
             description: row.description,
             created: TimestampMs(row.created_ms),
@@ -137,7 +156,9 @@ impl From<User> for UserRow {
             name: user.name,
             enabled: user.enabled,
             policies: user.policies,
+            enabled_revision: user.enabled_revision,
             groups: user.groups,
+            table_grants: user.table_grants,
             ldap: user.ldap,
             description: user.description,
             created_ms: user.created.0,
@@ -153,6 +174,7 @@ impl From<GroupRow> for Group {
             name: row.name,
             enabled: row.enabled,
             policies: row.policies,
+            table_grants: row.table_grants,
             ldap: row.ldap,
             description: row.description,
             created: TimestampMs(row.created_ms),
@@ -164,12 +186,22 @@ impl From<GroupRow> for Group {
 
 impl From<Group> for GroupRow {
     fn from(group: Group) -> Self {
-        let Group { name, enabled, policies, description, created, updated, revision, ldap } =
-            group;
+        let Group {
+            name,
+            enabled,
+            policies,
+            table_grants,
+            description,
+            created,
+            updated,
+            revision,
+            ldap,
+        } = group;
         Self {
             name,
             enabled,
             policies,
+            table_grants,
             description,
             created_ms: created.0,
             updated_ms: updated.0,
@@ -194,6 +226,7 @@ impl TryFrom<AccessKeyRow> for AccessKey {
             enabled: row.enabled,
             description: row.description,
             created: TimestampMs(row.created_ms),
+            enabled_revision: row.enabled_revision,
             expires: time_or_none(row.expires_ms),
             revision: row.revision,
         })
@@ -209,6 +242,7 @@ impl From<AccessKey> for AccessKeyRow {
             secret: Some(Sealed { key_id: key.sealed_by, ciphertext: key.sealed_secret }),
             enabled: key.enabled,
             description: key.description,
+            enabled_revision: key.enabled_revision,
             created_ms: key.created.0,
             expires_ms: key.expires.map_or(0, |at| at.0),
             revision: key.revision,

@@ -26,7 +26,10 @@ pub(crate) use publications::unrecorded;
 pub use publishing::Publishing;
 pub use secrets::{SealedSecret, Setting, SettingEntry, SigningKey};
 pub use shape::RowShapeError;
-pub use share::{IcebergSource, Schema, Share, SharedTable, SharedTableRef, TableSource, Volume};
+pub use share::{
+    CatalogName, DeltaEntry, IcebergSource, Schema, Share, SharedTable, SharedTableRef,
+    TableSource, Volume,
+};
 pub use token::{Federation, LastUse, RateLimits, Recipient, RemovedToken, Token, TokenKind};
 pub use token::{Properties, properties_row};
 pub use withheld::WithheldTable;

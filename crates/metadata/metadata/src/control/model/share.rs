@@ -2,8 +2,9 @@ use super::Publishing;
 use super::shape::{RowShapeError, uuid, uuid_or_none};
 use bytes::Bytes;
 use lakeport_proto::control::{
-    BoundBucket, OwnOptions, PublishedVersion, SchemaRow, SchemaSource, ShareRow, ShareRule,
-    TableIdRow, TableOptions, TableRow, Timeline, UniformSource, VolumeRow, table_row,
+    BoundBucket, EntryKind, EntryRow, OwnOptions, PublishedVersion, SchemaRow, SchemaSource,
+    ShareRow, ShareRule, SharedEntry, TableIdRow, TableOptions, TableRow, Timeline, UniformSource,
+    VolumeRow, table_row,
 };
 use lakeport_restrictions::{Restrictions, bound_table};
 use lakeport_types::TimestampMs;
@@ -81,18 +82,129 @@ pub enum TableSource {
         bucket: String,
         /// Prefix of its keys, without slashes at the ends.
         location: String,
+        /// Its entry in the catalog. `None` if it is shared by location.
+        entry: Option<DeltaEntry>,
     },
     /// An Iceberg table of this store's catalog.
     Uniform(IcebergSource),
 }
 
 impl TableSource {
+    /// A Delta table that is shared by location.
+    pub fn at(bucket: &str, location: &str) -> Self {
+        let location = location.trim_matches('/').to_owned();
+        Self::Delta { bucket: bucket.to_owned(), location, entry: None }
+    }
+
+    /// A table of either format in a warehouse.
+    pub fn of_entry(warehouse: &str, row: &EntryRow) -> Self {
+        let warehouse = warehouse.to_owned();
+        let namespace = row.levels.clone();
+        let table = row.name.clone();
+        let uuid = Uuid::from_slice(&row.uuid).unwrap_or_default();
+        if row.kind() != EntryKind::EntryDelta {
+            return Self::Uniform(IcebergSource {
+                warehouse,
+                namespace,
+                table,
+                uuid: Some(uuid),
+                leave_out_columns: false,
+                shared_revision: u64::MAX,
+            });
+        }
+        let url = row.facts.as_ref().map_or("", |facts| &facts.location);
+        let path = url.trim_start_matches("s3://");
+        let (bucket, location) = path.split_once('/').unwrap_or((path, ""));
+        Self::Delta {
+            bucket: bucket.to_owned(),
+            location: location.to_owned(),
+            entry: Some(DeltaEntry { warehouse, namespace, table, uuid }),
+        }
+    }
+
+    /// Whether it is a Delta table.
+    pub fn is_delta(&self) -> bool {
+        matches!(self, Self::Delta { .. })
+    }
+
+    /// The location of a Delta table, as `s3://BUCKET/PREFIX`.
+    pub fn folder(&self) -> Option<String> {
+        match self {
+            Self::Delta { bucket, location, .. } if location.is_empty() => {
+                Some(format!("s3://{bucket}"))
+            }
+            Self::Delta { bucket, location, .. } => Some(format!("s3://{bucket}/{location}")),
+            Self::Uniform(_) => None,
+        }
+    }
+
+    /// The entry of the catalog as which a Delta table is shared.
+    pub fn delta_entry(&self) -> Option<&DeltaEntry> {
+        match self {
+            Self::Delta { entry, .. } => entry.as_ref(),
+            Self::Uniform(_) => None,
+        }
+    }
+
+    /// The name in the catalog under which it was shared. `None` if it is shared by location.
+    pub fn catalog_name(&self) -> Option<CatalogName<'_>> {
+        let (warehouse, namespace, table) = match self {
+            Self::Delta { entry, .. } => {
+                let entry = entry.as_ref()?;
+                (&entry.warehouse, &entry.namespace, &entry.table)
+            }
+            Self::Uniform(source) => (&source.warehouse, &source.namespace, &source.table),
+        };
+        Some(CatalogName { warehouse, namespace, table })
+    }
+
     /// Its bucket. A warehouse has the name of its bucket.
     pub fn bucket(&self) -> &str {
         match self {
             Self::Delta { bucket, .. } => bucket,
             Self::Uniform(source) => &source.warehouse,
         }
+    }
+}
+
+/// The name of a table in the catalog. It is displayed as `WAREHOUSE/NAMESPACE/TABLE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CatalogName<'a> {
+    pub warehouse: &'a str,
+    pub namespace: &'a [String],
+    pub table: &'a str,
+}
+
+impl fmt::Display for CatalogName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.warehouse, self.namespace.join("."), self.table)
+    }
+}
+
+/// A Delta table of this store's catalog: [`crate::control::ControlView::entry_behind`] finds it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeltaEntry {
+    pub warehouse: String,
+    /// The levels of its namespace when it was added to the share.
+    pub namespace: Vec<String>,
+    /// Its name then.
+    pub table: String,
+    /// The entry, whatever it is called now. The catalog chooses it at random, so no later entry has it.
+    pub uuid: Uuid,
+}
+
+impl From<DeltaEntry> for SharedEntry {
+    fn from(DeltaEntry { warehouse, namespace, table, uuid }: DeltaEntry) -> Self {
+        Self { warehouse, namespace, table, uuid: Bytes::copy_from_slice(uuid.as_bytes()) }
+    }
+}
+
+impl TryFrom<SharedEntry> for DeltaEntry {
+    type Error = RowShapeError;
+
+    fn try_from(row: SharedEntry) -> Result<Self, RowShapeError> {
+        let uuid = uuid("shared entry", &row.uuid)?;
+        Ok(Self { warehouse: row.warehouse, namespace: row.namespace, table: row.table, uuid })
     }
 }
 
@@ -423,9 +535,11 @@ impl TryFrom<TableRow> for SharedTable {
         } = row;
         let what = "shared table";
         let source = match source {
-            Some(table_row::Source::Delta(d)) => {
-                TableSource::Delta { bucket: d.bucket, location: d.location }
-            }
+            Some(table_row::Source::Delta(d)) => TableSource::Delta {
+                bucket: d.bucket,
+                location: d.location,
+                entry: d.entry.map(DeltaEntry::try_from).transpose()?,
+            },
             Some(table_row::Source::Uniform(u)) => TableSource::Uniform(IcebergSource {
                 uuid: uuid_or_none(what, &u.table_uuid)?,
                 warehouse: u.warehouse,

@@ -15,8 +15,8 @@ pub struct WithheldTable {
 impl From<TableSource> for new_table::Source {
     fn from(source: TableSource) -> Self {
         match source {
-            TableSource::Delta { bucket, location } => {
-                Self::Delta(DeltaSource { bucket, location })
+            TableSource::Delta { bucket, location, entry } => {
+                Self::Delta(DeltaSource { bucket, location, entry: entry.map(Into::into) })
             }
             TableSource::Uniform(source) => Self::Uniform(source.into()),
         }

@@ -1,17 +1,26 @@
 use super::ControlView;
+use crate::control::grants::{self, Granted};
 use crate::control::keys as key;
 use crate::control::limits::ONCE_KEPT_MS;
-use crate::control::locations;
+use crate::control::locations::{self, DeltaId};
 use crate::control::model::{IcebergSource, Publishing, SharedTable, TableSource};
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, decode, lookup, lookup_uuid, scan};
 use crate::control::table_locations::{AddedLocation, LocationKind, TableLocations};
 use lakeport_proto::control::{
-    DeltaVersionRow, DroppedTableRow, EntryKind, EntryRow, NamespaceRow, OnceRow, WarehouseRow,
+    DeltaVersionRow, DroppedTableRow, EntryKind, EntryRow, NamespaceRow, OnceRow, TableGrant,
+    WarehouseRow,
 };
 use lakeport_types::BucketId;
 use std::collections::BTreeSet;
 use uuid::Uuid;
+
+/// The kinds of entry, which share one space of names.
+pub(crate) const ENTRY_KINDS: [EntryKind; 3] =
+    [EntryKind::EntryTable, EntryKind::EntryView, EntryKind::EntryDelta];
+
+/// The kinds of entry that are tables.
+pub const TABLE_KINDS: [EntryKind; 2] = [EntryKind::EntryTable, EntryKind::EntryDelta];
 
 impl ControlView {
     /// A warehouse by its name. Its bucket is the one with the row's id, not one that has its name
@@ -69,14 +78,14 @@ impl ControlView {
         self.list::<NamespaceRow, _>("namespace", &prefix, after.map(str::as_bytes), n_max)
     }
 
-    /// The table or the view with this name: there is never both.
+    /// The Iceberg table, view or Delta table with this name.
     pub fn entry(
         &self,
         warehouse: Uuid,
         levels: &[String],
         name: &str,
     ) -> Result<Option<EntryRow>, ReadError> {
-        for kind in [EntryKind::EntryTable, EntryKind::EntryView] {
+        for kind in ENTRY_KINDS {
             let entry_key = key::entry(warehouse, levels, kind, name);
             if let Some(row) = self.get::<EntryRow, _>("entry", &entry_key)? {
                 return Ok(Some(row));
@@ -187,7 +196,56 @@ impl ControlView {
         self.list::<EntryRow, _>("entry", &prefix, after.map(str::as_bytes), n_max)
     }
 
-    /// The table or view whose location is or holds this path (`s3://…`), compared by whole
+    /// As [`Self::entries`], for several kinds together.
+    pub fn entries_of_kinds(
+        &self,
+        warehouse: Uuid,
+        levels: &[String],
+        kinds: &[EntryKind],
+        after: Option<&str>,
+        n_max: usize,
+    ) -> Result<Vec<EntryRow>, ReadError> {
+        let mut rows = Vec::new();
+        for kind in kinds {
+            rows.extend(self.entries(warehouse, levels, *kind, after, n_max)?);
+        }
+        rows.sort_by(|a, b| a.name.cmp(&b.name));
+        rows.truncate(n_max);
+        Ok(rows)
+    }
+
+    /// The Delta table whose location is or holds this path (`s3://…`), with its warehouse.
+    pub fn delta_entry_at(
+        &self,
+        path: &str,
+    ) -> Result<Option<(WarehouseRow, EntryRow)>, ReadError> {
+        match locations::delta_around(self.rows(), path)? {
+            Some(id) => self.delta_entry(id),
+            None => Ok(None),
+        }
+    }
+
+    /// The Delta tables at or inside a location (`s3://…`), at most `n_max`, with their warehouses.
+    pub fn delta_entries_within(
+        &self,
+        location: &str,
+        n_max: usize,
+    ) -> Result<Vec<(WarehouseRow, EntryRow)>, ReadError> {
+        let ids = locations::delta_within(self.rows(), location, n_max)?;
+        ids.into_iter().filter_map(|id| self.delta_entry(id).transpose()).collect()
+    }
+
+    /// Returns `None` on a replica that has the table's bucket without its warehouse.
+    fn delta_entry(&self, id: DeltaId) -> Result<Option<(WarehouseRow, EntryRow)>, ReadError> {
+        Ok(self.warehouse_by_id(id.warehouse)?.zip(self.entry_by_uuid(id.warehouse, id.table)?))
+    }
+
+    /// Looks up the table or namespace of a grant. Returns `None` while the grant is without effect.
+    pub fn granted(&self, grant: &TableGrant) -> Result<Option<Granted>, ReadError> {
+        grants::resolve(self.rows(), grant)
+    }
+
+    /// The Iceberg table or view whose location is or holds this path (`s3://…`), compared by whole
     /// segments: `s3://lake/a` does not hold `s3://lake/ab`.
     pub fn entry_at(&self, warehouse: Uuid, path: &str) -> Result<Option<EntryRow>, ReadError> {
         match locations::around(self.rows(), warehouse, path)? {
@@ -199,13 +257,12 @@ impl ControlView {
         }
     }
 
-    /// Whether a table or view lies at this location (`s3://…`), in it or around it.
+    /// Whether a table of either format or a view lies at this location (`s3://…`), in it or around it.
     pub fn is_taken(&self, warehouse: Uuid, location: &str) -> Result<bool, ReadError> {
-        let there = locations::overlapping(self.rows(), warehouse, location)?;
-        Ok(there.is_some())
+        locations::is_taken(self.rows(), Some(warehouse), location)
     }
 
-    /// The tables and views with a location at or inside this one (`s3://…`), at most `n_max`.
+    /// The Iceberg tables and views with a location at or inside this one (`s3://…`), at most `n_max`.
     pub fn entries_within(
         &self,
         warehouse: Uuid,

@@ -1,13 +1,15 @@
 use super::ControlView;
 use crate::control::keys::{self as key, Holding};
-use crate::control::ldap_name;
 use crate::control::limits::{ACCESS_KEYS_PER_USER_MAX, IDENTITY_PROVIDERS_MAX};
 use crate::control::model::{AccessKey, Group, IdentityProvider, PolicyDocument, User};
 use crate::control::read_error::ReadError;
 use crate::control::rows::{corrupt, rest_as_text, scan};
+use crate::control::{Grantee, ldap_name};
 use lakeport_iam::BuiltInPolicy;
 use lakeport_iam::statements::Statements;
-use lakeport_proto::control::{AccessKeyRow, GroupRow, IdentityProviderRow, PolicyRow, UserRow};
+use lakeport_proto::control::{
+    AccessKeyRow, GroupRow, IdentityProviderRow, PolicyRow, TableGrant, UserRow,
+};
 use lakeport_types::TimestampMs;
 
 impl ControlView {
@@ -123,6 +125,21 @@ impl ControlView {
             Ok(PolicyDocument { name: format!("{name} (Deny statements)"), document, ..whole })
         });
         names.iter().map(attached).chain(denials).collect()
+    }
+
+    /// The grants that count for a user: their own, and those of each group that is enabled and not missing from its
+    /// directory. Grantees without grants are left out.
+    pub fn table_grants_of(
+        &self,
+        user: &User,
+    ) -> Result<Vec<(Grantee, Vec<TableGrant>)>, ReadError> {
+        let mut all = vec![(Grantee::User(user.name.clone()), user.table_grants.clone())];
+        for name in &user.groups {
+            let group = self.group(name)?.filter(|group| group.enabled && !group.is_missing());
+            all.extend(group.map(|group| (Grantee::Group(group.name), group.table_grants)));
+        }
+        all.retain(|(_, grants)| !grants.is_empty());
+        Ok(all)
     }
 
     /// The directory's groups. Their names have a common prefix, so they follow each other.

@@ -24,6 +24,8 @@ mod verdicts;
 mod volumes;
 
 pub use cache::ControlCache;
+pub(crate) use catalog::ENTRY_KINDS;
+pub use catalog::TABLE_KINDS;
 pub(crate) use history::PUBLISHED_CHANGES_MS;
 pub use history::{PROMISE_RENEWALS, Promised};
 pub use preview::Scratch;
@@ -151,6 +153,14 @@ impl ControlView {
     /// Revision of the last change of warehouses, namespaces, tables or views.
     pub fn catalog_revision(&self) -> u64 {
         self.inner.counters.catalog_revision
+    }
+
+    /// As [`Self::catalog_revision`]. From feature level 21, commits don't advance it, even those that move a table.
+    pub fn names_revision(&self) -> u64 {
+        match self.inner.counters.names_revision {
+            0 => self.catalog_revision(),
+            revision => revision,
+        }
     }
 
     /// Revision of the last change of the cluster map.

@@ -1,12 +1,12 @@
 //! Whether a shared table or volume is still what its owner shared, and whether a folder would open what a share withholds.
 
-use super::ControlView;
+use super::{ControlView, TABLE_KINDS};
 use crate::control::model::{
-    Bucket, IcebergSource, SharedTable, SharedTableRef, TableSource, Volume,
+    Bucket, CatalogName, SharedTable, SharedTableRef, TableSource, Volume,
 };
 use crate::control::read_error::ReadError;
 use crate::control::table_locations::TableLocations;
-use lakeport_proto::control::EntryRow;
+use lakeport_proto::control::{EntryKind, EntryRow, WarehouseRow};
 use lakeport_types::TimestampMs;
 use uuid::Uuid;
 
@@ -46,6 +46,51 @@ impl ControlView {
         Ok(later.map(|bucket| bucket.name))
     }
 
+    /// Whether a Delta table was shared as an entry of the catalog that has been dropped since. Its files may still be
+    /// there, but nothing of it may be served.
+    pub fn has_lost_entry(&self, table: &TableSource) -> Result<bool, ReadError> {
+        Ok(table.delta_entry().is_some() && self.entry_behind(table)?.is_none())
+    }
+
+    /// The entry of the catalog behind a shared table of either format, with its warehouse. For a Delta table that is
+    /// shared by location, this is the entry that is registered there now.
+    pub fn entry_behind(
+        &self,
+        table: &TableSource,
+    ) -> Result<Option<(WarehouseRow, EntryRow)>, ReadError> {
+        let found = match table {
+            TableSource::Uniform(source) => return self.shared_entry(source),
+            TableSource::Delta { entry: None, .. } => {
+                self.delta_entry_at(&table.folder().unwrap_or_default())?
+            }
+            TableSource::Delta { entry: Some(entry), .. } => {
+                let Some(warehouse) = self.warehouse(&entry.warehouse)? else {
+                    return Ok(None);
+                };
+                let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+                self.entry_by_uuid(id, entry.uuid)?.map(|row| (warehouse, row))
+            }
+        };
+        Ok(found.filter(|(_, row)| {
+            row.kind() == EntryKind::EntryDelta
+                && row.facts.as_ref().map(|facts| &facts.location) == table.folder().as_ref()
+        }))
+    }
+
+    /// The table of either format that has a name now.
+    pub fn table_named(&self, name: CatalogName<'_>) -> Result<Option<EntryRow>, ReadError> {
+        let Some(warehouse) = self.warehouse(name.warehouse)? else {
+            return Ok(None);
+        };
+        let bucket = self.bucket(name.warehouse)?;
+        if bucket.is_none_or(|bucket| bucket.id.0 != warehouse.bucket_id) {
+            return Ok(None);
+        }
+        let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
+        let entry = self.entry(id, name.namespace, name.table)?;
+        Ok(entry.filter(|entry| TABLE_KINDS.contains(&entry.kind())))
+    }
+
     /// Whether the bucket of a volume was deleted since it was shared.
     pub fn has_lost_bucket(&self, volume: &Volume) -> Result<bool, ReadError> {
         let bucket = self.bucket(&volume.bucket)?;
@@ -66,7 +111,9 @@ impl ControlView {
         if let Some(table_ref) = self.table_by_id(id)?.filter(is_meant)
             && let Some(table) = self.table(share, &table_ref.schema, &table_ref.name)?
         {
-            return Ok(self.lost_bucket(&table)?.is_none() && !self.view_state(&table)?.is_closed());
+            return Ok(self.lost_bucket(&table)?.is_none()
+                && !self.has_lost_entry(&table.source)?
+                && !self.view_state(&table)?.is_closed());
         }
         if let Some(table_ref) = self.volume_by_id(id)?.filter(is_meant)
             && let Some(volume) = self.volume(share, &table_ref.schema, &table_ref.name)?
@@ -76,13 +123,14 @@ impl ControlView {
         Ok(false)
     }
 
-    /// The Iceberg table that has taken the name under which a table was shared.
-    pub fn successor(&self, shared: &IcebergSource) -> Result<Option<EntryRow>, ReadError> {
-        let by_name = IcebergSource { uuid: None, ..shared.clone() };
-        let Some((_, named)) = self.shared_entry(&by_name)? else {
+    /// The table of the same format that has taken the name in the catalog under which a table was shared.
+    pub fn successor(&self, shared: &TableSource) -> Result<Option<EntryRow>, ReadError> {
+        let named = shared.catalog_name().map(|name| self.table_named(name)).transpose()?;
+        let is_alike = |row: &EntryRow| (row.kind() == EntryKind::EntryDelta) == shared.is_delta();
+        let Some(named) = named.flatten().filter(is_alike) else {
             return Ok(None);
         };
-        let own = self.shared_entry(shared)?;
+        let own = self.entry_behind(shared)?;
         let is_other = own.is_none_or(|(_, own)| own.uuid != named.uuid);
         Ok(is_other.then_some(named))
     }
@@ -91,7 +139,7 @@ impl ControlView {
     pub fn folders_of(&self, table: &SharedTable) -> Result<Vec<String>, ReadError> {
         let mut folders = table.options.allowed_locations.clone();
         match &table.source {
-            TableSource::Delta { bucket, location } => {
+            TableSource::Delta { bucket, location, .. } => {
                 folders.insert(0, format!("s3://{bucket}/{location}"));
             }
             TableSource::Uniform(source) => {

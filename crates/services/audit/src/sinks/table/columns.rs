@@ -6,7 +6,7 @@ use arrow::array::{
     ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
-use lakeport_admin_api::AuditRecord;
+use lakeport_admin_api::{AuditRecord, ColumnExposure};
 use lakeport_iceberg_format::{ColumnType, TableMetadata};
 use lakeport_table_write::{PartitionedWriter, WriteError, WriteSpec, WrittenFile};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
@@ -64,12 +64,23 @@ const COLUMNS: [(&str, Column); 30] = [
 ];
 
 /// Columns that tables of earlier releases get later, after any of their owner's. So they are found by name.
-const LATER_COLUMNS: [(&str, Column); 4] = [
+const LATER_COLUMNS: [(&str, Column); 11] = [
     ("source", Column::Text(|r| r.source.as_deref())),
     ("source_id", Column::Text(|r| r.source_id.as_deref())),
     ("revision", Column::Long(|r| r.revision)),
     ("changes", Column::Json(|r| (!r.changes.is_empty()).then(|| json!(r.changes).to_string()))),
+    ("user_name", Column::Text(|r| r.user.as_deref())),
+    ("source_location", Column::Text(|r| r.location.as_deref())),
+    ("read_through", Column::Text(|r| r.through.as_deref())),
+    ("visible_columns", Column::Json(|r| names(&r.columns))),
+    ("masked_columns", Column::Json(|r| names(&r.masked_columns))),
+    ("withheld_columns", Column::Json(|r| names(&r.withheld_columns))),
+    ("other_columns", Column::Text(|r| r.other_columns.as_ref().map(ColumnExposure::as_str))),
 ];
+
+fn names(names: &[String]) -> Option<String> {
+    (!names.is_empty()).then(|| json!(names).to_string())
+}
 
 impl Column {
     fn types(&self) -> (&'static str, DataType) {

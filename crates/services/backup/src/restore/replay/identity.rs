@@ -139,6 +139,9 @@ impl Work<'_> {
         // The directory would give an LDAP group its members, even if only one state has the group.
         let name = &subject.name;
         let is_ldap = ldap_dn(&subject.name).is_some();
+        if subject.was_removed {
+            self.revoke_all_of_group(name, "it was removed")?;
+        }
         let ldap = self
             .newest
             .map(|newest| newest.group(name))
@@ -165,6 +168,9 @@ impl Work<'_> {
         if policies.is_empty() && is_disabled && row.enabled {
             (row.enabled, done) = (false, vec!["disabled".to_owned()]);
         } else {
+            if !done.is_empty() && (is_disabled || !row.enabled) {
+                self.revoke_all_of_group(name, "it was disabled, but has to deny")?;
+            }
             (row.enabled, row.policies) = (true, policies);
         }
         let put = Kind::PutGroup(PutGroup { group: Some(row), ..PutGroup::default() });

@@ -5,6 +5,7 @@
 //! **Invariants:** nobody gets more access than the last state of either gives, no lock is weakened,
 //! and every node computes the same rows from the same surveys.
 
+mod grants;
 mod identity;
 mod locks;
 mod sharing;
@@ -68,7 +69,7 @@ pub struct Replay {
 #[derive(Default)]
 struct Subject {
     object: Object,
-    /// The share of a table, volume or source; the recipient of a grant.
+    /// The share of a table, volume or source; the recipient of a grant; the user or group of a table grant.
     owner: String,
     name: String,
     id: Option<String>,
@@ -204,6 +205,7 @@ fn subjects(entries: &[&Entry]) -> Vec<Subject> {
         Object::BucketPolicy,
         Object::User,
         Object::Group,
+        Object::TableGrant,
         Object::AccessKey,
     ];
     for entry in entries {
@@ -221,6 +223,10 @@ fn subjects(entries: &[&Entry]) -> Vec<Subject> {
                     let recipient = name.or(entry.recipient.as_ref());
                     (recipient.map(|name| fold_name(name)), fold_name(&change.name))
                 }
+                Object::TableGrant => match access.and_then(grants::identify) {
+                    Some((grantee, target)) => (Some(grantee), target),
+                    None => continue,
+                },
                 Object::BucketPolicy => {
                     (access.and_then(|a| a.source_id.clone()), change.name.clone())
                 }
@@ -266,6 +272,7 @@ impl Work<'_> {
                     Object::BucketPolicy => self.bucket_policy(subject, state),
                     Object::User => self.user(subject, state, subjects),
                     Object::Group => self.group(subject, state, subjects),
+                    Object::TableGrant => self.table_grant(subject, state),
                     Object::AccessKey => self.access_key(subject, state),
                     _ => Ok(()),
                 }?;

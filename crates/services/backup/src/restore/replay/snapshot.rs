@@ -229,9 +229,12 @@ impl Work<'_> {
         for subject in narrowed.subjects {
             let object = INTERSECTED
                 .iter()
+                .chain(&[(tag::ENTRY, "tableGrant")])
                 .find(|(kind, _)| *kind == subject.kind)
                 .map_or("", |(_, object)| object);
-            let what = if subject.is_closed {
+            let what = if subject.is_closed && subject.kind == tag::ENTRY {
+                "revoked"
+            } else if subject.is_closed {
                 "disabled"
             } else {
                 "limited to what its last state permitted"

@@ -17,7 +17,7 @@ use lakeport_sharing_policy::access::exemption::{
 };
 use lakeport_sharing_policy::access::lineage::{self, is_same_table};
 use lakeport_sharing_policy::access::sources::{
-    self, is_excluded, is_in_reach, recorded_name, source_location,
+    self, covers_bucket, is_excluded, is_in_reach, recorded_name, source_location,
 };
 use lakeport_sharing_policy::access::withheld::{Rows, row_of};
 use std::collections::BTreeSet;
@@ -31,16 +31,28 @@ struct Last<'a> {
     restrictions: Restrictions<'a>,
     options: Option<&'a TableOptions>,
     is_closed: bool,
+    /// Whether it is known that a namespace no longer shares Delta tables of other buckets.
+    lacks_other_buckets: bool,
 }
 
 impl<'a> Last<'a> {
     fn recorded(access: &'a Access) -> Self {
-        Self { restrictions: access.restrictions(), options: None, is_closed: access.closed }
+        Self {
+            restrictions: access.restrictions(),
+            options: None,
+            is_closed: access.closed,
+            lacks_other_buckets: false,
+        }
     }
 
     fn of_table(table: &'a SharedTable) -> Self {
         let is_closed = table.options.view.iter().any(|view| view.closed);
-        Self { restrictions: table.restrictions(), options: Some(&table.options), is_closed }
+        Self {
+            restrictions: table.restrictions(),
+            options: Some(&table.options),
+            is_closed,
+            lacks_other_buckets: false,
+        }
     }
 
     /// Says what it has changed. The error is the reason for removing the table instead.
@@ -151,10 +163,7 @@ fn source_in(access: &Access) -> Option<TableSource> {
     let text = access.source.as_deref()?;
     if let Some(path) = text.strip_prefix("s3://") {
         let (bucket, location) = path.split_once('/')?;
-        return Some(TableSource::Delta {
-            bucket: bucket.to_owned(),
-            location: location.trim_matches('/').to_owned(),
-        });
+        return Some(TableSource::at(bucket, location));
     }
     let (warehouse, (namespace, table)) =
         text.split_once('/').and_then(|(first, rest)| Some((first, rest.split_once('/')?)))?;
@@ -177,8 +186,7 @@ fn is_related(table: &SharedTable, later: &SharedTable) -> bool {
 }
 
 fn has_same_name(a: &TableSource, b: &TableSource) -> bool {
-    a == b
-        || matches!((a, b), (TableSource::Uniform(a), TableSource::Uniform(b)) if a.to_string() == b.to_string())
+    a == b || a.catalog_name().is_some_and(|name| Some(name) == b.catalog_name())
 }
 
 fn label(share: &Share, schema: &str, name: &str) -> String {
@@ -306,6 +314,10 @@ impl Work<'_> {
             }
             let excluded = except(last.restrictions.exclude, &source.exclude);
             options.own.take_if(|_| !done.is_empty());
+            if source.other_buckets && last.lacks_other_buckets {
+                source.other_buckets = false;
+                done.push("Delta tables of other buckets no longer shared".to_owned());
+            }
             done.extend(excluded.iter().map(|pattern| format!("{pattern} excluded")));
             source.exclude.extend(excluded);
             Ok(done.join(", "))
@@ -332,6 +344,9 @@ impl Work<'_> {
         {
             match source.as_ref().zip(last) {
                 None => self.rediscover(share, table)?,
+                Some((source, _)) if !covers_bucket(source, &table.source) => {
+                    self.rediscover(share, table)?
+                }
                 Some((source, _)) if is_excluded(source, &table.name) => {
                     self.withhold(share, table, "")?
                 }
@@ -473,6 +488,7 @@ impl Work<'_> {
                     restrictions: Restrictions::of_source(last),
                     options: last.options.as_ref(),
                     is_closed: false,
+                    lacks_other_buckets: !last.other_buckets,
                 });
                 self.restrict_source(&share, &schema, source, last.as_ref())?;
             }
@@ -518,8 +534,10 @@ impl Work<'_> {
             let mut own = all.iter().filter(|(schema, _)| *schema == table.schema);
             if own.any(|(_, source)| {
                 table.restrictions().is_wider_than(&Restrictions::of_source(source))
-            }) || later.iter().any(|row| row.table.source.bucket() == table.source.bucket())
-                || (is_restricted_later && !is_restricted(&table.options))
+            }) || later.iter().any(|row| {
+                row.table.source.bucket() == table.source.bucket()
+                    || table.source.delta_entry().is_some()
+            }) || (is_restricted_later && !is_restricted(&table.options))
             {
                 self.rediscover(share, &table)?;
                 if let Some(successor) = newest.table(share.id, &table.schema, &table.name)?

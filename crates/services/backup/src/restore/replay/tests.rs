@@ -6,13 +6,15 @@ use lakeport_admin_api::{AuditOutcome, AuditRecord, BASE};
 use lakeport_env::SeededRandom;
 use lakeport_iam::statements::Statements;
 use lakeport_kv::{Family, Kv, MemKv};
-use lakeport_metadata::control::ControlMachine;
+use lakeport_metadata::control::{ControlMachine, edits};
 use lakeport_metadata::{ApplyContext, Overlay, StateMachine};
 use lakeport_proto::control::{
-    CreateShare, CreateToken, DeltaSource, IndexGroupRow, Initialize, NewTable, NodeRow, PutPolicy,
-    PutRecipient, PutUser, SchemaSource, SetSchemaSource, UserRow, new_table,
+    CreateShare, CreateToken, DeltaSource, GroupRow, IndexGroupRow, Initialize, NewTable, NodeRow,
+    PutPolicy, PutRecipient, PutUser, SchemaSource, SetSchemaSource, TableGrant, UserRow,
+    new_table,
 };
 use lakeport_types::ClusterId;
+use prost::Message;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -20,6 +22,7 @@ const BACKUP_MS: u64 = 1_800_000_000_000;
 const SHARE: Uuid = Uuid::from_u128(1);
 const RECIPIENT: Uuid = Uuid::from_u128(2);
 const TOKEN: Uuid = Uuid::from_u128(3);
+const TABLE: Uuid = Uuid::from_u128(4);
 /// Above the backup's revision.
 const LATER: u64 = 100;
 
@@ -40,6 +43,7 @@ fn share() -> CreateShare {
         source: Some(new_table::Source::Delta(DeltaSource {
             bucket: "lake".to_owned(),
             location: name.to_owned(),
+            entry: None,
         })),
         history: true,
         discovered: true,
@@ -83,7 +87,8 @@ fn bootstrapped() -> OfflineControl {
     control
 }
 
-/// A share of a prefix with two tables, its recipient with a token, and a user with an Allow and a Deny.
+/// A share of a prefix with two tables, its recipient with a token, a user with an Allow and a Deny, and a group
+/// that may write a table and a namespace.
 fn backed_up() -> OfflineControl {
     let put_policy = |name: &str, effect| {
         Kind::PutPolicy(PutPolicy {
@@ -121,6 +126,16 @@ fn backed_up() -> OfflineControl {
     ] {
         assert_eq!(control.apply(command).unwrap(), None);
     }
+    let grant = TableGrant { warehouse: "lake".to_owned(), write: true, ..TableGrant::default() };
+    let table_grants = vec![
+        TableGrant { table_uuid: bytes(TABLE), ..grant.clone() },
+        TableGrant { namespace: vec!["n".to_owned()], ..grant },
+    ];
+    let team =
+        GroupRow { name: "team".to_owned(), enabled: true, table_grants, ..GroupRow::default() };
+    control
+        .change(edits::Object::Group(team.name.clone()).key(), Some(team.encode_to_vec().into()))
+        .unwrap();
     control
 }
 
@@ -190,6 +205,59 @@ fn only_the_last_certain_state_after_the_backup_lifts_a_revocation() {
         let (view, listed) = restore(RECORDED_CHANGES_LEVEL, records);
         assert_eq!(view.is_granted(RECIPIENT, SHARE).unwrap(), is_granted);
         assert_eq!(listed.is_empty(), is_granted);
+    }
+}
+
+/// The group's grant on the table, which has this name by now, becomes read, write or none.
+fn table_grant(revision: u64, name: &str, write: Option<bool>) -> AuditRecord {
+    let state = |write: bool| json!({ "tableGrant": { "group": "team", "warehouse": "lake", "tableId": TABLE.to_string(), "write": write } });
+    let change = json!({ "object": "tableGrant", "name": name, "before": state(true), "after": write.map(state) });
+    let changes = vec![serde_json::from_value(change).unwrap()];
+    AuditRecord { changes, ..record(revision, "tableGrant", name, Value::Null) }
+}
+
+/// Whether each of the group's grants allows writing.
+fn grants_of_team(view: &ControlView) -> Vec<bool> {
+    view.group("team").unwrap().unwrap().table_grants.iter().map(|grant| grant.write).collect()
+}
+
+#[test]
+fn a_table_grant_permits_no_more_than_its_last_certain_state() {
+    let revoke = table_grant(LATER, "lake/n/t", None);
+    let again = |write| table_grant(LATER + 1, "lake/n/renamed", Some(write));
+    let uncertain = AuditRecord { outcome: AuditOutcome::Unknown, ..again(true) };
+    for (records, expected) in [
+        (vec![revoke.clone()], &[true][..]),
+        (vec![table_grant(1, "lake/n/t", None)], &[true, true]),
+        (vec![revoke.clone(), again(true)], &[true, true]),
+        (vec![revoke.clone(), again(false)], &[false, true]),
+        (vec![revoke, uncertain], &[true]),
+    ] {
+        let (view, listed) = restore(RECORDED_CHANGES_LEVEL, records);
+        assert_eq!(grants_of_team(&view), expected);
+        assert_eq!(listed.is_empty(), expected == [true, true]);
+    }
+}
+
+#[test]
+fn a_group_loses_its_grants_if_it_was_replaced_or_stays_enabled_only_to_deny() {
+    let group = |revision, after| record(revision, "group", "team", after);
+    let (view, _) = restore(RECORDED_CHANGES_LEVEL, vec![group(LATER, json!({ "enabled": true }))]);
+    assert_eq!(grants_of_team(&view), [true, true]);
+    let replaced = vec![group(LATER, Value::Null), group(LATER + 1, json!({ "enabled": true }))];
+    let disabled = vec![
+        AuditRecord {
+            outcome: AuditOutcome::Unknown,
+            ..group(LATER, json!({ "enabled": true, "policies": ["closed"] }))
+        },
+        AuditRecord {
+            outcome: AuditOutcome::Unknown,
+            ..group(LATER + 1, json!({ "enabled": false }))
+        },
+    ];
+    for records in [replaced, disabled] {
+        let (view, _) = restore(RECORDED_CHANGES_LEVEL, records);
+        assert!(view.group("team").unwrap().unwrap().enabled && grants_of_team(&view).is_empty());
     }
 }
 

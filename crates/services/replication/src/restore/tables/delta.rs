@@ -8,6 +8,7 @@ use crate::node::run_all;
 use crate::wire::{BucketRef, Item};
 use bytes::Bytes;
 use futures::FutureExt;
+use lakeport_metadata::control::CatalogName;
 use lakeport_object::{ListObjects, ReadView};
 use lakeport_table_read::{
     DELETE_KEYS_MAX, Error as TableError, MemoryTableStore, Payload, Settings, TableReader,
@@ -82,12 +83,33 @@ pub(super) async fn has_log(run: &Run, bucket: &BucketRef, root: &str) -> Result
     }
 }
 
+/// What has become of a Delta log.
+pub(super) struct Outcome {
+    step: Step,
+    /// The restored version. `None` if the step needs `--overwrite`, and was not taken.
+    version: Option<u64>,
+}
+
+impl Outcome {
+    /// The step that was taken, and where it has led.
+    pub(super) fn done(self) -> Option<(Step, String)> {
+        self.version.map(|version| (self.step, format!("version {version}")))
+    }
+
+    /// Whether the folder keeps the log of a table that has replaced the earlier one.
+    pub(super) fn leaves_other_table(&self) -> bool {
+        self.step == Step::Replace && self.version.is_none()
+    }
+}
+
 impl Tables<'_> {
+    /// `past_name` is that of the catalog entry which is restored with it.
     pub(super) async fn restore_delta(
         &self,
         name: &str,
         root: &str,
-    ) -> Result<Option<(Step, String)>, Failure> {
+        past_name: Option<CatalogName<'_>>,
+    ) -> Result<Outcome, Failure> {
         let run = self.run;
         if !root.starts_with(&self.area.from.prefix) && !self.is_in_place() {
             return Err("a log is not copied without its table; name the table's folder".into());
@@ -100,10 +122,19 @@ impl Tables<'_> {
         let state = self.replay(root, &past, &table).await?;
         let (step, rollback) = self.plan(&table, &past, &live, state.as_ref()).await?;
         if !self.may(name, step)? {
-            return Ok(None);
+            return Ok(Outcome { step, version: None });
         }
+        let url = format!("s3://{}/{}", table.bucket, table.prefix);
+        let registered = run.node.view().await?.delta_entry_at(&url)?;
+        let live_name = registered.as_ref().map(|(warehouse, row)| CatalogName {
+            warehouse: &warehouse.name,
+            namespace: &row.levels,
+            table: &row.name,
+        });
+        let names: Vec<_> = past_name.into_iter().chain(live_name).collect();
         let is_last = Box::pin(self.is_last_commit(root, version, &past)).await?;
-        let restored = Restored::Delta { root, location: &table.prefix, version, is_last };
+        let restored =
+            Restored::Delta { root, location: &table.prefix, names: &names, version, is_last };
         self.check_shares(restored, step).await?;
         if rollback.is_none() && step != Step::Nothing {
             self.check_undelayed(restored, &table, version).await?;
@@ -138,7 +169,7 @@ impl Tables<'_> {
             }
         }
         self.resume_shares(restored, step).await?;
-        Ok(Some((step, format!("version {version}"))))
+        Ok(Outcome { step, version: Some(version) })
     }
 
     /// Whether this store knows that the log has had no other commit from `version` on since the restored time.

@@ -4,13 +4,16 @@
 use super::access::{Widening, is_known};
 use super::files::etag;
 use super::shares::{Restored, Shared, Shares};
-use super::{Area, Run, Tables, folder, iceberg};
+use super::{Area, Place, Run, Tables, entries, folder};
 use crate::error::{Error, Result};
 use crate::restore::retrying;
 use crate::wire::Item;
 use futures::FutureExt;
 use lakeport_lifecycle::folders_of;
+use lakeport_metadata::control::CatalogName;
+use lakeport_metadata::control::past_catalog::PastEntry;
 use lakeport_metadata::index::log_folder;
+use lakeport_proto::control::EntryKind;
 use lakeport_table_write::restore::PastTable;
 use std::collections::BTreeMap;
 use tokio::sync::OnceCell;
@@ -63,11 +66,21 @@ async fn openings(run: &Run, area: &Area) -> Result<Openings> {
     let tables = shares.tables.iter().map(|one| &one.since);
     let mut widenings = tables.chain(shares.sources.iter().map(|one| &one.since));
     let is_widened = widenings.any(|since| since.follows(run));
-    if is_widened && let Some(warehouse) = iceberg::warehouse(run, &area.from.bucket).await? {
-        for entry in warehouse.entries {
-            let past = &PastTable { row: entry.row, until_ms: entry.until_ms };
-            let restored = Restored::Iceberg { past, later: past };
-            let path = iceberg::folder_of(&past.row);
+    if is_widened && let Some(warehouse) = entries::warehouse(run).await? {
+        for PastEntry { row, until_ms } in &warehouse.entries {
+            let Place { bucket, prefix: path } = entries::place_of(row);
+            if bucket != area.from.bucket {
+                continue;
+            }
+            let past = &PastTable { row: row.clone(), until_ms: *until_ms };
+            let warehouse = &warehouse.row.name;
+            let names = &[CatalogName { warehouse, namespace: &row.levels, table: &row.name }];
+            let restored = if row.kind() == EntryKind::EntryDelta {
+                let location = path.trim_end_matches('/');
+                Restored::Delta { root: &path, location, names, version: 0, is_last: false }
+            } else {
+                Restored::Iceberg { past, later: past }
+            };
             for one in shares.tables_of(restored) {
                 add(&mut all, run, &path, one, table(one.item.history));
             }

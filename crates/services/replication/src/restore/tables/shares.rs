@@ -5,9 +5,10 @@ use super::{Area, Run, Tables, folder};
 use crate::error::Result;
 use crate::restore::LATEST;
 use lakeport_metadata::control::edits::Object;
+use lakeport_metadata::control::past_catalog::PastEntry;
 use lakeport_metadata::control::{
-    ControlMachine, Publishing, SchemaSource, Share, SharedTable, TableSource, Volume,
-    basis_revision,
+    CatalogName, ControlMachine, Publishing, SchemaSource, Share, SharedTable, TableLocations,
+    TableSource, Volume, basis_revision,
 };
 use lakeport_object::ReadView;
 use lakeport_proto::control::{
@@ -22,8 +23,15 @@ use uuid::Uuid;
 #[derive(Clone, Copy)]
 pub(super) enum Restored<'a> {
     /// `root` is its folder in the source, and `location` that in the store.
+    /// `names` are those that it has in the catalog, now or after the restore.
     /// `is_last` says that the log is known to have had no later version.
-    Delta { root: &'a str, location: &'a str, version: u64, is_last: bool },
+    Delta {
+        root: &'a str,
+        location: &'a str,
+        names: &'a [CatalogName<'a>],
+        version: u64,
+        is_last: bool,
+    },
     /// `later` is its next recorded state, or the same.
     Iceberg { past: &'a PastTable, later: &'a PastTable },
 }
@@ -37,6 +45,14 @@ impl Restored<'_> {
             Self::Iceberg { .. } => None,
         }
     }
+}
+
+/// The name under which a shared namespace finds a Delta table of the catalog.
+fn name_in<'a>(source: &SchemaSource, names: &[CatalogName<'a>]) -> Option<&'a str> {
+    let is_in = |name: &&CatalogName<'a>| {
+        name.warehouse == source.bucket && name.namespace == source.namespace
+    };
+    names.iter().find(is_in).map(|name| name.table)
 }
 
 pub(super) struct Shared<T> {
@@ -93,8 +109,12 @@ impl Shares {
                 own.tables.extend(Shared::new(&share, table, state));
             }
             for schema in view.schemas(share.id, None, usize::MAX)? {
-                if let Some(source) = schema.source.filter(|source| source.bucket == *bucket) {
-                    let state = is_detached(source.bucket_id, share.updated.0);
+                if let Some(source) = schema.source {
+                    let state = if source.bucket == *bucket {
+                        is_detached(source.bucket_id, share.updated.0)
+                    } else {
+                        source.other_buckets.then_some(false)
+                    };
                     own.sources.extend(Shared::new(&share, (schema.name, source), state));
                 }
             }
@@ -160,12 +180,17 @@ impl Shares {
         restored: Restored<'_>,
     ) -> Vec<&Shared<(String, SchemaSource)>> {
         let finds = |source: &SchemaSource| match restored {
+            Restored::Delta { names, .. } if !source.namespace.is_empty() => {
+                name_in(source, names).is_some()
+            }
             Restored::Delta { location, .. } => {
                 let parent = location.rsplit_once('/').unwrap_or_default().0;
-                source.namespace.is_empty() && source.prefix == parent
+                source.prefix == parent
             }
             Restored::Iceberg { past: PastTable { row, .. }, .. } => {
-                row.kind() == EntryKind::EntryTable && source.namespace == row.levels
+                row.kind() == EntryKind::EntryTable
+                    && source.namespace == row.levels
+                    && source.bucket == TableLocations::of(row).bucket()
             }
         };
         self.sources.iter().filter(|shared| finds(&shared.item.1)).collect()
@@ -206,22 +231,55 @@ impl Tables<'_> {
                 && since.follows(self.run)
                 && !self.had_rows(restored, since.at_ms).await?
             {
-                let why = format!(
-                    "'{share}' has had {since}, and could show rows of '{name}' that were deleted before"
-                );
-                if !self.run.spec.widen_shares {
-                    let time = if self.run.at_ms == LATEST {
-                        "a time in place of 'latest'"
-                    } else {
-                        "a later time"
-                    };
-                    return Err(
-                        format!("share {why}; choose {time}, or pass --widen-shares").into()
-                    );
-                }
-                self.run.note(format!("Share {why}."));
+                self.allow_widening(share, &name, since)?;
             }
         }
+        Ok(())
+    }
+
+    /// The same for a Delta entry that returns to the catalog or to its namespace, whatever happens to its log.
+    pub(super) fn check_entry_shares(
+        &self,
+        name: CatalogName<'_>,
+        past: &PastEntry,
+        is_dropped: bool,
+    ) -> Result<(), Failure> {
+        let mut shown = Vec::new();
+        for Shared { share, item: table, since, .. } in &self.shares.tables {
+            let entry = table.source.delta_entry();
+            if is_dropped && entry.is_some_and(|entry| past.row.uuid == entry.uuid.as_bytes()[..]) {
+                shown.push((share, format!("{}.{}", table.schema, table.name), since));
+            }
+        }
+        for Shared { share, item: (schema, source), since, .. } in &self.shares.sources {
+            if name_in(source, &[name]).is_some() {
+                shown.push((share, format!("{schema}.*"), since));
+            }
+        }
+        for (share, name, since) in shown {
+            let is_pinned = matches!(share.publishing, Publishing::Manual);
+            let had_it = past.until_ms.is_some_and(|until_ms| until_ms > since.at_ms);
+            if !is_pinned && since.follows(self.run) && !had_it {
+                self.allow_widening(&share.name, &name, since)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the restore may widen shares.
+    fn allow_widening(&self, share: &str, name: &str, since: &Widening) -> Result<(), Failure> {
+        let why = format!(
+            "'{share}' has had {since}, and could show rows of '{name}' that were deleted before"
+        );
+        if !self.run.spec.widen_shares {
+            let time = if self.run.at_ms == LATEST {
+                "a time in place of 'latest'"
+            } else {
+                "a later time"
+            };
+            return Err(format!("share {why}; choose {time}, or pass --widen-shares").into());
+        }
+        self.run.note(format!("Share {why}."));
         Ok(())
     }
 
@@ -334,7 +392,7 @@ impl Tables<'_> {
 
     /// Comes before a log is written whose next version numbers recipients may have seen.
     pub(super) async fn renumber_shares(&self, restored: Restored<'_>) -> Result<()> {
-        let Restored::Delta { location, version, is_last, .. } = restored else {
+        let Restored::Delta { location, names, version, is_last, .. } = restored else {
             return Ok(());
         };
         for Shared { share, item: table, .. } in self.shares.tables_of(restored) {
@@ -359,9 +417,10 @@ impl Tables<'_> {
             ));
         }
         // A discovered table has left its share, but its streams find it again by name.
-        let name = location.rsplit('/').next().unwrap_or_default();
+        let folder = location.rsplit('/').next().unwrap_or_default();
         let view = self.run.node.view().await?;
-        for Shared { share, item: (schema, _), .. } in self.shares.sources_of(restored) {
+        for Shared { share, item: (schema, source), .. } in self.shares.sources_of(restored) {
+            let name = name_in(source, names).unwrap_or(folder);
             if view.table(share.id, schema, name)?.is_none() {
                 self.resume(share, schema, name, false, restored.last_kept()).await?;
             }

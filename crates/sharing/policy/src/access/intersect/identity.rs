@@ -95,13 +95,20 @@ impl Merge<'_> {
     /// What both have is narrowed in its own row. The rest can't just be dropped, since it may have a Deny.
     fn attachments(&mut self, old: &Attached, new: &Attached) -> Result<Attached> {
         let added = new.without(old);
-        let (before, is_old_settled) = self.statements(Side::Old, &old.without(new))?;
+        let removed = old.without(new);
+        let (before, is_old_settled) = self.statements(Side::Old, &removed)?;
         let (after, is_new_settled) = self.statements(Side::New, &added)?;
         let allows_nothing = after.is_within(&Statements::default());
-        if after.is_within(&before) && (is_new_settled || allows_nothing) {
+        if after.is_within(&before)
+            && (is_new_settled || allows_nothing)
+            && !self.any_grants(Side::New, &added.groups)?
+        {
             return Ok(new.clone());
         }
-        if before.is_within(&after) && is_old_settled {
+        if before.is_within(&after)
+            && is_old_settled
+            && !self.any_grants(Side::Old, &removed.groups)?
+        {
             return Ok(old.clone());
         }
         let mut both = new.without(&added);
@@ -149,11 +156,16 @@ impl Merge<'_> {
             self.index(key, &new, &both)?;
             (row.policies, row.groups) = (both.policies, both.groups);
         }
-        self.put_named(key, &row, !row.enabled)
+        self.put_named(key, &row, !row.enabled)?;
+        if row.enabled {
+            row.table_grants = self.common_grants(key, &old.table_grants, &row.table_grants)?;
+            self.put(key, &row)?;
+        }
+        Ok(())
     }
 
     /// A new group permits nothing until it gets members, which their own rows decide. An LDAP group would get them
-    /// from the directory after a promotion, so its policies wait.
+    /// from the directory after a promotion, so its policies and grants wait.
     pub(super) fn group(&mut self, key: &[u8]) -> Result<()> {
         let (old, new) = self.both::<GroupRow>(key)?;
         let unmapped =
@@ -164,13 +176,20 @@ impl Merge<'_> {
         let counted =
             |row: &GroupRow| Attached::of(if row.enabled { &row.policies } else { &[] }, &[]);
         let both = self.attachments(&counted(&old), &counted(&row))?;
+        let is_enabled_in_both = old.enabled && row.enabled;
         // A disabled group denies nothing either.
-        row.enabled = old.enabled && row.enabled || !both.policies.is_empty();
+        row.enabled = is_enabled_in_both || !both.policies.is_empty();
         if row.enabled {
             self.index(key, &Attached::of(&row.policies, &[]), &both)?;
             row.policies = both.policies;
         }
-        self.put_named(key, &row, false)
+        self.put_named(key, &row, false)?;
+        if row.enabled {
+            let old = if is_enabled_in_both { old.table_grants } else { Vec::new() };
+            row.table_grants = self.common_grants(key, &old, &row.table_grants)?;
+            self.put(key, &row)?;
+        }
+        Ok(())
     }
 
     pub(super) fn access_key(&mut self, key: &[u8]) -> Result<()> {

@@ -5,6 +5,7 @@
 //! indexes and counts, because the replica can be promoted at any moment. What is new arrives disabled where a row can
 //! express that, so that an operator need not create it again.
 
+mod grants;
 mod identity;
 mod recipients;
 mod remedies;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use lakeport_iam::statements::{common, covers};
 use lakeport_metadata::control::ReadError;
 use lakeport_metadata::control::replicated::tag;
+use lakeport_proto::control::TableGrant;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +32,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// An object that permits less than in the new state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// The first key byte of its kind of row.
+    /// The first key byte of its kind of row; for a grant on a table or namespace, that of the catalog's entries.
     pub kind: u8,
     pub name: String,
     /// Whether it permits nothing.
@@ -44,6 +46,11 @@ pub type Overlay = BTreeMap<Bytes, Option<Bytes>>;
 pub trait State {
     fn row(&self, key: &[u8]) -> Result<Option<Bytes>>;
     fn keys_under(&self, prefix: &[u8]) -> Result<Vec<Bytes>>;
+
+    /// The present name of the table or namespace of a grant. `None` if that is gone, or if the state has no catalog.
+    fn path_of(&self, _: &TableGrant) -> Result<Option<String>> {
+        Ok(None)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

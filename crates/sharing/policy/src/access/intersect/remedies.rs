@@ -14,6 +14,8 @@ pub fn describe(kind: u8, is_closed: bool) -> (&'static str, &'static str) {
         (tag::GROUP, _) => {
             ("Groups whose policies or state changed", "`lakeport admin group update`")
         }
+        (tag::ENTRY, true) => ("Table grants that are not given", "`lakeport table grant`"),
+        (tag::ENTRY, false) => ("Table grants that permit less", "`lakeport table grant`"),
         (tag::ACCESS_KEY, true) => {
             ("Disabled access keys", "`lakeport admin key update ALIAS/KEY --enable`")
         }

@@ -39,6 +39,7 @@ fn is_source_within(a: &SchemaSource, b: &SchemaSource) -> bool {
     (a.bucket_id, &a.bucket, &a.namespace, &a.prefix)
         == (b.bucket_id, &b.bucket, &b.namespace, &b.prefix)
         && (is_exempt(b) || !is_exempt(a))
+        && (b.other_buckets || !a.other_buckets)
         && !Restrictions::of_source(a).is_wider_than(&Restrictions::of_source(b))
 }
 

@@ -50,6 +50,18 @@ impl Choices<'_> {
         (0..all.len()).filter(|at| bits >> at & 1 == 1).map(|at| all[at].to_owned()).collect()
     }
 
+    /// On a table and on a namespace.
+    fn grants(&mut self) -> Vec<row::TableGrant> {
+        let on_table = row::TableGrant { table_uuid: ID.into(), ..Default::default() };
+        let on_namespace = row::TableGrant { namespace: vec!["n".into()], ..Default::default() };
+        let choose = |on| {
+            let revision = self.pick(&[1, 1, 2]);
+            let write = self.pick(&[None, Some(false), Some(true)])?;
+            Some(row::TableGrant { write, revision, ..on })
+        };
+        [on_table, on_namespace].into_iter().filter_map(choose).collect()
+    }
+
     fn document(&mut self, is_of_bucket: bool) -> String {
         let statements = ["Allow", self.pick(&["Allow", "Deny"])].map(|effect| {
             let mut one = json!({ "Effect": effect });
@@ -124,12 +136,18 @@ impl World {
             &row::GroupRow {
                 enabled: c.pick(&[true, true, false]),
                 policies,
+                table_grants: c.grants(),
                 ..Default::default()
             },
         );
         let groups = c.some(if has_group { &["g"] } else { &[] });
-        let user =
-            row::UserRow { enabled: c.mostly(), policies: of_user, groups, ..Default::default() };
+        let user = row::UserRow {
+            enabled: c.mostly(),
+            policies: of_user,
+            groups,
+            table_grants: c.grants(),
+            ..Default::default()
+        };
         self.put_if(c.mostly(), tag::USER, "u", &user);
         let limits = [String::new(), c.document(false)];
         let key = row::AccessKeyRow {
@@ -338,6 +356,23 @@ impl World {
         all
     }
 
+    /// A grant opens the tables and namespaces that were created up to its revision.
+    fn granted(&self) -> BTreeSet<String> {
+        let user: row::UserRow = self.get(tag::USER, "u");
+        let groups = user.groups.iter().map(|name| self.get::<row::GroupRow>(tag::GROUP, name));
+        let of_groups = groups.filter(|group| group.enabled).flat_map(|group| group.table_grants);
+        let mut all = BTreeSet::new();
+        for grant in of_groups.chain(user.table_grants.clone()).filter(|_| user.enabled) {
+            for created in 1..=grant.revision {
+                all.insert(format!("read {:?} of {created}", grant.namespace));
+                all.extend(
+                    grant.write.then(|| format!("write {:?} of {created}", grant.namespace)),
+                );
+            }
+        }
+        all
+    }
+
     fn shared(&self, values: Option<&Vec<String>>) -> Vec<String> {
         let volume = self.find::<row::VolumeRow>(tag::VOLUME, [ID, b"v"].concat());
         let mut all = Vec::from_iter(
@@ -384,6 +419,7 @@ impl World {
     /// After a promotion, when nothing but the rows decides.
     fn permitted(&self) -> BTreeSet<String> {
         let mut all = self.permitted_in_s3();
+        all.extend(self.granted());
         let settings =
             self.get::<row::RecipientRow>(tag::RECIPIENT, ID).settings.unwrap_or_default();
         let (Some(token), Some(()), false) = (
@@ -517,6 +553,47 @@ fn a_grant_interrupts_nothing_and_a_revocation_takes_only_its_part() {
     }
 }
 
+/// The user `u`, and the group `g` with a write grant on the namespace `g`.
+fn user_with_grants(own: &[(&str, bool)], groups: &[&str]) -> World {
+    let grant = |&(name, write): &(&str, bool)| row::TableGrant {
+        warehouse: "lake".into(),
+        namespace: vec![name.into()],
+        write,
+        revision: 1,
+        ..Default::default()
+    };
+    let mut world = World::default();
+    let table_grants = vec![grant(&("g", true))];
+    world.put(
+        tag::GROUP,
+        "g",
+        &row::GroupRow { enabled: true, table_grants, ..Default::default() },
+    );
+    let groups = groups.iter().map(ToString::to_string).collect();
+    let table_grants = own.iter().map(grant).collect();
+    world.put(
+        tag::USER,
+        "u",
+        &row::UserRow { enabled: true, groups, table_grants, ..Default::default() },
+    );
+    world.indexed()
+}
+
+#[test]
+fn a_table_grant_waits_and_is_named_and_its_revocation_takes_only_its_part() {
+    let less = user_with_grants(&[("a", false)], &[]);
+    for (more, waiting) in [
+        (user_with_grants(&[("a", true)], &[]), "write on lake/a for user u"),
+        (user_with_grants(&[("a", false), ("b", false)], &[]), "read on lake/b for user u"),
+        (user_with_grants(&[("a", false)], &["g"]), "u"),
+    ] {
+        let (replica, held) = less.narrowed(&more);
+        assert_eq!(replica.permitted(), less.permitted());
+        assert_eq!(held.subjects.iter().map(|one| &one.name).collect::<Vec<_>>(), [waiting]);
+        assert_eq!(more.narrowed(&less), (less.clone(), Narrowed::default()));
+    }
+}
+
 #[test]
 fn a_new_ldap_mapping_is_withheld_and_its_member_is_checked_again() {
     let mut primary = World::default();
@@ -529,7 +606,12 @@ fn a_new_ldap_mapping_is_withheld_and_its_member_is_checked_again() {
     primary.put(
         tag::GROUP,
         group,
-        &row::GroupRow { enabled: true, policies, ..Default::default() },
+        &row::GroupRow {
+            enabled: true,
+            policies,
+            table_grants: vec![Default::default()],
+            ..Default::default()
+        },
     );
     primary.put(
         tag::USER,
@@ -537,7 +619,8 @@ fn a_new_ldap_mapping_is_withheld_and_its_member_is_checked_again() {
         &row::UserRow { enabled: true, groups, ldap, ..Default::default() },
     );
     let replica = World::default().narrowed(&primary).0;
-    assert!(replica.get::<row::GroupRow>(tag::GROUP, group).policies.is_empty());
+    let mapped: row::GroupRow = replica.get(tag::GROUP, group);
+    assert!(mapped.policies.is_empty() && mapped.table_grants.is_empty());
     let member: row::UserRow = replica.get(tag::USER, user);
     assert!(member.enabled && member.policies.is_empty());
     assert_eq!(member.ldap.unwrap().state(), row::LdapState::LdapUnchecked);

@@ -23,7 +23,11 @@ fn is_same_table(old: &TableRow, new: &TableRow) -> bool {
         (Some(table_row::Source::Uniform(a)), Some(table_row::Source::Uniform(b))) => {
             a.table_uuid == b.table_uuid
         }
-        (a, b) => a == b && log_id(old).zip(log_id(new)).is_none_or(|(a, b)| a == b),
+        (Some(table_row::Source::Delta(a)), Some(table_row::Source::Delta(b))) => {
+            (&a.bucket, &a.location) == (&b.bucket, &b.location)
+                && log_id(old).zip(log_id(new)).is_none_or(|(a, b)| a == b)
+        }
+        _ => false,
     }
 }
 
