@@ -31,6 +31,9 @@ pub struct SourceFilter {
     /// have had its location.
     #[serde(default)]
     is_folder: bool,
+    /// Whether it is a namespace that exists.
+    #[serde(skip)]
+    is_namespace: bool,
     /// The share ID, schema, name and RFC 3339 start of its present shared tables: records of earlier releases have no source.
     aliases: Vec<[String; 4]>,
 }
@@ -57,12 +60,13 @@ impl SourceFilter {
         let Some((warehouse, rest)) = parts.filter(|(first, _)| !first.contains(':')) else {
             return Ok(None);
         };
-        if let Some((namespace, table)) = rest.split_once('/')
-            && let Some(warehouse) = view.warehouse(warehouse)?
-        {
+        if let Some(warehouse) = view.warehouse(warehouse)? {
+            let (namespace, table) = rest.split_once('/').unwrap_or((rest, ""));
             let id = Uuid::from_slice(&warehouse.warehouse_id).unwrap_or_default();
             let levels: Vec<String> = namespace.split('.').map(str::to_owned).collect();
-            if let Some(entry) = view.entry(id, &levels, table)? {
+            if table.is_empty() {
+                filter.is_namespace = view.namespace(id, &levels)?.is_some();
+            } else if let Some(entry) = view.entry(id, &levels, table)? {
                 let source = Source::of_entry(&warehouse.name, &entry);
                 filter.ids.extend(source.id);
                 filter.location = source.location;
@@ -77,9 +81,9 @@ impl SourceFilter {
         self.location.is_some()
     }
 
-    /// Whether it has the form of a table's name, and no table has that name now.
+    /// Whether it is a name that no table or namespace has now.
     pub fn is_unknown_table(&self) -> bool {
-        self.location.is_none() && self.name.matches('/').count() > 1
+        self.location.is_none() && !self.is_namespace
     }
 
     /// Whether a shared table reads it.

@@ -14,6 +14,8 @@ use uuid::Uuid;
 
 /// Details stop growing at this many bytes: a change may name thousands of tables.
 const DETAIL_BYTES_MAX: usize = 2_048;
+/// The paths of dry runs, which need the permission of a change and make none.
+const PLANS: [&str; 2] = ["/_lakeport/admin/v1/plan/", "/_lakeport/admin/v1/table-access/plan-"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Api {
@@ -189,7 +191,7 @@ impl Event {
             return false;
         }
         match self.api {
-            Api::Admin if self.path.starts_with("/_lakeport/admin/v1/plan/") => false,
+            Api::Admin if PLANS.iter().any(|start| self.path.starts_with(start)) => false,
             Api::Admin => !matches!(
                 self.action,
                 Some(
@@ -197,6 +199,7 @@ impl Event {
                         | Action::DeltaSharingGetActivity
                         | Action::ListBucket
                         | Action::GetObject
+                        | Action::GetTablePolicy
                 )
             ),
             Api::Catalog => self.path.starts_with("/_iceberg/v1/warehouses"),
