@@ -95,10 +95,12 @@ def test_s3_presigned_urls_sessions_and_bucket_policies(cli, s3, bucket, owner, 
     statements = [allow("s3:GetObject", f"{bucket}/*"), deny("s3:GetObject", f"{bucket}/b")]
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [one | {"Principal": "*"} for one in statements]}))
     assert readable() == {"a"}
-    for change, expected in [(["--policy-file", policy(allow("s3:*", f"{bucket}/c"))], "c"), (["--disable"], ""), (["--enable"], "c"),
-                             (["--clear-policy"], "ac")]:
+    for change, expected in [(["--policy-file", policy(allow("s3:*", f"{bucket}/c"))], "c"), (["--clear-policy"], "ac"), (["--disable"], "")]:
         cli("admin", "key", "update", "it", key[0], *change)
         assert readable() == {expected}, change
+    cli("admin", "key", "update", "it", key[0], "--enable")
+    # The key's own URLs work again, and its sessions stay ended.
+    assert [requests.get(some["c"]).ok for some in urls] == [True, False, False]
     assert {"accessKey": key[0], "user": owner}.items() <= cli.json("admin", "key", "list", "it", owner)[0].items()
     cli("admin", "key", "delete", "it", key[0])
     assert readable() == {""}

@@ -155,7 +155,7 @@ def test_changes_logins_and_denials(cli, user, bucket, profile, shared):
             client.get_object(Bucket=bucket, Key="k")
     assert cli.run("admin", "user", "delete", name, name).returncode != 0
 
-    records = {r["id"]: r for who in (name, key) for r in search(cli, "--principal", who)}
+    records = {r["id"]: r for who in (name, key) for r in search(cli, "--principal", who) if "/plan/" not in r.get("path", "")}
     assert [(r["event"], r["api"], r["outcome"], r.get("principal")) for _, r in sorted(records.items()) if r["method"] != "GET"
             or r["api"] != "admin"] == [
         ("login", "sts", "success", name), ("login", "catalog", "success", name), ("login", "catalog", "denied", None),
@@ -263,7 +263,7 @@ def test_sinks_get_every_record_across_a_crash(own_store, receiver, tmp_path):
     assert not any(secret in text for secret in (token, "hidden-path") for text in (status, json.dumps(records), store.log()))
     assert not any(token.encode() in path.read_bytes() for path in store.drives[0].glob("lakeport/meta/**/*.log"))
 
-    # Their logins would be recorded.
+    # Their logins and reads would be recorded.
     configure(store, enabled="off")
     wait_for(lambda: sink(store, "table")["pending"] == 0, "the table has that change")
     ids = sorted(record["id"] for record in stored(store))

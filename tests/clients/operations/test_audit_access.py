@@ -223,4 +223,5 @@ def test_an_audit_table_of_an_earlier_release_gets_the_new_columns(own_store):
 
     rows = old.scan().to_arrow().to_pylist()
     assert [json.loads(row["changes"])[0]["name"] for row in rows if row["changes"]] == ["ada"]
+    assert [row["user_name"] for row in rows if row["changes"]] == ["ada"]
     assert {row["owners_note"] for row in rows} == {None}
