@@ -114,7 +114,11 @@ impl Gateway {
     }
 
     /// Tells the audit log who signs in with the right secret of a key that is disabled or expired, or whose user is.
-    async fn note_refused_holder(&self, access_key_id: &str, secret: &str) -> Option<()> {
+    pub(crate) async fn note_refused_holder(
+        &self,
+        access_key_id: &str,
+        secret: &str,
+    ) -> Option<()> {
         let view = self.metadata.control(Freshness::Confirmed).await.ok()?;
         let key = view.access_key(access_key_id).ok()??;
         let plain =
