@@ -8,17 +8,18 @@ from runner.context import Context
 from targets import sections
 from targets.figures import Figure
 
-SAYS = "the balancer, other versions, generated metadata, restricted tables and imports, beside baselines; fails if a target is missed"
+SAYS = "the balancer, versions, generated metadata, restrictions, imports and the catalog, beside baselines; fails if a target is missed"
 
 
 def run(context: Context) -> dict[str, Any]:
     # The harness reads this when it is imported.
     os.environ["LAKEPORT_BIN"] = str(context.options.binary.resolve())
-    from breadth import download, files, imports, manifests, site, upserts, versions, wide
+    from breadth import catalog, download, files, imports, manifests, site, upserts, versions, wide
 
     measures = {"published": versions.published, "iceberg-load": manifests.load, "stored-metadata": manifests.stored,
                 "upserts": upserts.measure, "restricted": files.restricted, "import": imports.measure, "history": versions.history,
-                "hints": versions.hints, "files": files.many, "vectors": files.vectors, "manifests": manifests.many, "wide": wide.measure}
+                "hints": versions.hints, "files": files.many, "vectors": files.vectors, "manifests": manifests.many, "wide": wide.measure,
+                "catalog": catalog.measure}
     # Each section gets a new node.
     starts: dict[str, sections.Section] = {name: (partial(site.site), measure) for name, measure in measures.items()}
     outcome = sections.run(context, {"balancer": (download.start, download.measure)} | starts)
