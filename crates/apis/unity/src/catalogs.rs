@@ -46,6 +46,7 @@ fn describe(row: &WarehouseRow) -> Value {
         "id": Uuid::from_slice(&row.warehouse_id).unwrap_or_default(),
         "owner": row.owner,
         "created_at": row.created_ms,
+        "updated_at": row.updated_ms,
         "storage_root": format!("s3://{}", row.name),
     });
     properties::add_to(&mut info, &row.properties);

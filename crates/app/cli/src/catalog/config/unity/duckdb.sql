@@ -19,3 +19,5 @@ RESET VARIABLE lakeport_token;
 -- To insert rows, leave out READ_ONLY. Every table that you query then needs write access.
 DETACH DATABASE IF EXISTS "{{NAME}}_delta";
 ATTACH {{WAREHOUSE}} AS "{{NAME}}_delta" (TYPE unity_catalog, SECRET {{NAME}}_unity, READ_ONLY);
+-- Loads the schemas. A first SHOW ALL TABLES would load them from two threads, and sometimes show nothing.
+SET VARIABLE lakeport_schemas = (SELECT count(*) FROM duckdb_schemas());
