@@ -120,7 +120,10 @@ impl Gateway {
         for (id, secret) in client.readings() {
             let credential = match self.lasting_credential(id).await {
                 Ok(credential) => credential,
-                Err(AuthError::UnknownKey) => continue,
+                Err(AuthError::UnknownKey) => {
+                    self.note_refused_holder(id, secret.expose()).await;
+                    continue;
+                }
                 Err(error) => return Err(error.into()),
             };
             crate::audit::access_key(id);
