@@ -65,6 +65,13 @@ spark-erasure: build spark4 ## Spark 4 reads and streams erased tables; SPARK4_J
 spark-commits: build spark4 ## Spark 4 races a writer, and resumes a change feed; SPARK4_JARS=… names the Delta, Iceberg, S3A and sharing jars
 	@$(SPARK4_PYTEST) $(SUITES)/sharing/streams/test_delta_commits_spark.py $(SUITES)/sharing/streams/test_breaks_spark.py
 
+UNITY_JARS ?= $(HOME)/.cache/lakeport-unity-jars
+spark-unity: build spark4 ## Spark 4 uses Unity's connector and the Iceberg catalog with only grants (as root); SPARK4_JARS=… names the Unity, Delta, S3A and Iceberg jars
+	@export SPARK_HOME="$(SPARK4)/pyspark" PYTHONPATH="$(SPARK4):$$PYTHONPATH"; \
+	  jars="$(SPARK4_JARS)"; [ -n "$$jars" ] || jars=$$("$(SPARK_VENV)/bin/python" -m writers.jars "$(UNITY_JARS)" --unity) || exit; \
+	  LAKEPORT_BIN="$(BIN)" LAKEPORT_SPARK_JARS="$$jars" \
+	  "$(SPARK_VENV)/bin/python" -m pytest -q -p no:cacheprovider $(SUITES)/catalog/test_unity_spark.py
+
 spark-variant: build spark4 ## Spark 4 reads shared variant and geometry columns; SPARK4_JARS=… names local jars
 	@$(SPARK4_PYTEST) $(SUITES)/sharing/formats/test_variant_spark.py
 

@@ -124,7 +124,7 @@ def all_suites(root: Path) -> list[Suite]:
           for name in ("files", "damage", "neighbours", "filter-cpu")),
         *(Suite(f"breadth/{name}", ("bench-breadth", f"BENCH=--sections {name} --label {name} --results {FIGURES}"), ("root",))
           for name in ("balancer", "published", "iceberg-load", "stored-metadata", "upserts", "restricted", "import", "history", "hints",
-                       "files", "vectors", "manifests", "wide")),
+                       "files", "vectors", "manifests", "wide", "catalog")),
         Suite("model/checks", ("model-tests",)),
         Suite("model/seeds", ("model", "SEEDS=1..100")),
         Suite("model/access", ("model", "SEEDS=1..300", "MODEL=--access")),
@@ -145,6 +145,7 @@ def all_suites(root: Path) -> list[Suite]:
         Suite("spark/delta", ("spark-delta",)),
         Suite("spark/erasure", ("spark-erasure",)),
         Suite("spark/commits", ("spark-commits",)),
+        Suite("spark/unity", ("spark-unity",)),
         Suite("spark/variant", ("spark-variant",)),
         Suite("spark/views", ("spark-views",)),
         Suite("spark/defaults", ("spark-defaults",)),

@@ -19,3 +19,8 @@ def iceberg() -> list[str]:
 def delta_on_s3() -> list[str]:
     """The packages with which Spark 4.1 writes Delta tables over S3."""
     return ["io.delta:delta-spark_4.1_2.13:4.4.1", "org.apache.hadoop:hadoop-aws:3.4.2"]
+
+
+def unity() -> list[str]:
+    """The packages of `table config --spark --unity`. The connector has the version of the Unity client that Delta depends on."""
+    return ["io.unitycatalog:unitycatalog-spark_4.1_2.13:0.6.0", *delta_on_s3(), *iceberg()]

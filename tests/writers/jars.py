@@ -1,4 +1,7 @@
-"""Fetches the jars of Spark's Delta and Iceberg writers, and prints their paths. The matrix itself runs without a network."""
+"""Fetches the jars of Spark's Delta and Iceberg writers, with `--unity` also Unity's connector, and prints their paths.
+
+The tests themselves run without a network.
+"""
 
 import os
 import subprocess
@@ -8,9 +11,9 @@ from pathlib import Path
 from harness import spark_packages
 
 
-def fetch(folder: Path) -> list[Path]:
+def fetch(folder: Path, has_unity: bool) -> list[Path]:
     """Lets Spark resolve the packages, as it does for a user's `--packages`, unless the folder already has them."""
-    packages = ",".join([*spark_packages.iceberg(), *spark_packages.delta_on_s3()])
+    packages = ",".join(spark_packages.unity() if has_unity else [*spark_packages.iceberg(), *spark_packages.delta_on_s3()])
     stamp, script = folder / "packages", folder / "empty.py"
     if not stamp.exists() or stamp.read_text() != packages:
         folder.mkdir(parents=True, exist_ok=True)
@@ -25,4 +28,4 @@ def fetch(folder: Path) -> list[Path]:
 
 
 if __name__ == "__main__":
-    print(",".join(map(str, fetch(Path(sys.argv[1])))))
+    print(",".join(map(str, fetch(Path(sys.argv[1]), "--unity" in sys.argv[2:]))))
