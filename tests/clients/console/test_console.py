@@ -47,7 +47,7 @@ def test_from_an_empty_store_to_a_profile_by_clicks(console_store, tab, tmp_path
     with open(ui.download("Export CSV", tmp_path), encoding="utf-8-sig", newline="") as file:
         exported = {row["id"]: (row["region"], row[MARKUP[:5]]) for row in csv.DictReader(file)}
     assert exported == {"1": ("emea", "'=1+1;'@a"), "2": ("emea", MARKUP), "3": ("apac", "hidden"), "4": ("emea", "")}
-    for title, text in ("Snapshots", "WRITE"), ("Clients", "reads it"), ("Maintenance", "Not scheduled"):
+    for title, text in ("History", "WRITE"), ("Clients", "reads it"), ("Maintenance", "Not scheduled"):
         ui.follow(title)
         ui.see(text)
 
@@ -129,7 +129,7 @@ def test_iceberg_recipients_users_and_cluster(console_store, tab, tmp_path):
     ui.follow("people")
     ui.follow("Preview")
     ui.see("Bob")
-    ui.follow("Snapshots")
+    ui.follow("History")
     ui.check("table-snapshots", "append")
     ui.follow("Maintenance")
     ui.click("Configure Compaction")

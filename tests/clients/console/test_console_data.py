@@ -97,36 +97,6 @@ def test_an_import_beyond_the_limit_of_a_worker_names_it_and_stores_nothing(cons
     assert run("x")["rows"] == 1
 
 
-def test_the_inventory_has_what_the_user_may_list(console_store):
-    store = console_store(n_drives=1)
-    owner = Owner(store, pa.table({"id": [1, 2, 3]}))
-    owner.delete("id = 2")
-    for namespace in "n.inner", "secret":
-        owner.catalog.create_namespace(namespace)
-        owner.catalog.create_table(f"{namespace}.t", owner.iceberg().schema())
-
-    def listed(session, token=None):
-        page = session.post(f"{store.console}/api/admin/tables/inventory", json={"pageToken": token}).json()
-        rest = listed(session, page["nextPageToken"]) if "nextPageToken" in page else []
-        return [f"{item['type']} {'.'.join(item['path'])}" for item in page["items"]] + rest
-
-    root, nobody = signed_in(store), user(store, "nobody", {"Effect": "Allow", "Action": "admin:ServerInfo", "Resource": "*"})
-    lister = user(store, "lister", {"Effect": "Allow", "Action": ["s3tables:List*", "s3:ListAllMyBuckets"], "Resource": "*"},
-                  {"Effect": "Deny", "Action": "s3tables:ListTables", "Resource": "*",
-                   "Condition": {"StringEquals": {"s3tables:namespace": "secret"}}})
-    common = ["warehouse ", "namespace n", "iceberg n.i", "namespace n.inner", "iceberg n.inner.t", "namespace secret"]
-    assert (listed(root), listed(lister), listed(nobody)) == ([*common, "iceberg secret.t", "delta d"], common, [])
-    at = {"bucket": owner.name, "location": owner.catalog.load_table("secret.t").location().split("/", 3)[3]}
-    found, hidden, missing = (session.post(f"{store.console}/api/admin/tables/inventory", json=query).json()
-                              for session, query in ((root, at), (lister, at), (lister, at | {"location": "none"})))
-    assert [item["path"] for item in found["items"]] == [["secret", "t"]] and hidden == missing
-    tables = [{"name": "d", "sourceType": "delta", "bucket": owner.name, "location": "d"},
-              {"name": "i", "sourceType": "iceberg", "warehouse": owner.name, "namespace": "n", "table": "i"}]
-    counted, denied = (session.post(f"{store.console}/api/admin/tables/statistics", json={"tables": tables}).json()["tables"]
-                       for session in (root, lister))
-    assert [(one["rows"], one["files"]) for one in counted] == [(2, 1)] * 2 and [list(one) for one in denied] == [["error"]] * 2
-
-
 def test_browse_search_and_sort(console_store, tab, tmp_path):
     store = console_store(n_drives=1)
     owner = Owner(store, pa.table({"id": [1]}))

@@ -19,13 +19,14 @@ const FILTER_FROM = 8;
 /**
  * A column is `{ title, note, value, compare, cell, isNumber, isUnlabelled }`. `value(row)` is what is filtered, sorted and
  * exported, and `cell(row)` what is shown instead. `onShow(rows, filterText)` follows each change. The result has `setRows(rows)` and `matching()`.
- * A column whose values are loaded on demand has `sortValue(row)` and `load(rows, header)` instead of `value`.
+ * A column whose values are loaded on demand has `sortValue(row)` and `load(rows, header)` instead of `value`. One with `isHidden` is only
+ * filtered and exported.
  */
-export function grid(label, columns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow, isSearchable = true } = {}) {
+export function grid(label, allColumns, rows, { ifEmpty, pageSize = 50, exportAs, tools, style = "", search, onShow, isSearchable = true } = {}) {
   let page = 0;
   let order = null;
   let matching = rows;
-  const valued = columns.filter((column) => column.value);
+  const [columns, valued] = [allColumns.filter((column) => !column.isHidden), allColumns.filter((column) => column.value)];
   const [body, range, nothing] = [h("tbody"), h("span.muted", { role: "status" }), h("div")];
   const filter = h("input", {
     type: "search",

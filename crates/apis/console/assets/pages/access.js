@@ -130,7 +130,7 @@ async function policiesCard(user) {
     if (group) rows.push(...group.policies.map((policy) => ({ policy, group })));
     else hidden.push(user.groups[n]);
   }
-  const through = ({ group }) => (group ? ["The group ", link(group.name, ["access", "groups", group.name]), " ", !group.enabled && badge("disabled: no effect", "warn")] : "Attached to the user");
+  const through = ({ group }) => (group ? [link(group.name, ["access", "groups", group.name]), h("small.below", null, group.enabled ? "group" : "disabled group: no effect")] : "Attached to the user");
   return card("Policies", [
     hidden.length > 0 && notice("warn", `The user may have more policies through ${hidden.join(", ")}, which you may not see.`),
     grid("policies", [

@@ -26,8 +26,10 @@ function targetOf({ share, schema, table, source, principal, user, resource, pat
 
 function changeLines({ changes = [] }) {
   return changes.map(({ object, name, before, after }) => {
+    if (!after) return `removed ${object} ${name}`;
     const lines = differences(before, after).join("; ");
-    return `${object} ${name}${!after ? " removed" : !before && object !== "objectLock" ? " added" : ""}${lines && after ? `: ${lines}` : ""}`;
+    // A change of a lock has no earlier state.
+    return `${before || object === "objectLock" ? "" : "added "}${object} ${name}${lines && `: ${lines}`}`;
   });
 }
 

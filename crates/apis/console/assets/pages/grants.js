@@ -156,7 +156,7 @@ export function grantsOf(kind, { tableGrants = [] }) {
   const through = {
     title: "Through",
     value: (grant) => (grant.granteeKind === "group" ? grant.grantee : ""),
-    cell: (grant) => (grant.granteeKind === "group" ? ["The group ", identityLink("group", grant.grantee)] : "Granted to the user"),
+    cell: (grant) => (grant.granteeKind === "group" ? [identityLink("group", grant.grantee), h("small.below", null, "group")] : "Granted to the user"),
   };
   // Revoking a group's grant affects all its members, so that is done on the group's page.
   const mayRevoke = (/** @type {Grant} */ grant) => grant.granteeKind === kind && may(GRANT);

@@ -71,8 +71,8 @@ function recipients(all) {
   };
   /** @type {{ title: string, value: (one: Recipient) => unknown, cell: (one: Recipient) => unknown }[]} */
   const columns = [
-    { title: "Who", value: (one) => `${one.recipient ?? ""} ${one.description ?? ""}`, cell: (one) => [name(one), " ", one.blocked && badge(one.blocked)] },
-    { title: "Through", value: (one) => `${one.share}.${one.schema}.${one.table}`, cell: (one) => ["The share ", link(one.share, ["shares", one.share]), below(`as ${one.schema}.${one.table}`)] },
+    { title: "Who", value: (one) => `${one.recipient ?? ""} ${one.description ?? ""}`, cell: (one) => [name(one), one.blocked && below(`can't read now: ${one.blocked}`)] },
+    { title: "Share", value: (one) => `${one.share}.${one.schema}.${one.table}`, cell: (one) => [link(one.share, ["shares", one.share]), below(`as ${one.schema}.${one.table}`)] },
     { title: "Gets", value: (one) => termsOf(one).join("; "), cell: (one) => termsOf(one).map((text) => h("p", null, text)) },
   ];
   const options = { style: "compact.wrapped", pageSize: 20, ifEmpty: h("p.muted", null, "None of the shares that you may see serves this table.") };

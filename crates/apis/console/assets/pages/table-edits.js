@@ -87,7 +87,7 @@ export async function dropTable(shown) {
     isEntryOfFolder && table.bucket !== table.warehouse && undropNotice(table.bucket),
   ]);
   const recovery = h("div.stack.tight", null, undrop);
-  const onchange = ({ target }) => undropFiles && fill(recovery, undrop, target.checked && [h("strong", null, `Its files in ${table.bucket}`), undropFiles]);
+  const onchange = ({ target }) => undropFiles && fill(recovery, undrop, target.checked && [h("strong", null, `Its files, in the bucket ${table.bucket}`), undropFiles]);
   form(`Drop the ${formatOf(table)} table ${table.name}?`, [
     h("p", null, isNamed(table) ? "It is removed from the catalog, and grants on it end." : "Its log and the data files of all its versions are deleted."),
     recovery,

@@ -26,14 +26,14 @@ async function readers(filters) {
   /** @param {Reader} one */
   const name = ({ reader, readerType }) =>
     (readerType === "anonymous" ? reader : link(who(reader), ["audit"], { ...filters, [readerType === "user" ? "principal" : "recipient"]: reader }));
-  /** @type {({ title: string, value: (one: Reader) => unknown, cell?: (one: Reader) => unknown } | undefined)[]} */
+  /** @type {({ title: string, value: (one: Reader) => unknown, cell?: (one: Reader) => unknown, isHidden?: boolean } | undefined)[]} */
   const columns = [
-    { title: "Reader", value: (one) => one.reader, cell: name },
-    { title: "Type", value: (one) => one.readerType },
+    { title: "Reader", value: (one) => one.reader, cell: (one) => [name(one), h("small.below", null, one.readerType)] },
+    { title: "Type", value: (one) => one.readerType, isHidden: true },
     column ? { title: "Got", value: exposure, cell: (one) => badge(exposure(one), one.column === "visible" ? "warn" : "") } : undefined,
     { title: "Through", value: ways },
-    { title: "First", value: (one) => one.firstAt, cell: (one) => time(one.firstAt) },
-    { title: "Last", value: (one) => one.lastAt, cell: (one) => time(one.lastAt) },
+    { title: "First", value: (one) => one.firstAt, isHidden: true },
+    { title: "Last", value: (one) => one.lastAt, cell: (one) => [time(one.lastAt), h("small.below", null, "first ", time(one.firstAt))] },
   ];
   const options = { style: "compact.wrapped", exportAs: "readers.csv", ifEmpty: empty("No reads are recorded in this period", column ? "Readers who were not given this column are left out." : "") };
   return [
