@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pyarrow as pa
 import pytest
@@ -13,7 +14,6 @@ from harness.browser import expect, signed_in
 from harness.no_network import no_network
 from harness.rule_readers import Reader
 from harness.sites import catalog
-from harness.store import ROOT
 
 MARKUP = "<img src=x onerror=alert(1)>'\"&#?%"
 ORDERS = pa.table({"id": [1, 2, 3], "amount": [10, 20, 30]})
@@ -102,7 +102,7 @@ def snippet(ui):
 
 def run_snippets(store, key, programs):
     """The `rows` of each Python program. The store moves into a namespace without a network, because clients can fall back to AWS."""
-    env = os.environ | {"LAKEPORT_ACCESS_KEY": key[0], "LAKEPORT_SECRET_KEY": key[1], "PYTHONPATH": str(ROOT / "tests")}
+    env = os.environ | {"LAKEPORT_ACCESS_KEY": key[0], "LAKEPORT_SECRET_KEY": key[1], "PYTHONPATH": str(Path(__file__).parents[2])}
     printing = "\nimport json, pyarrow; print(json.dumps(pyarrow.table(rows).sort_by('id').to_pydict()))"
     store.terminate()
     with no_network():

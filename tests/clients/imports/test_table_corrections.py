@@ -357,7 +357,7 @@ def test_corrections_by_clicks(store, tab, name):
     console.click("Replace all rows")
     console.see("Browse files")
     assert table.recipient().rows(name) == [{"id": 3, "amount": 5.5}]
-    console.follow("Snapshots")
+    console.follow("History")
     console.click("Undo last import")
     console.check(f"table-{name}-undo", "from double to int")
     console.click("Undo import")
@@ -381,7 +381,7 @@ def test_a_stale_page_changes_nothing(store, tab, name):
     console.check(f"table-{name}-stale", "has changed since")
     console.click("Cancel")
     table.imports(HEADER + "3,5,eu,1\n", "--append")
-    console.follow("Snapshots")
+    console.follow("History")
     console.see("Undo last import")
     table.imports(HEADER + "4,5,eu,1\n", "--append")
     console.click("Undo last import")

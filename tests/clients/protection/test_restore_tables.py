@@ -505,7 +505,7 @@ def test_the_console_restores_a_live_and_a_deleted_table(console_store, tab):
     wait_for(lambda: time.time() > second + 0.1, "that second has passed")
     owner.append(rows(2))
     console.sign_in(store.user, store.password)
-    for name in "Tables", "d", "Snapshots":
+    for name in "Tables", "d", "History":
         console.follow(name)
     console.click("Restore")
     console.fill(As_of="2020-01-01T00:00")
