@@ -108,9 +108,37 @@ fn is_table(item: &InventoryItem) -> bool {
     matches!(&*item.kind, "iceberg" | "delta")
 }
 
+/// Whether an item of a whole bucket is the query's namespace or table, or directly in that namespace, or below its folder.
+fn is_in_place(item: &InventoryItem, query: &InventoryQuery) -> bool {
+    if let Some(folder) = &query.folder {
+        let folders = Vec::from_iter(folder.split_terminator('/').map(str::to_owned));
+        return item.kind == "delta" && item.path.starts_with(&folders);
+    }
+    match (&*item.kind, item.path.strip_prefix(&query.namespace[..])) {
+        ("namespace", Some([])) => query.table.is_none(),
+        ("iceberg", Some([name])) => query.table.as_ref().is_none_or(|table| table == name),
+        _ => false,
+    }
+}
+
 impl Listing<'_> {
+    async fn all(&self, query: InventoryQuery) -> Result<Inventory, ClientError> {
+        match self.pages(query.clone()).await {
+            // A node that is not upgraded yet lists only whole buckets.
+            Err(ClientError::Refused { status: 400, message, .. })
+                if !query.statistics && message.contains("unknown field") =>
+            {
+                let whole = InventoryQuery { bucket: query.bucket.clone(), ..Default::default() };
+                let mut found = self.pages(whole).await?;
+                found.items.retain(|item| is_in_place(item, &query));
+                Ok(found)
+            }
+            found => found,
+        }
+    }
+
     /// Reads all pages into one.
-    async fn all(&self, mut query: InventoryQuery) -> Result<Inventory, ClientError> {
+    async fn pages(&self, mut query: InventoryQuery) -> Result<Inventory, ClientError> {
         let template = "{spinner} {pos} found so far";
         let bar = query.statistics.then(|| self.context.out.bar(template, 0)).flatten();
         let mut all = Inventory::default();
@@ -147,7 +175,7 @@ impl Listing<'_> {
             let named = self.all(query).await?;
             found.unsearched.extend(named.unsearched);
             for item in named.items.into_iter().filter(is_table) {
-                found.items.retain(|other| other.id != item.id);
+                found.items.retain(|other| other.id.is_none() || other.id != item.id);
                 found.items.insert(0, item);
             }
         }
@@ -223,8 +251,9 @@ fn statistics(item: &InventoryItem) -> Option<&TableStatistics> {
 
 /// A table of the catalog also has its `namespace` and `name`.
 fn object(item: &InventoryItem) -> Value {
+    let is_named = item.id.is_some() || item.kind == "iceberg";
     let mut object = json!(InventoryItem { statistics: None, ..item.clone() });
-    if let Some((name, levels)) = item.path.split_last().filter(|_| item.id.is_some()) {
+    if let Some((name, levels)) = item.path.split_last().filter(|_| is_named) {
         object["namespace"] = json!(levels);
         object["name"] = json!(name);
     }
