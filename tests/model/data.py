@@ -66,6 +66,8 @@ class Table:
     # The metadata file and the rows before the last change, if that was an append.
     before_append: tuple[str, list[Row]] | None = None
     registered_at: int = 0
+    # How often it was registered after a drop, which ends its grants.
+    registrations: int = 0
     # Counts of all changes, and of those after which a stream may fail.
     revision: int = 0
     disruptions: int = 0
@@ -110,6 +112,21 @@ class Table:
         if not is_append:
             self.disruptions += 1
             self.before_append = None
+
+
+@dataclass(eq=False)
+class DeltaEntry:
+    """A name in the catalog for a folder of the bucket DATA, whichever table lies there."""
+
+    warehouse: Bucket
+    # NAMESPACE/NAME.
+    path: str
+    folder: str
+    uuid: str
+    is_dropped: bool = False
+
+    def __str__(self) -> str:
+        return f"the entry {self.path} of {self.folder}"
 
 
 def markers_of(rows: Iterable[Row], columns: Iterable[str] = MARKED_COLUMNS) -> set[str]:

@@ -28,6 +28,8 @@ RULES_EVERY = 3
 VIEW_ROUNDS = 4
 # The multiples of this get recovery windows and restores.
 RECOVERY_EVERY = 2
+# The multiples of this get Delta entries, and users with grants.
+STAFF_EVERY = 5
 
 
 @dataclass
@@ -112,6 +114,8 @@ def draw_weights(world: World, actions: list[Action]) -> list[float]:
 def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     world.invariants = invariants(world)
     world.formats = world.pick([[DELTA], [ICEBERG], [ICEBERG], [DELTA, ICEBERG]])
+    if world.seed % STAFF_EVERY == 0:
+        world.formats = [DELTA, ICEBERG]
     world.encryptions = world.pick([[None], [None], [None, SSE_S3], [None, SSE_S3, *KMS_KEYS], [None, *KMS_KEYS]])
     for name in KMS_KEYS:
         if name in world.encryptions:
@@ -122,12 +126,15 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     actions = [action for action in actions if world.seed % RULES_EVERY == 0 or not action.name.startswith("rules.")]
     actions = [action for action in actions if world.seed % RULES_EVERY == 1 or not action.name.startswith("tenants.")]
     actions = [action for action in actions if world.seed % RECOVERY_EVERY == 0 or not action.name.startswith("recovery.")]
+    actions = [action for action in actions if world.seed % STAFF_EVERY == 0 or not action.name.startswith("staff.")]
     of_views = [action for action in actions if action.name.startswith("views.") and world.seed % RULES_EVERY == 2]
     actions = [action for action in actions if not action.name.startswith("views.")]
     weights = draw_weights(world, actions)
     named = {action.name: action for action in ACTIONS}
     opening = ["writer.create_table", *["writer.create_table"] * world.chance(0.7), "owner.create_share",
                *["owner.add_source"] * world.chance(0.6), *["owner.add_table"] * world.chance(0.7)]
+    if world.seed % STAFF_EVERY == 0:
+        opening += ["staff.register", "staff.grant", "staff.grant"]
     for name in opening:
         perform(world, named[name], counts)
     # The limit ends a seed in which no action applies any more.
@@ -138,7 +145,7 @@ def run_actions(world: World, counts: Counter[str], n_steps: int) -> None:
     if world.seed % RULES_EVERY == 0:
         perform(world, named["rules.share_by_rule"], counts)
     for action in actions:
-        if action.name.startswith(("directory.", "tenants.", "recovery.restore")) and not counts[action.name]:
+        if action.name.startswith(("directory.", "staff.", "tenants.", "recovery.restore")) and not counts[action.name]:
             perform(world, action, counts)
     for _ in range(VIEW_ROUNDS if of_views else 0):
         change_view(world, of_views, counts)

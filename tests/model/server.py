@@ -114,8 +114,9 @@ class Client:
             return self.signed(method, f"/_lakeport/admin/v1{path}", body, **how)
         return response
 
-    def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None) -> Any:
-        return self.signed(method, f"/_iceberg/v1{path}", body, query)
+    def catalog(self, method: str, path: str, body: Any = None, query: dict[str, str] | None = None,
+                credentials: Credentials | None = None) -> Any:
+        return self.signed(method, f"/_iceberg/v1{path}", body, query, credentials=credentials)
 
 
 class RootClient(Client):

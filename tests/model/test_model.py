@@ -27,7 +27,7 @@ def test_seeds_pass_and_the_checks_see_data():
                   "events awaited", "reads under a rule", "earlier versions read under a rule", "samples in the portal",
                   "reads of a view",
                   "conflicts that list the changes", "dry runs that must widen", "reads of a tenant", "corrections", "objects restored",
-                  "URLs tried after a rotation"):
+                  "URLs tried after a rotation", "tables read with a grant"):
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 
@@ -38,6 +38,14 @@ def test_a_share_at_the_defaults_gives_only_what_select_returns(seeds):
     reads = [f"reads of {kind} tables with {surplus}" for kind in ("restricted", "unrestricted")
              for surplus in ("deleted rows", "dropped columns")]
     for check in *reads, "reads of withheld tables", "withheld files tried with credentials":
+        assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
+
+
+@pytest.mark.parametrize(("seeds", "steps"), [pytest.param("5", "8", marks=pytest.mark.ci), ("10,15,20,25,30,35,40", "40")])
+def test_staff_list_and_read_exactly_what_is_granted(seeds, steps):
+    done = run("--seeds", seeds, "--steps", steps)
+    assert done.returncode == 0, done.stdout + done.stderr
+    for check in "tables read with a grant", "reads refused without a grant":
         assert re.search(rf"\b[1-9]\d* {check}", done.stdout), done.stdout
 
 

@@ -11,7 +11,7 @@ from harness.fake_kafka import FakeKafka
 from harness.receiver import Receiver
 
 from .access import Share
-from .data import DATA, NAMESPACE, VAULT, WAREHOUSE, Bucket, Document, Origin, Table
+from .data import DATA, NAMESPACE, VAULT, WAREHOUSE, Bucket, DeltaEntry, Document, Origin, Table
 from .engines import Engines
 from .markers import new_marker
 from .server import Credentials, Server, checked, describe, succeeded
@@ -55,6 +55,7 @@ class World:
         self.kafka: FakeKafka | None = None
         self.buckets = {name: Bucket(name) for name in (WAREHOUSE, DATA, VAULT)}
         self.tables: list[Table] = []
+        self.entries: list[DeltaEntry] = []
         self.documents: list[Document] = []
         self.shares: list[Share] = []
         self.keys: list[LimitedKey] = []
@@ -133,6 +134,9 @@ class World:
 
     def live(self, format: str | None = None) -> list[Table]:
         return [table for table in self.tables if table.is_live and format in (None, table.format)]
+
+    def live_entries(self) -> list[DeltaEntry]:
+        return [entry for entry in self.entries if not entry.is_dropped and entry.warehouse is self.buckets[WAREHOUSE]]
 
     def pick(self, choices: Any) -> Any:
         """One of the choices. Without any, the action does not apply now."""

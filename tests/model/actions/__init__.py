@@ -15,6 +15,7 @@ from . import (
     recovery,
     replication,
     rules,
+    staff,
     tenants,
     views,
     writer,
@@ -22,4 +23,4 @@ from . import (
 from .registry import ACTIONS, Action
 
 __all__ = ["ACTIONS", "Action", "apply", "cleanups", "delta_commits", "directory", "iceberg_commits", "jobs", "keys", "operator", "owner",
-           "rebuilds", "recovery", "replication", "rules", "tenants", "views", "writer"]
+           "rebuilds", "recovery", "replication", "rules", "staff", "tenants", "views", "writer"]

@@ -42,7 +42,7 @@ def undo_import(world: World) -> None:
 
 @action(1.5)
 def drop_delta_table(world: World) -> None:
-    """A table in a subfolder stays, and may be a reason to refuse."""
+    """A table in a subfolder stays, and may be a reason to refuse. The folder's entry is dropped too."""
     table = world.pick(table for table in world.live(DELTA) if not table.bucket.has_object_lock)
     has_inner = any(other.path.startswith(f"{table.path}/") for other in world.live(DELTA))
     with world.step(f"table remove --purge: {table}"):
@@ -50,5 +50,7 @@ def drop_delta_table(world: World) -> None:
             world.note("refused")
             return
         table.state = "erased"
+        for entry in world.live_entries():
+            entry.is_dropped = entry.folder == table.path
         if left := [key for key in listing(world.server, DATA, f"{table.path}/") if not has_inner and "/.lakeport" not in key]:
             world.report("not-deleted", f"{left} of {table}")

@@ -1,6 +1,6 @@
 """Tables and buckets are renamed, dropped, and replaced by others of the same name."""
 
-from ..data import DATA, DELTA, ICEBERG, NAMESPACE, WAREHOUSE, Bucket, Table
+from ..data import DATA, DELTA, ICEBERG, NAMESPACE, WAREHOUSE, Bucket, DeltaEntry, Table
 from ..engines import identifier
 from ..invariants.storage import listing
 from ..server import checked, describe, eventually, succeeded
@@ -9,8 +9,14 @@ from .registry import action
 from .writer import append_to, create, describe_new, free_paths, new_table, writable, write_table
 
 
-def table_route(table: Table) -> str:
-    return f"/{WAREHOUSE}/namespaces/{table.parent}/tables/{table.name}"
+def table_route(table: Table | DeltaEntry) -> str:
+    return f"/{WAREHOUSE}/namespaces/{table.path.replace('/', '/tables/')}"
+
+
+def drop_entry(world: World, entry: DeltaEntry) -> None:
+    """Within a step."""
+    checked(world.server.catalog("DELETE", table_route(entry)))
+    entry.is_dropped = True
 
 
 def move(world: World, table: Table, path: str) -> None:
@@ -116,6 +122,7 @@ def register(world: World, table: Table) -> None:
                 row.removed_at = world.now
         table.move(path)
         table.state, table.registered_at = "live", world.now
+        table.registrations += 1
         table.own_key = None
         table.changed()
 
@@ -145,7 +152,7 @@ def drop_and_undrop(world: World) -> None:
         checked(world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "1h"}))
         checked(world.server.catalog("DELETE", table_route(table), query={"purgeRequested": str(purges).lower()}))
         unconfirmed = world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "off"}, confirms=False)
-        assert unconfirmed.status_code == 409, "a shorter undrop period needs a confirmation"
+        assert unconfirmed.status == 409, "a shorter undrop period needs a confirmation"
         checked(world.server.admin("PUT", "/config/iceberg.undrop_period", {"value": "off"}))
         table.state = "dropped"
     path = table.path if world.chance(0.7) else world.pick(free_paths(world, ICEBERG))
@@ -168,6 +175,8 @@ def recreate_bucket(world: World) -> None:
             checked(world.server.catalog("DELETE", f"/warehouses/{WAREHOUSE}", query={"force": "true", "preserve-bucket": "false"}))
             world.create_warehouse()
         else:
+            for entry in world.live_entries():
+                drop_entry(world, entry)
             for key in listing(world.server, DATA):
                 checked(world.server.signed("DELETE", f"/{DATA}/{key}"))
             world.s3.delete_bucket(Bucket=DATA)
