@@ -74,10 +74,12 @@ impl<'a> CatalogTable<'a> {
         Ok(Self { api, view, table, forms })
     }
 
-    /// Gives metadata the UUID of the entry, which outlasts renames and does not depend on the form of the files. Engines are
-    /// told to delete no file, because they don't know those of other versions.
+    /// Gives metadata the UUID of the entry, which outlasts renames and does not depend on the form of the files. Its location
+    /// becomes the table's folder, because `DuckDB` uses vended credentials only below that. Engines are told to delete no file
+    /// there, because they don't know those of other versions.
     fn finish(&self, mut metadata: Value) -> Bytes {
         metadata["table-uuid"] = self.forms.table.id.to_string().into();
+        metadata["location"] = self.forms.table.source.folder().into();
         metadata["properties"]["gc.enabled"] = "false".into();
         metadata.to_string().into()
     }
