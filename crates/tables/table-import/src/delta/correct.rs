@@ -276,8 +276,8 @@ impl DeltaRemoval {
         Ok(matches!(found, Err(StoreError::NotFound { .. })))
     }
 
-    /// Deletes the files in the table's folder that its log names, its change data, and last its
-    /// log, so that a run that was refused can be repeated. Returns whether other objects remain there.
+    /// Deletes the files in the table's folder that its log names, the catalog's Iceberg metadata of it, its change data, and
+    /// last its log, so that a run that was refused can be repeated. Returns whether other objects remain there.
     pub async fn delete(self) -> Result<bool, ImportError> {
         let Self { store, reader, snapshot } = self;
         let table = &snapshot.table.clone();
@@ -292,11 +292,12 @@ impl DeltaRemoval {
                 page.objects.into_iter().map(|object| object.key).collect(),
             )
         };
-        for folder in ["_change_data/", "_delta_log/"] {
-            let mut keys = list(folder).await?;
+        let records = [".lakeport-catalog/", ".lakeport-maintenance.json"];
+        for prefix in records.into_iter().chain(["_change_data/", "_delta_log/"]) {
+            let mut keys = list(prefix).await?;
             while !keys.is_empty() {
                 store.delete_all(&table.bucket, &keys).await?;
-                keys = list(folder).await?;
+                keys = list(prefix).await?;
             }
         }
         Ok(!list("").await?.is_empty())
