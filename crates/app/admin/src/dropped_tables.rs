@@ -83,6 +83,8 @@ async fn list(
         context.prefix = Some(prefix_of(location));
         context
     };
+    // A filter decides on the node's last view, which must have the entry of a table that was just undropped.
+    admin.control(Freshness::Linearizable).await?;
     let mut tables = Vec::new();
     let mut is_truncated = false;
     let found = find(&admin, &name).await;

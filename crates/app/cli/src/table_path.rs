@@ -181,8 +181,10 @@ pub(crate) async fn find(word: &str, context: &Context) -> Result<Table, ClientE
             Ok(table)
         }
         None if is_not_in_catalog(&error) => Table::unregistered(word),
-        None if matches!(error, ClientError::Refused { status: 403, .. }) => Err(error
-            .with_remedy("ask for s3tables:GetTable; for a Delta table, write s3://BUCKET/PATH")),
+        None if matches!(error, ClientError::Refused { status: 403, .. }) => Err(error.with_remedy(
+            "`lakeport table list ALIAS` lists the tables that you may use, and an administrator gives access with \
+             `lakeport table grant`. For a Delta table without a name, write s3://BUCKET/PATH",
+        )),
         None => Err(error),
     }
 }
@@ -352,21 +354,24 @@ pub(crate) async fn explain_unregistered(
     word: &str,
     context: &Context,
 ) -> ClientError {
+    let is_in_warehouse = error.code() == "NoSuchTableException";
     if is_not_in_catalog(&error)
         && let ClientError::Usage { message, remedy } | ClientError::Refused { message, remedy, .. } =
             &mut error
         && let Some(table) = Box::pin(unregistered_delta(word, context)).await
         && let Some(folder) = table.folder()
     {
-        let name = parse_entry(&[word.to_owned()], FORM).map_or_else(
-            |_| format!("{}/WAREHOUSE/NAMESPACE/{}", table.alias, table.view.name),
-            |entry| entry.path(),
-        );
+        let name = match parse_entry(&[word.to_owned()], FORM) {
+            Ok(entry) if is_in_warehouse => entry.path(),
+            _ => format!("{}/WAREHOUSE/NAMESPACE/{}", table.alias, table.view.name),
+        };
         *message = format!("'{word}' is a Delta table that has no name in the catalog yet");
         *remedy = format!(
-            "give it one with `lakeport table register {} --location {}`. `table optimize` and `table vacuum` need none",
+            "give it one with `lakeport table register {} --location {}`. `lakeport table optimize {path}` and \
+             `lakeport table vacuum {path}` need none",
             shell_word(&name),
-            shell_word(&crate::catalog::register::url_of(&folder))
+            shell_word(&crate::catalog::register::url_of(&folder)),
+            path = shell_word(word)
         );
     }
     error
