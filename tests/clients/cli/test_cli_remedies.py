@@ -34,15 +34,18 @@ def test_delete_protection_is_not_blamed_on_a_policy(cli, bucket, rows):
 
 
 @pytest.mark.parametrize("folder, verb, exit_code", [("t", "status", 5), ("a/t", "info", 5), ("t", "run", 2)])
-def test_iceberg_maintenance_names_the_commands_for_a_delta_table(cli, bucket, rows, folder, verb, exit_code):
+def test_maintenance_names_the_commands_for_a_delta_table_without_a_name(cli, bucket, warehouse, rows, folder, verb, exit_code):
     table = f"it/{bucket}/{folder}"
     words = ["table", "maintenance", verb, table, "--type", "compaction"]
     assert "Delta" not in refusal(cli, exit_code, *words)[0]
     cli("table", "import", rows, table, "--format", "delta")
     message, remedy = refusal(cli, exit_code, *words)
     assert "is a Delta table" in message
+    cli("table", "namespace", "create", f"it/{warehouse}/{bucket}")
     for command in re.findall(r"`lakeport (table .*?)`", remedy):
-        cli(*shlex.split(command))
+        cli(*shlex.split(command.replace("WAREHOUSE/NAMESPACE", f"{warehouse}/{bucket}")))
+    cli("table", "maintenance", verb, f"it/{warehouse}/{bucket}/t", "--type", "compaction")
+    cli("table", "remove", f"it/{warehouse}/{bucket}/t")
 
 
 def test_a_view_without_a_schema_is_shared_once_it_has_one(cli, bucket, warehouse, rows):
