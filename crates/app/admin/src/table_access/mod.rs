@@ -1,5 +1,6 @@
 //! Grants on tables and namespaces, and questions about who has access to a table. The gateway's decision answers them all.
 
+mod alike;
 mod grantee;
 mod grants;
 mod names;

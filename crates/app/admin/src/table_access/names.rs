@@ -2,6 +2,7 @@
 //!
 //! The state machine renames or registers on a scratch state, and everybody's access is compared before and after.
 
+use super::alike::{Alike, Likeness};
 use super::readers::each_identity;
 use super::target::{Entry, Target, is_versioned, warehouse_id};
 use super::words::rules_text;
@@ -19,7 +20,7 @@ use lakeport_admin_api::{
     TableTarget,
 };
 use lakeport_gateway::{
-    Ability, Caller, Context, Examined, Extent, Resource, Simulated, Simulation,
+    Ability, Caller, Context, Examined, Extent, Gateway, Requester, Resource, Simulated, Simulation,
 };
 use lakeport_iam::Action;
 use lakeport_metadata::Freshness;
@@ -30,10 +31,13 @@ use lakeport_proto::control::{
 };
 use lakeport_sharing_policy::access::sources::of_share;
 use lakeport_types::ErrorClass;
+use std::collections::HashMap;
 use uuid::Uuid;
 
 /// The recipients that one line names.
 const NAMED_MAX: usize = 10;
+/// The kinds of user whose changes a plan remembers.
+const LIKENESSES_MAX: usize = 1_000;
 
 /// One table before and after.
 struct Renamed {
@@ -234,36 +238,7 @@ async fn plan(
         may_see &= admin.gateway.allows(&caller.principal, action, &resource, &context).await?;
     }
     let shared = newly_shared(admin, caller, &views[0], &tables).await?;
-    let mut plan = simulate(admin, move |gateway| {
-        let mut plan = Plan::default();
-        let mut simulations = views.each_ref().map(|view| Simulation::new(gateway, view));
-        each_identity(&views[0], &mut |identity| {
-            let was = simulations[0].simulate(&identity.requester)?;
-            if !was.has_table_rules() || plan.widens.len().min(plan.narrows.len()) > READERS_MAX {
-                return Ok(());
-            }
-            let is = simulations[1].simulate(&identity.requester)?;
-            let label = identity.label();
-            let mut is_affected = false;
-            for table in &tables {
-                let old = Rights::of(&mut simulations[0], &views[0], &was, &table.before)?;
-                let new = Rights::of(&mut simulations[1], &views[1], &is, &table.after)?;
-                let path = table.new.path();
-                for (lines, line) in [
-                    (&mut plan.widens, new.gains(&old, &path)?),
-                    (&mut plan.narrows, old.losses(&new, &path)?),
-                ] {
-                    is_affected |= line.is_some();
-                    let line = line.filter(|_| lines.len() <= READERS_MAX);
-                    lines.extend(line.map(|line| format!("{label}: {line}")));
-                }
-            }
-            plan.affected.extend(is_affected.then_some(label));
-            Ok(())
-        })?;
-        Ok(plan)
-    })
-    .await?;
+    let mut plan = simulate(admin, move |gateway| compare_all(gateway, &views, &tables)).await?;
     for (lines, how) in [(&mut plan.widens, "gain"), (&mut plan.narrows, "lose")] {
         if !may_see && !lines.is_empty() {
             let action = Action::GetTablePolicy;
@@ -276,6 +251,74 @@ async fn plan(
     plan.affected.retain(|_| may_see);
     plan.widens.extend(shared);
     Ok(plan)
+}
+
+/// Lists up to one more than [`READERS_MAX`] gains, and as many losses.
+fn compare_all(
+    gateway: &Gateway,
+    views: &[ControlView; 2],
+    tables: &[Renamed],
+) -> Result<Plan, AdminError> {
+    let mut plan = Plan::default();
+    let mut simulations =
+        [Simulation::new(gateway, &views[0]), Simulation::new(gateway, &views[1])];
+    let mut entries: Vec<&Entry> = Vec::new();
+    for table in tables {
+        entries.extend(&table.old);
+        entries.push(&table.new);
+    }
+    let alike = Alike::new(&views[0], entries)?;
+    let mut known: HashMap<Likeness, Changes> = HashMap::new();
+    each_identity(&views[0], &mut |identity| {
+        let likeness = alike.likeness(&identity.requester)?;
+        let changes = match likeness.as_ref().and_then(|likeness| known.get(likeness)) {
+            Some(changes) => changes.clone(),
+            None => compare(&mut simulations, views, &identity.requester, tables)?,
+        };
+        let label = identity.label();
+        for (all, own) in [(&mut plan.widens, &changes.gains), (&mut plan.narrows, &changes.losses)]
+        {
+            let room = (READERS_MAX + 1).saturating_sub(all.len());
+            all.extend(own.iter().take(room).map(|line| format!("{label}: {line}")));
+        }
+        if !changes.gains.is_empty() || !changes.losses.is_empty() {
+            plan.affected.push(label);
+        }
+        if let Some(likeness) = likeness.filter(|_| known.len() < LIKENESSES_MAX) {
+            known.insert(likeness, changes);
+        }
+        Ok(())
+    })?;
+    Ok(plan)
+}
+
+/// How the access of one identity changes, in words.
+#[derive(Clone, Default)]
+struct Changes {
+    gains: Vec<String>,
+    losses: Vec<String>,
+}
+
+fn compare(
+    simulations: &mut [Simulation<'_>; 2],
+    views: &[ControlView; 2],
+    requester: &Requester,
+    tables: &[Renamed],
+) -> Result<Changes, AdminError> {
+    let mut changes = Changes::default();
+    let was = simulations[0].simulate(requester)?;
+    if !was.has_table_rules() {
+        return Ok(changes);
+    }
+    let is = simulations[1].simulate(requester)?;
+    for table in tables {
+        let old = Rights::of(&mut simulations[0], &views[0], &was, &table.before)?;
+        let new = Rights::of(&mut simulations[1], &views[1], &is, &table.after)?;
+        let path = table.new.path();
+        changes.gains.extend(new.gains(&old, &path)?);
+        changes.losses.extend(old.losses(&new, &path)?);
+    }
+    Ok(changes)
 }
 
 /// What one identity can do with one table in one state.
