@@ -95,7 +95,8 @@ def test_s3_presigned_urls_sessions_and_bucket_policies(cli, s3, bucket, owner, 
     statements = [allow("s3:GetObject", f"{bucket}/*"), deny("s3:GetObject", f"{bucket}/b")]
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [one | {"Principal": "*"} for one in statements]}))
     assert readable() == {"a"}
-    for change, expected in [(["--policy-file", policy(allow("s3:*", f"{bucket}/c"))], "c"), (["--clear-policy"], "ac"), (["--disable"], "")]:
+    steps = [(["--policy-file", policy(allow("s3:*", f"{bucket}/c"))], "c"), (["--clear-policy"], "ac"), (["--disable"], "")]
+    for change, expected in steps:
         cli("admin", "key", "update", "it", key[0], *change)
         assert readable() == {expected}, change
     cli("admin", "key", "update", "it", key[0], "--enable")

@@ -162,7 +162,7 @@ async fn in_catalog(
             (warehouse, row.levels.into_iter().chain(name).collect())
         }
         Target::Namespace(Namespace { warehouse, levels }) => {
-            context.namespace = Some(levels).filter(|_| level != Level::Warehouse);
+            context.namespace = (level != Level::Warehouse).then_some(levels);
             let resource = match level {
                 Level::Table => Resource::Tables(warehouse),
                 Level::View => Resource::Views(warehouse),
@@ -188,7 +188,7 @@ async fn in_catalog(
         Level::NewView if names.len() > 1 => context.view_name = names.pop(),
         _ => {}
     }
-    context.namespace = Some(names).filter(|_| level != Level::Warehouse);
+    context.namespace = (level != Level::Warehouse).then_some(names);
     Ok(Resource::Warehouse(warehouse).into())
 }
 

@@ -310,7 +310,7 @@ impl Simulation<'_> {
             limits: Vec::from_iter(how.filter(|_| extent == Extent::Limited).map(limit)),
         };
         let entries = || table.entry.iter().chain(&table.neighbours);
-        let bucket = Some(table.bucket.as_str()).filter(|_| !table.files.is_empty());
+        let bucket = (!table.files.is_empty()).then_some(table.bucket.as_str());
         let rules =
             self.rules(who, bucket, |grant| entries().any(|one| one.is_reached_by(grant)))?;
         for Probe { action, resource, context } in probes {
