@@ -103,7 +103,7 @@ def snippet(ui):
 def run_snippets(store, key, programs):
     """The `rows` of each Python program. The store moves into a namespace without a network, because clients can fall back to AWS."""
     env = os.environ | {"LAKEPORT_ACCESS_KEY": key[0], "LAKEPORT_SECRET_KEY": key[1], "PYTHONPATH": str(Path(__file__).parents[2])}
-    printing = "\nimport json, pyarrow; print(json.dumps(pyarrow.table(rows).sort_by('id').to_pydict()))"
+    printing = "\nimport json, pyarrow; print(json.dumps(sorted(pyarrow.table(rows).to_pylist(), key=lambda row: row['id'])))"
     store.terminate()
     with no_network():
         store.start()
@@ -174,7 +174,7 @@ def test_the_snippets_run_with_only_a_grant(lake):
         ui.choose("Client", "DuckDB")
         sql = snippet(ui).replace("YOUR_ACCESS_KEY", key[0]).replace("YOUR_SECRET_KEY", key[1])
         programs.append(f"from harness import duck\nrows = duck.connect().execute({sql!r}).to_arrow_table()")
-        expected += [table.to_pydict()] * (len(clients) + 1)
+        expected += [table.to_pylist()] * (len(clients) + 1)
         assert key[1] not in ui.page.content()
     assert run_snippets(lake.store, key, programs) == expected
 
@@ -295,7 +295,7 @@ def test_a_rename_says_what_it_widens_and_a_hostile_name_stays_text(lake, path):
     bob = lake.open(key=own)
     bob.follow(MARKUP)
     bob.follow("Connect")
-    assert run_snippets(lake.store, own, [snippet(bob)]) == [(ORDERS if namespace == "sales" else SALARIES).to_pydict()]
+    assert run_snippets(lake.store, own, [snippet(bob)]) == [(ORDERS if namespace == "sales" else SALARIES).to_pylist()]
 
 
 def test_a_delta_table_is_registered_maintained_dropped_and_restored(lake):
