@@ -23,8 +23,9 @@ def test_the_banner_names_endpoints_and_commands_that_work(make_store):
     assert "no redundancy" in log
     store.start()
     banner = [line.strip() for line in log.partition("\nLakeport ")[2].splitlines()]
-    urls = dict(line.split(": ") for line in banner[1:6])
-    for api, path in ("S3", "/"), ("Iceberg catalog", "/v1/config"), ("Delta Sharing", "/shares"):
+    urls = dict(line.split(": ") for line in banner[1:7])
+    unity = "/api/2.1/unity-catalog/catalogs"
+    for api, path in ("S3", "/"), ("Iceberg catalog", "/v1/config"), ("Unity Catalog", unity), ("Delta Sharing", "/shares"):
         assert requests.get(urls[api].strip() + path, timeout=30).status_code in (401, 403), api
     for name in "Console", "Metrics":
         assert requests.get(urls[name].strip(), timeout=30).ok
