@@ -117,7 +117,7 @@ impl Pattern {
     /// Whether `text` as a whole fits. A variable stands for its value, letter by letter; one
     /// without a value could stand for anything.
     pub(crate) fn matches(&self, text: &str, context: &EvalContext) -> Verdict {
-        if !self.ignore_case && self.has_other_end(text) {
+        if self.has_other_end(text) {
             return Verdict::No;
         }
         let text: Vec<char> = if self.ignore_case {
@@ -133,13 +133,19 @@ impl Pattern {
         if matches && unknown { Verdict::Unknown } else { Verdict::of(matches) }
     }
 
-    /// Rules most texts out without an allocation. The ARNs of a thousand granted tables differ only at their ends.
+    /// Rules most texts out without an allocation. The actions of a service differ only at their ends, and so do the ARNs of
+    /// granted tables.
     fn has_other_end(&self, text: &str) -> bool {
+        if self.ignore_case && !text.is_ascii() {
+            return false;
+        }
         let written = self.tokens.iter().rev().map_while(|token| match token {
             Token::Char(c) => Some(*c),
             Token::One | Token::Any | Token::Variable(_) => None,
         });
-        written.zip(text.chars().rev()).any(|(expected, found)| expected != found)
+        let found =
+            text.chars().rev().map(|c| if self.ignore_case { c.to_ascii_lowercase() } else { c });
+        written.zip(found).any(|(expected, found)| expected != found)
     }
 
     /// Whether it has a variable that no request of this context has a value for.
