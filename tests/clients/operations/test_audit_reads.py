@@ -237,3 +237,10 @@ def test_an_export_is_complete_and_has_no_formula(own_store):
     assert [warning["cause"] for warning in audit(store, "--quiet", kind="AuditWarning")] == ["truncated"]
     store.cli("admin", "config", "set", "it", "audit.enabled", "off", "--yes")
     assert "audit.enabled is off" in store.cli("admin", "audit", "search", "it", "--csv").stderr
+
+
+def test_credentials_that_come_with_a_new_table_are_recorded(lake):
+    etl = User(lake.store, "etl", "tablesReadWrite")
+    etl.catalog().create_table("n.new", ROWS.schema)
+    (record,) = reads(lake.store, "--principal", "etl")
+    assert (record["source"], record["action"], record["columns"]) == ("lake/n/new", "s3tables:CreateTable", ROWS.column_names)

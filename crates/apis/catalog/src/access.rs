@@ -98,6 +98,18 @@ impl Access {
         if self.credentials.is_null() { Through::Load } else { Through::Credentials }
     }
 
+    /// Records the credentials, if there are any, that come with a table which was just created or registered.
+    pub(crate) async fn record_credentials(
+        &self,
+        req: &CatalogRequest,
+        warehouse: &Warehouse,
+        row: &EntryRow,
+    ) {
+        if self.through() == Through::Credentials {
+            record_read(req, Through::Credentials, warehouse, row).await;
+        }
+    }
+
     /// Returns the body of a `loadCredentials` response.
     pub fn credentials_response(self) -> Value {
         object!({"storage-credentials": self.credentials})

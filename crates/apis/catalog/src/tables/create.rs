@@ -131,15 +131,17 @@ impl Creation<'_> {
             }
         };
         // The table is committed, so nothing below may return an error.
+        let locations = TableLocations::single(&self.location.url());
+        let access = Access::to(self.req, &self.name, &locations).await;
         if let Some(row) = rows.first() {
             api.files.keep_table(file_of(row), row.revision, Arc::clone(&validated.loaded));
+            access.record_credentials(self.req, self.warehouse, row).await;
         }
         Ok(answer::table(&TableResponse {
             tag: Some(tag(&validated.file, "all", &etag_suffix(self.req))),
             file: Some(&validated.file),
             json: &validated.loaded.json,
-            access: Access::to(self.req, &self.name, &TableLocations::single(&self.location.url()))
-                .await,
+            access,
         }))
     }
 }
