@@ -243,4 +243,5 @@ def test_credentials_that_come_with_a_new_table_are_recorded(lake):
     etl = User(lake.store, "etl", "tablesReadWrite")
     etl.catalog().create_table("n.new", ROWS.schema)
     (record,) = reads(lake.store, "--principal", "etl")
-    assert (record["source"], record["action"], record["columns"]) == ("lake/n/new", "s3tables:CreateTable", ROWS.column_names)
+    assert (record["source"], record["action"]) == ("lake/n/new", "s3tables:CreateTable")
+    assert readers(lake.store, "lake/n/new", "salary") == {("etl", "visible")}

@@ -12,14 +12,16 @@ use crate::rights::Name;
 use crate::tables::answer::json;
 use axum::response::Response;
 use lakeport_diagnostics::clients::Quirk;
-use lakeport_gateway::audit::{self, Columns, Through};
+use lakeport_gateway::audit::{self, Through};
 use lakeport_gateway::sigv4::canonical::encode;
 use lakeport_gateway::{SESSION_TTL, TableFiles, TemporaryCredentials, VendError};
 use lakeport_iam::Action as A;
+use lakeport_iceberg_format::TableMetadata;
 use lakeport_metadata::Freshness;
 use lakeport_metadata::control::{ControlView, TableLocations};
 use lakeport_proto::control::{EntryKind, EntryRow};
 use serde_json::{Value, json as object};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// Clients require a region, although this store has none.
@@ -99,14 +101,9 @@ impl Access {
     }
 
     /// Records the credentials, if there are any, that come with a table which was just created or registered.
-    pub(crate) async fn record_credentials(
-        &self,
-        req: &CatalogRequest,
-        warehouse: &Warehouse,
-        row: &EntryRow,
-    ) {
+    pub(crate) fn record_credentials(&self, warehouse: &Warehouse, row: &EntryRow) {
         if self.through() == Through::Credentials {
-            record_read(req, Through::Credentials, warehouse, row).await;
+            record_read(Through::Credentials, warehouse, row);
         }
     }
 
@@ -285,28 +282,23 @@ fn can_renew(client_version: &str) -> bool {
 pub(crate) async fn load_credentials(req: CatalogRequest) -> Result<Response, Error> {
     let Vended { config, locations, warehouse, row } = credentials(&req).await?;
     if let Some(row) = row {
-        record_read(&req, Through::Credentials, &warehouse, &row).await;
+        record_read(Through::Credentials, &warehouse, &row);
     }
     Ok(json(&Access::with(&req, config, &locations).credentials_response()))
 }
 
-/// Tells the audit log that the request reads a table. A failure to find its columns does not fail the request.
-pub(crate) async fn record_read(
-    req: &CatalogRequest,
-    through: Through,
-    warehouse: &Warehouse,
-    row: &EntryRow,
-) {
-    if !audit::table_read(through, warehouse.name(), row) {
-        return;
-    }
-    if row.kind() == EntryKind::EntryDelta {
+/// Tells the audit log that the request reads a table, where that needs no metadata. The record names no columns.
+pub(crate) fn record_read(through: Through, warehouse: &Warehouse, row: &EntryRow) {
+    if audit::table_read(through, warehouse.name(), row) {
         audit::all_columns_visible();
-    } else if let Ok(loaded) = Box::pin(req.api.table(warehouse, row)).await {
-        let columns = loaded.metadata.current_schema().columns();
-        let top_level = columns.iter().filter(|column| column.parent.is_none());
-        audit::columns(Columns::visible(top_level.map(|column| column.name)));
     }
+}
+
+/// Lists the top-level columns of a table's current schema, for the audit records of all loads that share one response.
+pub fn current_columns(table: &TableMetadata) -> Arc<[String]> {
+    let columns = table.current_schema().columns();
+    let top_level = columns.iter().filter(|column| column.parent.is_none());
+    top_level.map(|column| column.name.to_owned()).collect()
 }
 
 /// The credentials for the table in a request's path.

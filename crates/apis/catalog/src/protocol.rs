@@ -10,7 +10,7 @@
 //! | read a table's manifests | [`crate::extension::Site`], [`if_readable`], [`key_in`] |
 
 pub use crate::access::{
-    Access, config as credentials_config, etag_suffix_with_credentials, renewal,
+    Access, config as credentials_config, current_columns, etag_suffix_with_credentials, renewal,
 };
 pub use crate::config::{defaults, not_implemented};
 pub use crate::files::again_if_gone;

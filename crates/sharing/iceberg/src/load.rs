@@ -12,9 +12,9 @@ use crate::{published, streams};
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use lakeport_catalog::extension::{Error, Kind, Warehouse, empty, file_of, json};
+use lakeport_catalog::extension::{Error, Kind, empty, file_of, json};
 use lakeport_catalog::protocol::{
-    Access, TableResponse, again_if_gone, count_report, credentials_config,
+    Access, TableResponse, again_if_gone, count_report, credentials_config, current_columns,
     etag_suffix_with_credentials, renewal, table_response, tag, unchanged, wanted_snapshots,
 };
 use lakeport_diagnostics::clients::Quirk;
@@ -46,7 +46,6 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
     let version = state.as_ref().map_or(row.delta_version, |state| state.version);
     audit::version(version);
-    audit_columns(req, &view, &found, warehouse, row, state.as_ref()).await;
     let file = &state.as_ref().map_or_else(|| file_of(row).to_owned(), published::identity);
     // The generation is in the ETag because it changes how much of the same file is exposed.
     let id = found.table.id;
@@ -56,6 +55,7 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
         tag(file, snapshots, &format!("{id} {generation} {}", etag_suffix(req, &found, start)))
     };
     if let Some(answer) = unchanged(req, &tag(start)) {
+        audit::all_columns_visible();
         return Ok(answer);
     }
     let forms = req.forms(&view, &found);
@@ -76,38 +76,26 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
             json = streams::only_current(&json)?;
         }
         let generated = MetadataFile { api: &req.api, forms: &forms, version };
-        Ok((json, (generated.url(loaded.metadata.location(), file), tag(start))))
+        let file = generated.url(loaded.metadata.location(), file);
+        Ok((json, Rendered { file, tag: tag(start), columns: current_columns(&loaded.metadata) }))
     };
     // The chain is the recipient's own, and the forms of the files depend on the client.
     let recipient = req.recipient()?.recipient_id;
     let only_checks = req.client_has(Quirk::OnlyChecks);
     let key = format!("{recipient} {version} {tag_before} {:?} {only_checks}", forms.defects);
-    let respond = |json: &Bytes, (file, tag): (String, String)| {
+    let respond = |json: &Bytes, Rendered { file, tag, columns }| {
+        audit::columns(Columns::visible(columns.iter()));
         table_response(&TableResponse { file: Some(&file), json, access, tag: Some(tag) })
     };
     req.api.catalog.respond_with_shared(key, Box::pin(render), respond).await
 }
 
-/// Names the columns of an unrestricted Iceberg table in the audit record. A failure to find them does not fail the request.
-async fn audit_columns(
-    req: &ShareRequest,
-    view: &ControlView,
-    found: &FoundTable,
-    warehouse: &Warehouse,
-    row: &EntryRow,
-    state: Option<&IcebergState>,
-) {
-    let Ok(latest) = Box::pin(published::table(&req.api, view, &found.table, warehouse, row)).await
-    else {
-        return;
-    };
-    let table = &latest.metadata;
-    let schema = state.map_or(Some(table.current_schema()), |state| table.schema(state.schema_id));
-    if let Some(schema) = schema {
-        let columns = schema.columns();
-        let top_level = columns.iter().filter(|column| column.parent.is_none());
-        audit::columns(Columns::visible(top_level.map(|column| column.name)));
-    }
+/// What concurrent loads of an Iceberg table share, besides its metadata.
+#[derive(Clone)]
+struct Rendered {
+    file: String,
+    tag: String,
+    columns: Arc<[String]>,
 }
 
 fn chain_start(
@@ -226,9 +214,9 @@ pub(crate) async fn load_credentials(req: ShareRequest) -> Result<Response, Erro
     let (view, found) = req.table_to_read().await?;
     let pin = match &found.source {
         _ if found.table.is_filtered() => None,
-        Source::Iceberg { warehouse, row } => {
+        Source::Iceberg { row, .. } => {
             let state = published::state(&req.api, &view, &found.table, At::Latest).await?;
-            audit_columns(&req, &view, &found, warehouse, row, state.as_ref()).await;
+            audit::all_columns_visible();
             Some(pin_of(&req.forms(&view, &found), row, state.as_ref()))
         }
         Source::Delta(table) => {

@@ -135,7 +135,7 @@ impl Creation<'_> {
         let access = Access::to(self.req, &self.name, &locations).await;
         if let Some(row) = rows.first() {
             api.files.keep_table(file_of(row), row.revision, Arc::clone(&validated.loaded));
-            access.record_credentials(self.req, self.warehouse, row).await;
+            access.record_credentials(self.warehouse, row);
         }
         Ok(answer::table(&TableResponse {
             tag: Some(tag(&validated.file, "all", &etag_suffix(self.req))),

@@ -2,7 +2,7 @@
 
 use super::answer::{self, TableResponse, tag};
 use super::validated::file_of;
-use crate::access::{Access, etag_suffix, record_read};
+use crate::access::{Access, current_columns, etag_suffix, record_read};
 use crate::api::Warehouse;
 use crate::converted::ConvertedMetadata;
 use crate::error::Error;
@@ -18,6 +18,7 @@ use lakeport_iam::Action as A;
 use lakeport_metadata::control::{ControlView, TABLE_KINDS, TableLocations};
 use lakeport_proto::control::{EntryKind, EntryRow};
 use serde_json::json;
+use std::sync::Arc;
 
 /// `GET …/tables/{table}`
 pub(crate) async fn load_table(req: CatalogRequest) -> Result<Response, Error> {
@@ -35,27 +36,29 @@ async fn load(req: &CatalogRequest) -> Result<Response, Error> {
     let file = file_of(&row);
     let tag = tag(file, snapshots, &etag_suffix(req));
     if let Some(answer) = unchanged(req, &tag) {
-        record_read(req, Through::Load, &warehouse, &row).await;
+        record_read(Through::Load, &warehouse, &row);
         return Ok(answer);
     }
+    let access = Access::to(req, &Name::of(&row), &TableLocations::of(&row)).await;
+    let is_recorded = audit::table_read(access.through(), warehouse.name(), &row);
     let render = async {
         let loaded = req.api.table(&warehouse, &row).await?;
+        let columns = is_recorded.then(|| current_columns(&loaded.metadata));
         if snapshots == "all" {
-            return Ok((loaded.json.clone(), ()));
+            return Ok((loaded.json.clone(), columns));
         }
         let bytes = loaded.memory_bytes();
         let choose = move || Bytes::from(loaded.metadata.with_referenced_snapshots().to_json());
-        Ok((req.api.files.memory.run(bytes, choose).await?, ()))
+        Ok((req.api.files.memory.run(bytes, choose).await?, columns))
     };
-    let access = Access::to(req, &Name::of(&row), &TableLocations::of(&row)).await;
-    let through = access.through();
-    let respond = |json: &Bytes, ()| {
+    let respond = |json: &Bytes, columns: Option<Arc<[String]>>| {
+        if let Some(columns) = columns {
+            audit::columns(Columns::visible(columns.iter()));
+        }
         answer::table(&TableResponse { file: Some(file), json, access, tag: Some(tag) })
     };
-    let key = format!("{} {snapshots} {file}", row.revision);
-    let response = req.api.files.memory.respond_with_shared(key, Box::pin(render), respond).await?;
-    record_read(req, through, &warehouse, &row).await;
-    Ok(response)
+    let key = format!("{} {snapshots} {is_recorded} {file}", row.revision);
+    req.api.files.memory.respond_with_shared(key, Box::pin(render), respond).await
 }
 
 /// Loads the latest version of a Delta table, which is its only snapshot.

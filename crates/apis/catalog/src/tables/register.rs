@@ -101,7 +101,7 @@ async fn register(req: CatalogRequest, is_dry_run: bool) -> Result<Response, Err
         let files = &req.api.files;
         files.keep_table(file_of(&row), row.revision, Arc::clone(&loaded));
         access = Access::to(&req, &registration.name, &TableLocations::of(&row)).await;
-        access.record_credentials(&req, &warehouse, &row).await;
+        access.record_credentials(&warehouse, &row);
     }
     Ok(answer::table(&TableResponse {
         file: Some(&registration.url),
