@@ -69,6 +69,8 @@ def test_every_dry_run_changes_nothing_and_every_precondition_holds(own_store, t
         "": [f"share create it/new s {owner.location}", f"recipient create it/new --share {owner.name}", "admin user create it/new",
              "admin group create it/g", f"admin policy create it/p {policy}", "admin prometheus generate it",
              *(f"table location {verb} {share}/n/i s3://{owner.name}/landing" for verb in ("add", "remove")),
+             f"table grant {share}/n/i u read", f"table revoke {share}/n/i u",
+             f"table rename {share}/n/i renamed", f"table rename {share}/n/renamed i",
              f"admin idp openid add it/sso config_url={provider.issuer} client_id=c allowed_policies=readonly"],
         f"share info {share}": [f"share update {share} --history off", f"share sync {share}", f"share publish {share}",
                                 f"share token create {share} --output {profiles}/a"],
@@ -95,7 +97,9 @@ def test_every_dry_run_changes_nothing_and_every_precondition_holds(own_store, t
     assert tried == {command for command in commands_with(store, "Print how this would change access") if " ldap " not in command}
 
     def state(info):
-        reports = [f"{noun} list it" for noun in LISTS] + [f"share token list {share}", info or f"table location list {share}/n/i"]
+        reports = [f"{noun} list it" for noun in LISTS] + [f"share token list {share}", f"table list {share}", f"table access {share}/n"]
+        has_table = f"{share}/n/i" in run(store, f"table list {share}").stdout
+        reports += [info] if info else [f"table location list {share}/n/i"] * has_table
         return [run(store, f"{report} --json").stdout for report in reports], sorted(profiles.iterdir())
 
     for info, lines in steps.items():
