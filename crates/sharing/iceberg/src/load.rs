@@ -90,7 +90,7 @@ async fn load(req: &ShareRequest) -> Result<Response, Error> {
     req.api.catalog.respond_with_shared(key, Box::pin(render), respond).await
 }
 
-/// What concurrent loads of an Iceberg table share, besides its metadata.
+/// The parts of a response that concurrent loads of an Iceberg table share, besides its metadata.
 #[derive(Clone)]
 struct Rendered {
     file: String,
