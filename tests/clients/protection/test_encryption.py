@@ -94,7 +94,8 @@ def test_no_drive_has_plaintext_and_recipients_notice_nothing(own_store):
         assert s3.get_object(Bucket="plain", Key=f"copy-{size}")["Body"].read() == marked(size)
     in_parts(s3, {"Bucket": "secret", "Key": "parts"}, [marked(5 << 20), marked(100)], {})
     # The smallest and largest value of a column are in the logs, manifests and footers as plain text.
-    rows = pa.table({"id": [1, 2, 3], MARKER.decode(): [MARKER.decode()] * 3})
+    column = "column-marker-5c1e08"
+    rows = pa.table({"id": [1, 2, 3], column: [MARKER.decode()] * 3})
     write_deltalake("s3://secret/t", rows, storage_options=store.storage_options())
     store.cli("table", "share", "create", "it/whole", "s", "t:delta:secret:t")
     store.cli("table", "share", "create", "it/filtered", "s", "t:delta:secret:t", "--row-filter", "id <> 2")
@@ -113,6 +114,8 @@ def test_no_drive_has_plaintext_and_recipients_notice_nothing(own_store):
     store.terminate()
     assert all(files_with(store, f"control-marker-{size}-") for size in (100, 30_000, 3 << 20))
     assert files_with(store, MARKER) == []
+    # Only the audit log names the columns that were read.
+    assert all(b"/lakeport/audit/" in path for path in files_with(store, column))
     (key_file,) = (store.home / "state/lakeport/keys").iterdir()
     secret = key_file.read_text().split()[-1]
     assert key_file.stat().st_mode & 0o077 == 0 and files_with(store, secret) == [] and secret not in store.log()
