@@ -199,8 +199,10 @@ def test_a_chunk_with_a_wrong_length_exposes_nothing(store: Store, column: int) 
     assert data[start:].count(right) == 1
     footer = data[start:-8].replace(right, wrong)
     share_file(owner, "t", data[:start] + footer + len(footer).to_bytes(4, "little") + b"PAR1")
-    response = owner.recipient().ask("t")
-    assert response.status_code == 400 and "metadata is invalid" in response.text, response.text
+    before, reader = n_copies(store), owner.recipient()
+    served = get(reader.lines("t")[0]).content
+    assert n_copies(store) > before and not any(word in served for word in (b"MKsecret", b"MKcolumn"))
+    assert reader.rows("t") == rows_of(FLAT.drop_columns(SECRET))
 
 
 def test_ranges_of_an_encrypted_source_outlast_a_restart_but_not_a_revocation(own_store: Any) -> None:
