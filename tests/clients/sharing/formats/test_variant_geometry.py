@@ -106,17 +106,23 @@ def attach(db: Any, shared: Shared) -> str:
     return f"{alias}.s.t"
 
 
+def read_as_recipient(table: Table, shared: Shared, warehouse: str) -> list[Any]:
+    """Reads in another DuckDB: 1.5.5 hangs when it reads, through a share, the stored files of a table that it has written."""
+    with duck.open_lake(ENDPOINT, warehouse, ACCESS_KEY, SECRET_KEY) as other:
+        return table.read(other, attach(other, shared))
+
+
 def doctor(shared: Shared) -> str:
     return str(shared.cli.run("share", "doctor", shared.url.split("#")[0]).stdout)
 
 
-def test_clients_that_know_the_types_get_the_files_of_the_table(db: Any, table: Table, share: Any, tmp_path: Path) -> None:
+def test_clients_that_know_the_types_get_the_files_of_the_table(db: Any, table: Table, share: Any, warehouse: str, tmp_path: Path) -> None:
     shared = share(table.source)
     listing = Listing(shared.request("/query", {}, SPARK), tmp_path)
     assert listing.features >= {"variantType", "variantShredding"} and listing.types["v"] == "variant"
     assert not any("/rewritten/" in url for url in listing.urls)
     assert table.read(db, listing.relation) == table.read(db)
-    assert table.read(db, attach(db, shared)) == table.read(db)
+    assert read_as_recipient(table, shared, warehouse) == table.read(db)
 
 
 def test_without_options_a_client_gets_the_types_that_it_lists(iceberg: Table, share: Any, tmp_path: Path) -> None:
@@ -189,14 +195,14 @@ def test_a_stream_gets_typed_copies_and_placeholders(db: Any, table: Table, shar
     assert table.read(db, listing.relation) == table.read(db)[1:]
 
 
-def test_compaction_keeps_the_types(cli: Any, db: Any, table: Table, share: Any, tmp_path: Path) -> None:
+def test_compaction_keeps_the_types(cli: Any, db: Any, table: Table, share: Any, warehouse: str, tmp_path: Path) -> None:
     expected = table.read(db)
     cli(*table.compact)
     shared = share(table.source)
     listing = Listing(shared.request("/query", {}, SPARK), tmp_path)
     assert len(listing.paths) == 1
     assert table.read(db, listing.relation) == expected
-    assert table.read(db, attach(db, shared)) == expected
+    assert read_as_recipient(table, shared, warehouse) == expected
 
 
 def test_nested_variants_and_a_column_that_is_added_later(db: Any, s3: Any, bucket: str, share: Any, tmp_path: Path) -> None:
