@@ -104,7 +104,7 @@ impl Steward {
                 Some(other) if other != *self.raft.node_id() => {
                     let leader = NodeId(other);
                     self.publish(Leadership::Following { leader });
-                    followed = role.is_voter.then_some(leader);
+                    followed = Some(leader);
                     true
                 }
                 _ => {
@@ -115,7 +115,7 @@ impl Steward {
             tokio::select! {
                 changed = metrics.wait_until(|m| Role::of(m) != role) => if changed.is_err() { break },
                 () = tokio::time::sleep(RETRY), if !settled => {}
-                () = self.outlive(followed, vote) => {}
+                () = self.outlive(followed, role) => {}
             }
         }
         self.publish(Leadership::Unknown);
@@ -151,19 +151,24 @@ impl Steward {
     /// Waits for the end of the leader's process, and then asks for votes without waiting for a time-out. Nobody
     /// keeps to the lease of a leader that it knows to be gone; who has not heard of that refuses, and the leader
     /// stays. So it takes a majority that can't reach it, and one broken line changes nothing.
-    async fn outlive(&self, leader: Option<NodeId>, vote: Vote) {
+    ///
+    /// A learner ends the lease too: it may be a voter that has not yet received the entry that says so.
+    async fn outlive(&self, leader: Option<NodeId>, role: Role) {
         let Some(leader) = leader else {
             return std::future::pending().await;
         };
         for attempt in 0..=u32::MAX {
             self.transport.until_gone(leader).await;
-            if attempt == 0 {
+            if attempt == 0 && role.is_voter {
                 tracing::info!(plane = %self.state.plane(), %leader, "the leader's process has exited; starting an election");
             }
             // To openraft it is a leader that hands over, though to nobody who could take it: that ends its
             // lease here. Both calls fail only when the group has ended, which the metrics tell too.
-            let end_of_lease = TransferLeaderRequest::new(vote, leader.0, None);
+            let end_of_lease = TransferLeaderRequest::new(role.vote, leader.0, None);
             let _ = self.raft.handle_transfer_leader(end_of_lease).await;
+            if !role.is_voter {
+                return std::future::pending().await;
+            }
             if attempt >= WITNESS_SKIPS || !self.witnesses.contains(NodeId(*self.raft.node_id())) {
                 let _ = self.raft.trigger().elect(true).await;
             }

@@ -206,7 +206,7 @@ pub(super) async fn cluster() -> Cluster {
 
 /// A cluster whose members have these stores.
 pub(super) async fn cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
-    cluster_with(stores, QUICK).await
+    cluster_with(stores, QUICK, Net::default()).await
 }
 
 /// A cluster that the first member leads for as long as nobody takes it for gone.
@@ -215,14 +215,24 @@ pub(super) async fn long_timeout_cluster() -> Cluster {
 }
 
 pub(super) async fn long_timeout_cluster_over(stores: [Arc<dyn Kv>; 3]) -> Cluster {
-    let cluster = cluster_with(stores, LONG_TIMEOUTS).await;
+    long_timeout_cluster_with(stores, Net::default()).await
+}
+
+/// A cluster like [`long_timeout_cluster`], whose last member is cut off from the start.
+pub(super) async fn long_timeout_cluster_without_last() -> Cluster {
+    let net = Net { cut: Mutex::new(BTreeSet::from([NodeId(3)])), ..Net::default() };
+    long_timeout_cluster_with(stores(), net).await
+}
+
+async fn long_timeout_cluster_with(stores: [Arc<dyn Kv>; 3], net: Net) -> Cluster {
+    let cluster = cluster_with(stores, LONG_TIMEOUTS, net).await;
     let first = cluster.members[0].group.raft();
     first.trigger().elect(false).await.unwrap();
     cluster
 }
 
-async fn cluster_with(stores: [Arc<dyn Kv>; 3], timing: Timing) -> Cluster {
-    let net = Arc::new(Net::default());
+async fn cluster_with(stores: [Arc<dyn Kv>; 3], timing: Timing, net: Net) -> Cluster {
+    let net = Arc::new(net);
     let mut members = Vec::new();
     for (id, kv) in (1..).zip(stores) {
         members.push(member_with(id, &net, kv, timing).await);
@@ -235,6 +245,10 @@ async fn cluster_with(stores: [Arc<dyn Kv>; 3], timing: Timing) -> Cluster {
 impl Cluster {
     pub(super) fn cut(&self, at: usize) {
         self.net.cut.lock().insert(NodeId(at as u64 + 1));
+    }
+
+    pub(super) fn reconnect(&self, at: usize) {
+        self.net.cut.lock().remove(&NodeId(at as u64 + 1));
     }
 
     /// Lets members find out that the process of another one has ended.
@@ -260,7 +274,8 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("nobody leads");
+        let states = self.members.iter().map(|member| (member.log.vote(), member.log.ends().1));
+        panic!("nobody leads; votes and last entries: {:?}", states.collect::<Vec<_>>());
     }
 
     /// Proposes wherever the leader is until it is accepted.

@@ -1,7 +1,10 @@
 //! That our log, state and snapshots do what openraft asks of them when leaders change and followers fall behind.
 
 use super::catching_up::{purged, until};
-use super::mesh::{Cluster, Mesh, Net, QUICK, cluster, cluster_over, long_timeout_cluster, member};
+use super::mesh::{
+    Cluster, Mesh, Net, QUICK, cluster, cluster_over, long_timeout_cluster,
+    long_timeout_cluster_without_last, member,
+};
 use super::support::{PLANE, Room, TightKv};
 use crate::LedGroup;
 use crate::recovery::go_on_alone;
@@ -10,6 +13,7 @@ use bytes::Bytes;
 use lakeport_kv::{Kv, MemKv};
 use lakeport_metadata::MetadataError;
 use lakeport_types::{NodeId, TimestampMs};
+use openraft::raft::AppendEntriesRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,6 +59,22 @@ async fn a_leader_that_is_gone_is_not_waited_for() {
     cluster.take_for_gone(&[1, 2], 0);
     cluster.write("after".into()).await;
     assert_ne!(cluster.leader().await, 0);
+    cluster.check_alive();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_has_only_had_a_heartbeat_does_not_wait_for_a_leader_that_is_gone() {
+    let cluster = long_timeout_cluster_without_last().await;
+    cluster.write("before".into()).await;
+    let vote = cluster.members[0].log.vote().unwrap();
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    cluster.members[2].group.raft().append_entries(heartbeat).await.unwrap().unwrap();
+    cluster.cut(0);
+    cluster.reconnect(2);
+    cluster.take_for_gone(&[1, 2], 0);
+    cluster.write("after".into()).await;
+    assert_eq!(cluster.leader().await, 1);
     cluster.check_alive();
 }
 
